@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// run answers what a program prints.
+// run runs a program and returns its standard output.
 func run(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), program, args...).Output()
@@ -18,8 +18,8 @@ func run(t *testing.T, program string, args ...string) string {
 	return string(out)
 }
 
-// commandsOf adds the commands of kvctl and their flags, as its completion for shells knows them.
-func (b told) commandsOf(t *testing.T, kvctl string) {
+// addKvctlCommands adds kvctl's commands and flags, which it finds through shell completion.
+func (b surface) addKvctlCommands(t *testing.T, kvctl string) {
 	t.Helper()
 	for _, match := range regexp.MustCompile(`(?m)^ +(?:(-\w), )?(--[\w-]+)`).FindAllStringSubmatch(run(t, kvctl, "options"), -1) {
 		b.add("command", "kvctl "+match[2])
@@ -27,10 +27,10 @@ func (b told) commandsOf(t *testing.T, kvctl string) {
 			b.add("command", "kvctl "+match[1])
 		}
 	}
-	b.below(t, kvctl, nil)
+	b.addSubcommands(t, kvctl, nil)
 }
 
-func (b told) below(t *testing.T, kvctl string, command []string) {
+func (b surface) addSubcommands(t *testing.T, kvctl string, command []string) {
 	t.Helper()
 	for _, typed := range []string{"", "-"} {
 		for line := range strings.Lines(run(t, kvctl, append(append([]string{"__complete"}, command...), typed)...)) {
@@ -41,7 +41,7 @@ func (b told) below(t *testing.T, kvctl string, command []string) {
 			full := append(command[:len(command):len(command)], word)
 			b.add("command", "kvctl "+strings.Join(full, " "))
 			if !strings.HasPrefix(word, "-") {
-				b.below(t, kvctl, full)
+				b.addSubcommands(t, kvctl, full)
 			}
 		}
 	}
@@ -53,9 +53,9 @@ var (
 	settingRow = regexp.MustCompile(`(?m)^  --([a-z0-9-]+) '`)
 )
 
-// settingsOf adds the settings of a member, which are flags, variables and keys of the
-// configuration file at once, and the other commands of kvd with their flags.
-func (b told) settingsOf(t *testing.T, kvd string) {
+// addKvdSettings adds a member's settings, and kvd's subcommands with their flags. Each setting is
+// at once a flag, an environment variable and a key of the configuration file.
+func (b surface) addKvdSettings(t *testing.T, kvd string) {
 	t.Helper()
 	help := run(t, kvd, "--help")
 	for _, match := range settingRow.FindAllStringSubmatch(help, -1) {
@@ -76,7 +76,7 @@ func (b told) settingsOf(t *testing.T, kvd string) {
 		var report struct {
 			Settings []struct{ Name string }
 		}
-		// The exit code is about the configuration, which is not asked for.
+		// Ignore the exit code, which only says whether the configuration is valid.
 		out, _ := exec.CommandContext(t.Context(), kvd, "check", "-w", "json").Output()
 		require.NoError(t, json.Unmarshal(out, &report))
 		require.NotEmpty(t, report.Settings)

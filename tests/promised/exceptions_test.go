@@ -9,10 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// exceptions are what may be lost.
+// exceptions lists the released names that may be removed.
 type exceptions struct {
 	patterns []exception
-	// used are the lines that spared something.
+	// used holds the line numbers of the patterns that have matched a name.
 	used map[int]bool
 }
 
@@ -21,7 +21,8 @@ type exception struct {
 	kind, pattern string
 }
 
-// readExceptions reads exceptions.txt: "KIND PATTERN: REASON" in each line, "#" before remarks.
+// readExceptions parses exceptions.txt. Each line is "KIND PATTERN: REASON", or a comment that
+// starts with "#".
 func readExceptions(t *testing.T) *exceptions {
 	t.Helper()
 	text, err := os.ReadFile("exceptions.txt")
@@ -43,8 +44,8 @@ func readExceptions(t *testing.T) *exceptions {
 	return read
 }
 
-// spare says whether something may be lost.
-func (e *exceptions) spare(kind, name string) bool {
+// allows reports whether an exception permits removing the name, and marks that exception as used.
+func (e *exceptions) allows(kind, name string) bool {
 	for _, exception := range e.patterns {
 		if exception.kind != kind {
 			continue
@@ -57,8 +58,8 @@ func (e *exceptions) spare(kind, name string) bool {
 	return false
 }
 
-// allUsed fails if an exception of a kind spares nothing.
-func (e *exceptions) allUsed(t *testing.T, kind string) {
+// checkAllUsed fails the test if an exception of the given kind has matched nothing.
+func (e *exceptions) checkAllUsed(t *testing.T, kind string) {
 	t.Helper()
 	for _, exception := range e.patterns {
 		if exception.kind == kind && !e.used[exception.line] {

@@ -14,59 +14,61 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// kinds are what builds tell of themselves, each with its list: released.KIND.txt. Asking for pages
-// makes metrics, so these come last.
+// kinds are the kinds of names that a build exposes. Each has a list in released.KIND.txt. Metrics
+// come last, because requesting the routes creates some of them.
 var kinds = []string{"command", "setting", "route", "metric"}
 
-// told is what a build has, by kind, in order.
-type told map[string][]string
+// surface holds the sorted names that a build exposes, by kind.
+type surface map[string][]string
 
-func (b told) add(kind, what string) {
+func (b surface) add(kind, what string) {
 	if at, found := slices.BinarySearch(b[kind], what); !found {
 		b[kind] = slices.Insert(b[kind], at, what)
 	}
 }
 
-// ask has a build tell what it has, which takes a member of its own.
-func ask(t *testing.T, kvd, kvctl string) told {
+// surfaceOf collects the names that a build exposes. It starts a member to find the routes and
+// metrics.
+func surfaceOf(t *testing.T, kvd, kvctl string) surface {
 	t.Helper()
-	all := told{}
-	all.commandsOf(t, kvctl)
-	all.settingsOf(t, kvd)
+	all := surface{}
+	all.addKvctlCommands(t, kvctl)
+	all.addKvdSettings(t, kvd)
 	member := startMember(t, kvd)
 	for _, route := range routesToTry(t) {
 		if served(t, member, route) {
 			all.add("route", route)
 		}
 	}
-	use(t, member)
+	exercise(t, member)
 	for _, metric := range metricsOf(t, member) {
 		all.add("metric", metric)
 	}
 	return all
 }
 
-// TestBuild compares today's build with the lists.
-func TestBuild(t *testing.T) {
+// TestBuildHasAllReleasedNames checks that the current build still has every name in the
+// released.*.txt lists.
+func TestBuildHasAllReleasedNames(t *testing.T) {
 	kvd, kvctl := os.Getenv("KVD_TEST_BIN"), os.Getenv("KVD_TEST_KVCTL")
 	if kvd == "" || kvctl == "" || *update {
 		t.Skip("needs the binaries of today's build")
 	}
-	spared := readExceptions(t)
-	today := told{}
-	today.commandsOf(t, kvctl)
-	today.settingsOf(t, kvd)
+	exempt := readExceptions(t)
+	today := surface{}
+	today.addKvctlCommands(t, kvctl)
+	today.addKvdSettings(t, kvd)
 	member := startMember(t, kvd)
-	use(t, member)
+	exercise(t, member)
 	for _, kind := range kinds {
 		for _, what := range readList(t, kind) {
 			_, has := slices.BinarySearch(today[kind], what)
 			switch {
-			case spared.spare(kind, what):
+			case exempt.allows(kind, what):
 				continue
 			case kind == "route":
 				has = served(t, member, what)
-			case kind == "metric": // some have no value before something has happened
+			case kind == "metric": // some metrics appear only after a delay
 				has = true
 				require.Eventually(t, func() bool { return hasMetric(metricsOf(t, member), what) }, 30*time.Second, 200*time.Millisecond,
 					"today's build lacks the metric %s, which a released one has: see docs/promises.md", what)
@@ -75,23 +77,24 @@ func TestBuild(t *testing.T) {
 				t.Errorf("today's build lacks the %s %s, which a released one has: see docs/promises.md", kind, what)
 			}
 		}
-		spared.allUsed(t, kind)
+		exempt.checkAllUsed(t, kind)
 	}
 }
 
-// TestReleased compares the lists with the released builds.
+// TestReleased checks that the released.*.txt lists contain every name of the released builds. With
+// -update, it rewrites the lists.
 func TestReleased(t *testing.T) {
 	builds := os.Getenv("KVD_TEST_RELEASED")
 	if builds == "" {
 		t.Skip("needs the builds that `make test-upgrade` makes")
 	}
-	all := told{}
+	all := surface{}
 	var mu sync.Mutex
 	t.Run("builds", func(t *testing.T) {
 		for _, commit := range commits(t) {
 			t.Run(commit, func(t *testing.T) {
 				t.Parallel()
-				build := ask(t, filepath.Join(builds, commit, "kvd"), filepath.Join(builds, commit, "kvctl"))
+				build := surfaceOf(t, filepath.Join(builds, commit, "kvd"), filepath.Join(builds, commit, "kvctl"))
 				mu.Lock()
 				defer mu.Unlock()
 				for kind, list := range build {
@@ -125,7 +128,7 @@ func readList(t *testing.T, kind string) []string {
 	return lines
 }
 
-// startMember starts one with all pages that can be turned on.
+// startMember starts a member with all optional HTTP endpoints enabled.
 func startMember(t *testing.T, kvd string) *cluster.Member {
 	t.Helper()
 	c, err := cluster.Start(t.Context(), cluster.Options{Binary: kvd, Args: []string{"--enable-pprof", "--log-level=debug"}})

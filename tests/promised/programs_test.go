@@ -16,7 +16,7 @@ const top = "../.."
 
 var update = flag.Bool("update", false, "write what released commits have")
 
-// commits are those that were released, oldest first.
+// commits returns the released commits, oldest first.
 func commits(t *testing.T) []string {
 	t.Helper()
 	list, err := os.ReadFile(filepath.Join(top, "tests/upgrade/released.txt"))
@@ -26,10 +26,10 @@ func commits(t *testing.T) []string {
 	return all
 }
 
-// TestPrograms compares package programs with what released commits exported. That today's kvd
-// still has it, the compiler says.
+// TestPrograms checks that the generated package programs uses every name that a released commit
+// exported. Compiling that package then proves that the current kvd still has those names.
 func TestPrograms(t *testing.T) {
-	spared := readExceptions(t)
+	exempt := readExceptions(t)
 	others := dependencies(t)
 	all := map[string]*uses{}
 	for _, commit := range slices.Backward(commits(t)) {
@@ -37,10 +37,10 @@ func TestPrograms(t *testing.T) {
 			if all[name] == nil {
 				all[name] = newUses(name)
 			}
-			all[name].pack(spared, p)
+			all[name].addPackage(exempt, p)
 		}
 	}
-	spared.allUsed(t, "go")
+	exempt.checkAllUsed(t, "go")
 	written, err := filepath.Glob("programs/*.go")
 	require.NoError(t, err)
 	if *update {

@@ -25,7 +25,7 @@ import (
 
 const module = "github.com/kvd-io/kvd"
 
-// checkout writes the Go files of a commit to a directory of the test.
+// checkout extracts a commit's Go files into a temporary directory, and returns that directory.
 func checkout(t *testing.T, commit string) string {
 	t.Helper()
 	archive, err := exec.Command("git", "-C", top, "archive", commit).Output()
@@ -48,8 +48,8 @@ func checkout(t *testing.T, commit string) string {
 	}
 }
 
-// dependencies imports packages of other modules as today's go.mod has them: a program that moves
-// to today's kvd gets these.
+// dependencies returns an importer for the packages of other modules, at the versions in the
+// current go.mod. A program that upgrades to the current kvd gets these versions.
 func dependencies(t *testing.T) types.Importer {
 	t.Helper()
 	imports := golist(t, "-f", `{{join .Imports "\n"}}`, "./...")
@@ -74,7 +74,8 @@ func golist(t *testing.T, args ...string) []string {
 
 func ours(name string) bool { return name == module || strings.HasPrefix(name, module+"/") }
 
-// source is the module at one commit. It imports its packages by reading their declarations.
+// source is the module at one commit. It implements types.Importer by type-checking the
+// declarations of the module's packages.
 type source struct {
 	dir      string
 	others   types.Importer
@@ -82,7 +83,7 @@ type source struct {
 	packages map[string]*types.Package
 }
 
-// packagesOf reads all packages of a commit that a program outside may import.
+// packagesOf loads all packages of a commit that an external program can import.
 func packagesOf(t *testing.T, commit string, others types.Importer) map[string]*types.Package {
 	t.Helper()
 	s := &source{dir: checkout(t, commit), others: others, files: token.NewFileSet(), packages: map[string]*types.Package{}}
@@ -132,7 +133,8 @@ func (s *source) Import(name string) (*types.Package, error) {
 		}
 		sources = append(sources, parsed)
 	}
-	// Bodies do not count, so imports that only they use may be missing.
+	// Ignore type errors: function bodies are skipped, and imports that only they use may be
+	// missing.
 	check := types.Config{Importer: s, IgnoreFuncBodies: true, FakeImportC: true, Error: func(error) {}}
 	p, _ := check.Check(name, s.files, sources, nil)
 	s.packages[name] = p

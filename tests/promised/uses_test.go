@@ -14,11 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// uses collects how programs use one package: lines of Go for each exported name, of which several
-// releases may have the same.
+// uses collects the lines of Go that use each exported name of one package. A line that several
+// releases share is stored once.
 type uses struct {
 	pkg string
-	// names are those of imported packages, by path.
+	// names holds the local names of imported packages, by import path.
 	names map[string]string
 	lines map[string][]string
 }
@@ -27,9 +27,10 @@ func newUses(pkg string) *uses {
 	return &uses{pkg: pkg, names: map[string]string{}, lines: map[string][]string{}}
 }
 
-// add notes a use of an exported name, unless it is there or an exception.
-func (u *uses) add(spared *exceptions, name, what, line string, args ...any) {
-	if spared.spare("go", strings.TrimSpace(strings.TrimPrefix(u.pkg, module+"/")+"."+name+" "+what)) {
+// add records a line that uses an exported name, unless it is a duplicate or an exception covers
+// the name.
+func (u *uses) add(exempt *exceptions, name, what, line string, args ...any) {
+	if exempt.allows("go", strings.TrimSpace(strings.TrimPrefix(u.pkg, module+"/")+"."+name+" "+what)) {
 		return
 	}
 	if line = fmt.Sprintf(line, args...); !slices.Contains(u.lines[name], line) {
@@ -37,7 +38,7 @@ func (u *uses) add(spared *exceptions, name, what, line string, args ...any) {
 	}
 }
 
-// qualify names a package as the file that is written imports it.
+// qualify returns the unique name under which the generated file imports a package.
 func (u *uses) qualify(p *types.Package) string {
 	if name := u.names[p.Path()]; name != "" {
 		return name
@@ -51,8 +52,8 @@ func (u *uses) qualify(p *types.Package) string {
 	return name
 }
 
-// text writes a type down. Names of parameters may change, so it leaves them out.
-func (u *uses) text(t types.Type) string {
+// typeString formats a type as Go source. It omits parameter names, because they may change.
+func (u *uses) typeString(t types.Type) string {
 	switch nameless := t.(type) {
 	case *types.Signature:
 		t = withoutNames(nameless)
@@ -79,8 +80,8 @@ func withoutNames(signature *types.Signature) *types.Signature {
 	return types.NewSignatureType(nil, nil, nil, bare(signature.Params()), bare(signature.Results()), signature.Variadic())
 }
 
-// pack adds all that a package exports.
-func (u *uses) pack(spared *exceptions, p *types.Package) {
+// addPackage adds uses of everything that a package exports.
+func (u *uses) addPackage(exempt *exceptions, p *types.Package) {
 	scope := p.Scope()
 	for _, name := range scope.Names() {
 		object := scope.Lookup(name)
@@ -90,69 +91,70 @@ func (u *uses) pack(spared *exceptions, p *types.Package) {
 		full := u.qualify(p) + "." + name
 		switch object := object.(type) {
 		case *types.Const:
-			if basic, ok := object.Type().(*types.Basic); ok && basic.Info()&types.IsUntyped != 0 || !sayable(object.Type()) {
-				u.add(spared, name, "", "const _ = %s", full)
+			if basic, ok := object.Type().(*types.Basic); ok && basic.Info()&types.IsUntyped != 0 || !nameable(object.Type()) {
+				u.add(exempt, name, "", "const _ = %s", full)
 			} else {
-				u.add(spared, name, "", "const _ %s = %s", u.text(object.Type()), full)
+				u.add(exempt, name, "", "const _ %s = %s", u.typeString(object.Type()), full)
 			}
 		case *types.Var:
-			u.add(spared, name, "", "var _ %s = &%s", u.pointer(object.Type()), full)
+			u.add(exempt, name, "", "var _ %s = &%s", u.pointer(object.Type()), full)
 		case *types.Func:
-			u.function(spared, name, full, object.Signature())
+			u.function(exempt, name, full, object.Signature())
 		case *types.TypeName:
-			u.typeName(spared, name, full, object)
+			u.typeName(exempt, name, full, object)
 		}
 	}
 }
 
-// pointer is the type of a pointer to a value, as far as a program can write it.
+// pointer returns the source for a pointer to t, or "" if an external program cannot name t.
 func (u *uses) pointer(t types.Type) string {
-	if !sayable(t) {
+	if !nameable(t) {
 		return ""
 	}
-	return "*" + u.text(t)
+	return "*" + u.typeString(t)
 }
 
-func (u *uses) function(spared *exceptions, name, full string, signature *types.Signature) {
+func (u *uses) function(exempt *exceptions, name, full string, signature *types.Signature) {
 	switch parameters := signature.TypeParams(); {
-	case !sayable(signature):
-		u.add(spared, name, "", "var _ = %s", full)
+	case !nameable(signature):
+		u.add(exempt, name, "", "var _ = %s", full)
 	case parameters.Len() > 0:
 		var declared, given []string
 		for parameter := range parameters.TypeParams() {
-			declared = append(declared, parameter.String()+" "+u.text(parameter.Constraint()))
+			declared = append(declared, parameter.String()+" "+u.typeString(parameter.Constraint()))
 			given = append(given, parameter.String())
 		}
-		u.add(spared, name, "", "func _[%s]() { var _ %s = %s[%s] }", strings.Join(declared, ", "), u.text(signature), full, strings.Join(given, ", "))
+		u.add(exempt, name, "", "func _[%s]() { var _ %s = %s[%s] }", strings.Join(declared, ", "), u.typeString(signature), full, strings.Join(given, ", "))
 	default:
-		u.add(spared, name, "", "var _ %s = %s", u.text(signature), full)
+		u.add(exempt, name, "", "var _ %s = %s", u.typeString(signature), full)
 	}
 }
 
-func (u *uses) typeName(spared *exceptions, name, full string, object *types.TypeName) {
+func (u *uses) typeName(exempt *exceptions, name, full string, object *types.TypeName) {
 	t := object.Type()
 	if generic, ok := t.(*types.Named); ok && generic.TypeParams().Len() > 0 {
-		// Where string does not fit, the compiler says so.
+		// Instantiate with string. If that violates a constraint, the generated code fails to
+		// compile.
 		t, _ = types.Instantiate(nil, generic, slices.Repeat([]types.Type{types.Typ[types.String]}, generic.TypeParams().Len()), false)
-		full = u.text(t)
+		full = u.typeString(t)
 	}
-	u.add(spared, name, "", "type _ = %s", full)
+	u.add(exempt, name, "", "type _ = %s", full)
 	switch under := t.Underlying().(type) {
 	case *types.Interface:
-		u.iface(spared, name, full, under)
+		u.iface(exempt, name, full, under)
 		return
 	case *types.Struct:
 		for field := range under.Fields() {
 			if field.Exported() {
-				u.add(spared, name, field.Name(), "var _ %s = &new(%s).%s", u.pointer(field.Type()), full, field.Name())
+				u.add(exempt, name, field.Name(), "var _ %s = &new(%s).%s", u.pointer(field.Type()), full, field.Name())
 			}
 		}
 		if types.Comparable(t) {
-			u.add(spared, name, "compared", "var _ = *new(%[1]s) == *new(%[1]s)", full)
+			u.add(exempt, name, "compared", "var _ = *new(%[1]s) == *new(%[1]s)", full)
 		}
 	default:
-		if sayable(under) {
-			u.add(spared, name, "", "var _ = (*%s)(new(%s))", u.text(under), full)
+		if nameable(under) {
+			u.add(exempt, name, "", "var _ = (*%s)(new(%s))", u.typeString(under), full)
 		}
 	}
 	own := types.NewMethodSet(t)
@@ -166,41 +168,41 @@ func (u *uses) typeName(spared *exceptions, name, full string, object *types.Typ
 			receiver = "(*" + full + ")"
 		}
 		signature := method.Signature()
-		if !sayable(signature) {
-			u.add(spared, name, method.Name(), "var _ = %s.%s", receiver, method.Name())
+		if !nameable(signature) {
+			u.add(exempt, name, method.Name(), "var _ = %s.%s", receiver, method.Name())
 			continue
 		}
-		u.add(spared, name, method.Name(), "var _ interface { %s%s } = new(%s)", method.Name(), strings.TrimPrefix(u.text(signature), "func"), full)
+		u.add(exempt, name, method.Name(), "var _ interface { %s%s } = new(%s)", method.Name(), strings.TrimPrefix(u.typeString(signature), "func"), full)
 		if receiver == full {
-			u.add(spared, name, method.Name(), "var _ = %s.%s", receiver, method.Name())
+			u.add(exempt, name, method.Name(), "var _ = %s.%s", receiver, method.Name())
 		}
 	}
 }
 
-// iface adds both uses of an interface: a program calls its methods, and has a type of its own that
-// implements them.
-func (u *uses) iface(spared *exceptions, name, full string, under *types.Interface) {
-	if !sayable(under) {
+// iface adds both uses of an interface: an external program may call its methods, and may implement
+// it with its own type.
+func (u *uses) iface(exempt *exceptions, name, full string, under *types.Interface) {
+	if !nameable(under) {
 		for method := range under.Methods() {
 			if method.Exported() {
-				u.add(spared, name, method.Name(), "var _ = %s.%s", full, method.Name())
+				u.add(exempt, name, method.Name(), "var _ = %s.%s", full, method.Name())
 			}
 		}
 		return
 	}
-	u.add(spared, name, "called", "var _ %s = %s(nil)", u.text(under), full)
-	u.add(spared, name, "implemented", "var _ %s = %s(nil)", full, u.text(under))
+	u.add(exempt, name, "called", "var _ %s = %s(nil)", u.typeString(under), full)
+	u.add(exempt, name, "implemented", "var _ %s = %s(nil)", full, u.typeString(under))
 }
 
-// sayable says whether a program outside can write a type down.
-func sayable(t types.Type) bool {
+// nameable reports whether an external program can write the type in its source.
+func nameable(t types.Type) bool {
 	can := func(name *types.TypeName, arguments *types.TypeList) bool {
 		p := name.Pkg()
 		if p != nil && (!name.Exported() || slices.Contains(strings.Split(p.Path(), "/"), "internal")) {
 			return false
 		}
 		for argument := range arguments.Types() {
-			if !sayable(argument) {
+			if !nameable(argument) {
 				return false
 			}
 		}
@@ -214,27 +216,27 @@ func sayable(t types.Type) bool {
 	case *types.Basic:
 		return t.Kind() != types.Invalid
 	case interface{ Elem() types.Type }: // arrays, slices, pointers, channels and maps
-		if m, ok := t.(*types.Map); ok && !sayable(m.Key()) {
+		if m, ok := t.(*types.Map); ok && !nameable(m.Key()) {
 			return false
 		}
-		return sayable(t.Elem())
+		return nameable(t.Elem())
 	case *types.Struct:
 		for field := range t.Fields() {
-			if !field.Exported() || !sayable(field.Type()) {
+			if !field.Exported() || !nameable(field.Type()) {
 				return false
 			}
 		}
 	case *types.Signature:
 		for _, tuple := range []*types.Tuple{t.Params(), t.Results()} {
 			for variable := range tuple.Variables() {
-				if !sayable(variable.Type()) {
+				if !nameable(variable.Type()) {
 					return false
 				}
 			}
 		}
 	case *types.Interface:
 		for method := range t.Methods() {
-			if !method.Exported() || !sayable(method.Signature()) {
+			if !method.Exported() || !nameable(method.Signature()) {
 				return false
 			}
 		}
@@ -242,7 +244,7 @@ func sayable(t types.Type) bool {
 	return true
 }
 
-// file writes the uses as Go.
+// file returns the generated Go file with all uses.
 func (u *uses) file(t *testing.T) []byte {
 	t.Helper()
 	var text strings.Builder
@@ -253,7 +255,7 @@ func (u *uses) file(t *testing.T) []byte {
 	for _, name := range slices.Sorted(maps.Keys(u.lines)) {
 		lines := strings.Join(u.lines[name], "\n")
 		if !strings.HasPrefix(lines, "func _[") {
-			lines = "func _[_ any]() {\n" + lines + "\n}" // with a parameter of a type, it is checked but not compiled
+			lines = "func _[_ any]() {\n" + lines + "\n}" // generic, so it is checked but not compiled
 		}
 		fmt.Fprintf(&body, "\n// %s\n%s\n", name, lines)
 	}
@@ -268,7 +270,7 @@ func (u *uses) file(t *testing.T) []byte {
 	return source
 }
 
-// fileName is where the uses of a package stand.
+// fileName returns the name of the generated file for the package.
 func (u *uses) fileName() string {
 	return cmp.Or(strings.ReplaceAll(strings.TrimPrefix(strings.TrimPrefix(u.pkg, module), "/"), "/", "_"), path.Base(module)) + ".go"
 }

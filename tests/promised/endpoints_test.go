@@ -22,8 +22,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// use has a member do a bit of everything, since many metrics begin with the first event.
-func use(t *testing.T, member *cluster.Member) {
+// exercise sends one request of each common kind, because many metrics appear only after their
+// first event.
+func exercise(t *testing.T, member *cluster.Member) {
 	t.Helper()
 	client := testcluster.Dial(t, clientv3.Config{Endpoints: []string{member.ClientURL}})
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -44,7 +45,7 @@ func use(t *testing.T, member *cluster.Member) {
 	require.NoError(t, err)
 }
 
-// metricsOf are the metrics that a member shows, each with the names of its labels.
+// metricsOf returns a member's metrics, each as "name type(label,label)".
 func metricsOf(t *testing.T, member *cluster.Member) []string {
 	t.Helper()
 	families, err := member.Metrics(t.Context())
@@ -52,7 +53,7 @@ func metricsOf(t *testing.T, member *cluster.Member) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		if strings.HasPrefix(name, "go_") || strings.HasPrefix(name, "process_") {
-			continue // the client library's
+			continue // these come from the Prometheus library
 		}
 		labels := map[string]bool{}
 		for _, metric := range families[name].Metric {
@@ -65,7 +66,7 @@ func metricsOf(t *testing.T, member *cluster.Member) []string {
 	return all
 }
 
-// hasMetric says whether a metric is among others, perhaps with more labels.
+// hasMetric reports whether all contains the metric, with at least the same labels.
 func hasMetric(all []string, metric string) bool {
 	name, labels, _ := strings.Cut(strings.TrimSuffix(metric, ")"), "(")
 	return slices.ContainsFunc(all, func(other string) bool {
@@ -76,7 +77,8 @@ func hasMetric(all []string, metric string) bool {
 	})
 }
 
-// routesToTry are the paths that stand in today's source or in etcd's, whatever serves them.
+// routesToTry returns candidate routes, with GET and POST for each path. It takes the paths from
+// string literals in kvd's and etcd's source, so not all of them are served.
 func routesToTry(t *testing.T) []string {
 	t.Helper()
 	found := map[string]bool{}
@@ -97,7 +99,7 @@ func routesToTry(t *testing.T) []string {
 		}))
 	}
 	for _, path := range []string{"/livez", "/livez/serializable_read", "/readyz", "/readyz/data_corruption", "/readyz/serializable_read",
-		"/readyz/linearizable_read", "/readyz/non_learner"} { // no literals
+		"/readyz/linearizable_read", "/readyz/non_learner"} { // not literals in the source
 		found[path] = true
 	}
 	methods := kvdpb.File_kvdpb_admin_proto.Services().ByName("ShardAdmin").Methods()
@@ -111,7 +113,8 @@ func routesToTry(t *testing.T) []string {
 	return all
 }
 
-// served says whether a member has a route. What is sent is no JSON, so that nothing comes of it.
+// served reports whether a member serves a route. A POST has an invalid JSON body, so that it
+// changes nothing.
 func served(t *testing.T, member *cluster.Member, route string) bool {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
@@ -125,7 +128,7 @@ func served(t *testing.T, member *cluster.Member, route string) bool {
 	require.NoError(t, err)
 	response, err := http.DefaultTransport.RoundTrip(request)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return true // a stream that waits for more
+		return true // a streaming endpoint that stays open
 	}
 	require.NoError(t, err, route)
 	defer response.Body.Close()
