@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Claim is something that a run has to show.
+// Claim is a bound that a run must meet, with the measured value.
 type Claim struct {
 	What       string
 	Got, Bound string
@@ -20,16 +20,16 @@ func atLeast(what string, got, bound float64, format string) Claim {
 	return Claim{What: what, Got: fmt.Sprintf(format, got), Bound: "at least " + fmt.Sprintf(format, bound), Holds: got >= bound}
 }
 
-// balanced claims that nobody is further from the mean than a tenth of it, or than a
-// difference that balancing cannot better.
+// balanced claims that every member is within 10% of the mean. The claim also holds if the members
+// differ by at most unit, the smallest amount that balancing can move.
 func balanced(what string, s Spread, unit float64) Claim {
 	c := atMost(what+": largest deviation from the mean", 100*s.Off(), 10, "%.1f %%")
 	c.Holds = c.Holds || s.Max-s.Min <= unit
 	return c
 }
 
-// common are the claims of every run.
-func common(r Result) []Claim {
+// commonClaims returns the claims that apply to every run.
+func commonClaims(r Result) []Claim {
 	refused := 0
 	for _, n := range r.Rejections {
 		refused += n
@@ -42,12 +42,12 @@ func common(r Result) []Claim {
 	}
 }
 
-// settled claims that nothing is decided any more.
+// settled claims that no decision was made for at least the given time at the end of the run.
 func settled(r Result, long time.Duration) Claim {
 	return atLeast("minutes without a decision at the end", r.Quiet.Minutes(), long.Minutes(), "%.0f")
 }
 
-// at is the first sample at or after a time.
+// at returns the first sample at or after t, or the last sample if there is none.
 func (r Result) at(t time.Duration) Sample {
 	for _, s := range r.Samples {
 		if s.At >= t {
@@ -57,10 +57,10 @@ func (r Result) at(t time.Duration) Sample {
 	return r.Last()
 }
 
-// never is later than any run.
+// never is a time after the end of any run.
 const never = 1000 * time.Hour
 
-// WholeAt is when all shards have all their replicas again after a time.
+// WholeAt returns the time of the first sample after t in which no shard is under-replicated.
 func (r Result) WholeAt(t time.Duration) time.Duration {
 	for _, s := range r.Samples {
 		if s.At > t && s.Under == 0 {
@@ -70,8 +70,9 @@ func (r Result) WholeAt(t time.Duration) time.Duration {
 	return never
 }
 
-// EvenAt is when what a function tells of a sample is within a tenth of its mean
-// after a time, for good.
+// EvenAt returns the time after t from which a quantity stays balanced until the end of the run:
+// every member is within 10% of the mean, or the members differ by at most 1. The function of
+// selects the quantity.
 func (r Result) EvenAt(t time.Duration, of func(Sample) Spread) time.Duration {
 	at := never
 	for _, s := range r.Samples {

@@ -8,11 +8,12 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// positions is the number of places in the simulated key space. Each is an exact
-// floating-point number and the name of a key.
+// positions is the size of the simulated key space. Each position stands for one key, and is
+// exactly representable as a float64.
 const positions = 1 << 53
 
-// encodedKey is the key at a position; the ends of the key space are its own.
+// encodedKey returns the key at a position. The first and last positions map to the bounds of the
+// real key space.
 func encodedKey(position uint64) []byte {
 	switch position {
 	case 0:
@@ -32,15 +33,15 @@ func position(key []byte) uint64 {
 	return binary.BigEndian.Uint64(user)
 }
 
-// cells is how finely a density is cut.
+// cells is the number of equal-width intervals in a density.
 const cells = 4096
 
-// density is how something is spread over the key space: piecewise even, with cells
-// that differ.
+// density is a distribution over the key space that is uniform within each cell. below[i] is the
+// cumulative share of the cells before i.
 type density struct{ below [cells + 1]float64 }
 
-// newDensity makes a density whose cells are lognormal: skew is the standard
-// deviation of their logarithms, zero for an even one.
+// newDensity returns a density whose cell weights are log-normally distributed. skew is the
+// standard deviation of their logarithms, so 0 gives a uniform density.
 func newDensity(rng *rand.Rand, skew float64) *density {
 	d := &density{}
 	for i := range cells {
@@ -52,33 +53,33 @@ func newDensity(rng *rand.Rand, skew float64) *density {
 	return d
 }
 
-// upTo is the share that lies below a position, 0 to 1.
+// upTo returns the share of the distribution below a position, from 0 to 1.
 func (d *density) upTo(position uint64) float64 {
 	at := float64(position) / positions * cells
 	i := min(int(at), cells-1)
 	return d.below[i] + (d.below[i+1]-d.below[i])*(at-float64(i))
 }
 
-// Load is what the whole cluster has to do at one moment.
+// Load is the whole cluster's data size and write load at one time.
 type Load struct {
-	// Bytes are those of one copy of all data.
+	// Bytes is the size of one copy of all data.
 	Bytes float64
-	// Writes are those of a second. Share of them go to a hot spot of that Width
-	// around Centre, which are parts of the key space; the others are spread as the
-	// data is not.
+	// Writes is the total number of writes per second. The fraction Share of them goes to a hot
+	// spot with the given Centre and Width, both fractions of the key space. The rest follows a
+	// random density that is independent of the data's.
 	Writes, Share, Centre, Width float64
 }
 
-// hot is the share of the hot spot that lies below a position: logistic, so that it has
-// no edge.
+// hot returns the share of the hot spot's writes below a position. The distribution is logistic, so
+// the hot spot has no sharp edge.
 func (l Load) hot(position uint64) float64 {
 	at := func(x float64) float64 { return 1 / (1 + math.Exp(-(x-l.Centre)/l.Width*4)) }
 	low, high := at(0), at(1)
 	return (at(float64(position)/positions) - low) / (high - low)
 }
 
-// halve finds the position between two others where something has as much on its left
-// as on its right; ok is false if it is on one of them.
+// halve returns the median position between low and high of the cumulative distribution upTo. It
+// returns false if the median is one of the bounds, so that the range cannot be split.
 func halve(low, high uint64, upTo func(uint64) float64) (uint64, bool) {
 	want := (upTo(low) + upTo(high)) / 2
 	from, to := low, high

@@ -11,10 +11,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Spread is how something is spread over the members that run.
+// Spread is the minimum, mean and maximum of a quantity over the running members.
 type Spread struct{ Min, Mean, Max float64 }
 
-// spreadOf looks at the members that run and belong to the cluster.
+// spreadOf summarizes amounts, which has one entry per member. It includes only the members for
+// whose IDs counts returns true.
 func (w *World) spreadOf(amounts []float64, counts func(uint64) bool) Spread {
 	s := Spread{Min: math.Inf(1)}
 	n := 0.0
@@ -33,8 +34,7 @@ func (w *World) spreadOf(amounts []float64, counts func(uint64) bool) Spread {
 	return s
 }
 
-// Off is how far the member that is furthest from the mean is from it, as a share of
-// the mean.
+// Off returns the largest deviation from the mean, as a fraction of the mean.
 func (s Spread) Off() float64 {
 	if s.Mean == 0 {
 		return 0
@@ -46,31 +46,30 @@ func (s Spread) Off() float64 {
 type Sample struct {
 	At              time.Duration
 	Members, Shards int
-	// Replicas, Owners and Bytes are those of a member. Work is what the shards that
-	// it owns have to do: their Writes, and something for each.
+	// These fields are per member. Replicas and Bytes count all its replicas. Owners and Writes
+	// count the shards that it owns, and Work is Writes plus a fixed cost for each owned shard.
 	Replicas, Owners, Bytes, Writes, Work Spread
-	// Under are the shards that lack replicas on members that run, Headless those
-	// without owner.
+	// Under counts the shards with too few replicas on running members, and Headless the shards
+	// without an owner.
 	Under, Headless int
-	// UnderWay are changes of replicas.
+	// UnderWay counts the replica changes in progress.
 	UnderWay int
-	// Hottest and Largest are the writes and the bytes of one shard.
+	// Hottest is the highest write rate of any shard, and Largest is the size of the largest shard.
 	Hottest, Largest float64
-	// SequencerCPU is that of its member, MaxCPU the most of any; 0 to 1.
+	// SequencerCPU is the CPU utilization of the sequencer's member, and MaxCPU is the highest of
+	// any member. Both range from 0 to 1.
 	SequencerCPU, MaxCPU float64
-	// Strayed are the shards that the sequencer's member has a replica of and does not
-	// own.
+	// Strayed counts the shards that have a replica on the sequencer's member but another owner.
 	Strayed int
 	Counts  Counts
 }
 
-// idleShard is what a shard without writes counts, in writes per second, as in
-// package balance.
+// idleShard is the fixed cost of owning a shard, in writes per second, as in package balance.
 const idleShard = 10
 
 // sample measures the cluster.
 func (w *World) sample() {
-	v := w.look()
+	v := w.currentView()
 	n := len(w.members)
 	replicas, owners, writes, work, bytes := make([]float64, n), make([]float64, n), make([]float64, n), make([]float64, n), make([]float64, n)
 	s := Sample{At: w.now, Shards: v.Map.Len(), UnderWay: len(w.changes), Counts: w.counts}
@@ -119,16 +118,16 @@ func (w *World) sample() {
 	w.samples = append(w.samples, s)
 }
 
-// Cost is what the cluster's own business costs a member.
+// Cost is a member's overhead for managing the cluster.
 type Cost struct {
-	// Entries went through placement's log, EntryBytes in all: each member gets them.
+	// Entries and EntryBytes are the number and total size of the placement group's log entries.
+	// Every member receives all of them.
 	Entries, EntryBytes int
-	// StateBytes is the size of placement's state on each member.
+	// StateBytes is the size of the cluster state, which every member stores.
 	StateBytes int
-	// ReplicasMost are the replicas of the member that has the most.
+	// ReplicasMost is the highest number of replicas on any member.
 	ReplicasMost int
-	// ReportBytes is the size of the largest report of loads of one member, every
-	// five seconds.
+	// ReportBytes is the size of the largest load report. Each member sends one every 5 seconds.
 	ReportBytes int
 }
 
@@ -140,7 +139,7 @@ func (w *World) Cost() Cost {
 	for i := range reports {
 		reports[i] = &kvdpb.LoadReport{CpuMicros: 1 << 32, Cpus: 8, Incarnation: 1 << 60}
 	}
-	for _, d := range w.look().Map.Live() {
+	for _, d := range w.currentView().Map.Live() {
 		s := w.shard(d.Shard)
 		for _, r := range d.Replicas {
 			replicas[r.Member-1]++
@@ -157,11 +156,11 @@ func (w *World) Cost() Cost {
 	return c
 }
 
-// Most are the most often that any one shard was given a replica, split or handed
-// over.
+// Most holds the highest number of replica additions, splits and ownership transfers of any single
+// shard.
 type Most struct{ Added, Split, Handed int }
 
-// Most looks at all shards.
+// Most returns the maximum counts over all shards.
 func (w *World) Most() Most {
 	var m Most
 	for _, s := range w.shards {
@@ -170,7 +169,7 @@ func (w *World) Most() Most {
 	return m
 }
 
-// Rejections lists what placement refused, in words.
+// Rejections returns the number of commands that the placement group rejected, by reason.
 func (w *World) Rejections() map[string]int {
 	out := map[string]int{}
 	for _, r := range slices.Sorted(maps.Keys(w.rejected)) {
@@ -179,5 +178,5 @@ func (w *World) Rejections() map[string]int {
 	return out
 }
 
-// Samples are the measurements so far.
+// Samples returns the measurements taken so far.
 func (w *World) Samples() []Sample { return w.samples }

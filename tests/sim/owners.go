@@ -9,13 +9,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// split is a split that is under way.
+// split is a shard split in progress.
 type split struct {
-	parent, child *played
+	parent, child *simShard
 	ready         time.Duration
 }
 
-// voters lists the members whose replicas vote and stay.
+// voters appends the IDs of the members whose replicas vote and are not leaving.
 func voters(d *kvdpb.Descriptor, into []uint64) []uint64 {
 	for _, r := range d.Replicas {
 		if r.LastingVoter() {
@@ -25,17 +25,17 @@ func voters(d *kvdpb.Descriptor, into []uint64) []uint64 {
 	return into
 }
 
-// settleOwners has each shard be owned by who should own it.
+// settleOwners calls settleOwner for every shard.
 func (w *World) settleOwners() {
 	for _, s := range w.shards {
 		w.settleOwner(s)
 	}
 }
 
-// settleOwner has a shard be owned by who should own it, of those that can: whom it
-// prefers, the sequencer's member where owners follow it, who owns it. One that has
-// lost its owner gets a new one after an election.
-func (w *World) settleOwner(s *played) {
+// settleOwner updates a shard's owner after a change. A shard without quorum has no owner. If the
+// owner is down, an election starts. Otherwise ownership moves at once to the member that choose
+// returns.
+func (w *World) settleOwner(s *simShard) {
 	d := w.descriptor(s)
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
 		return
@@ -61,7 +61,9 @@ func (w *World) settleOwner(s *played) {
 	s.owner = w.choose(d, able, s.owner)
 }
 
-// choose picks an owner from those that are able.
+// choose picks an owner among the running voters in able. It tries the shard's preferred owner, the
+// sequencer's member if owners follow the sequencer, and the current owner (now), in that order.
+// Otherwise it picks at random.
 func (w *World) choose(d *kvdpb.Descriptor, able []uint64, now uint64) uint64 {
 	switch {
 	case slices.Contains(able, d.PreferredOwner):
@@ -74,9 +76,9 @@ func (w *World) choose(d *kvdpb.Descriptor, able []uint64, now uint64) uint64 {
 	return able[w.rng.IntN(len(able))]
 }
 
-// goOnOwners ends elections.
-func (w *World) goOnOwners() {
-	w.electing = slices.DeleteFunc(w.electing, func(s *played) bool {
+// advanceElections completes the elections that are due.
+func (w *World) advanceElections() {
+	w.electing = slices.DeleteFunc(w.electing, func(s *simShard) bool {
 		if s.electedAt == 0 {
 			return true
 		}
@@ -93,7 +95,7 @@ func (w *World) goOnOwners() {
 	})
 }
 
-// measure computes what each shard has to do, if that has changed.
+// measure recomputes each shard's size and write rate, and each member's CPU utilization.
 func (w *World) measure() {
 	w.load = w.cfg.Load(w.now)
 	for _, s := range w.shards {
@@ -113,7 +115,7 @@ func (w *World) measure() {
 	}
 }
 
-func (w *World) measureShard(s *played) {
+func (w *World) measureShard(s *simShard) {
 	l := w.load
 	s.bytes = l.Bytes * (w.data.upTo(s.high) - w.data.upTo(s.low))
 	s.writes = l.Writes * (1 - l.Share) * (w.heat.upTo(s.high) - w.heat.upTo(s.low))
@@ -122,15 +124,15 @@ func (w *World) measureShard(s *played) {
 	}
 }
 
-// writesUpTo is the share of the writes below a place.
+// writesUpTo returns the share of all writes that goes to keys below a position.
 func (w *World) writesUpTo(position uint64) float64 {
 	return (1-w.load.Share)*w.heat.upTo(position) + w.load.Share*w.load.hot(position)
 }
 
-// observe is what the sequencer's member gathers of the cluster.
+// observe builds the balancer's input, as the sequencer's member does from the load reports.
 func (w *World) observe() balance.Observation {
 	w.measure()
-	v := w.look()
+	v := w.currentView()
 	o := balance.Observation{Now: w.now, Sequencer: w.sequencer, Settings: clusterstate.BalanceSettings(v.Settings)}
 	for _, m := range v.Members {
 		o.Members = append(o.Members, balance.Member{ID: m.Id, Alive: w.alive(m.Id), CPU: min(w.cpu[m.Id-1], 1)})
@@ -160,7 +162,7 @@ func (w *World) observe() balance.Observation {
 	return o
 }
 
-// rebalance has the balancer look, and carries out what it decides.
+// rebalance runs the balancer once and carries out its decisions.
 func (w *World) rebalance() {
 	if !w.alive(w.sequencer) {
 		return
@@ -181,24 +183,24 @@ func (w *World) rebalance() {
 	}
 }
 
-// beginSplit reserves a child, whose seeds are made then.
-func (w *World) beginSplit(s *played, key []byte) {
+// beginSplit proposes a split. The child shard's seeds are ready after seedTime.
+func (w *World) beginSplit(s *simShard, key []byte) {
 	res := w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
 		BeginSplit: &kvdpb.BeginSplit{Parent: s.id, Generation: w.descriptor(s).Generation, Key: key}}})
 	if res.Rejection != kvdpb.PlacementResult_NONE {
 		return
 	}
 	at := position(key)
-	child := &played{id: res.Descriptor_.Shard, low: at, high: s.high}
+	child := &simShard{id: res.Descriptor_.Shard, low: at, high: s.high}
 	w.shards = append(w.shards, child)
 	w.splits = append(w.splits, &split{parent: s, child: child, ready: w.now + seedTime})
 	w.counts.Splits++
 	s.split++
 }
 
-// goOnSplits has the members that run confirm their seeds. The child lives from the
-// majority on; the split ends when all have.
-func (w *World) goOnSplits() {
+// advanceSplits lets the running members confirm their seeds. A child shard goes live once a
+// majority has confirmed, and the split is complete once all have.
+func (w *World) advanceSplits() {
 	w.splits = slices.DeleteFunc(w.splits, func(sp *split) bool {
 		if w.now < sp.ready {
 			return false

@@ -9,41 +9,43 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// change is a change of a shard's replicas that is under way.
+// change is a replica addition or removal in progress.
 type change struct {
-	shard   *played
+	shard   *simShard
 	replica uint64
-	// to is who gets a copy; zero for a replica that leaves.
+	// to is the member that receives the new replica, or 0 for a removal.
 	to uint64
-	// left is what is still to be copied, ready when the step can end at the earliest.
+	// left is the number of bytes still to copy, and ready is the earliest time at which the
+	// current step can finish.
 	left  float64
 	ready time.Duration
 }
 
-// schedule has the scheduler look, and begins what it decides.
+// schedule runs the scheduler once and starts the changes that it decides on.
 func (w *World) schedule() {
 	if !w.alive(w.sequencer) {
 		return
 	}
-	w.attend()
-	v := w.look()
-	if w.settledAt.version == v.Map.Version() && w.settledAt.attended == w.attended {
-		// It is pure: it would decide the same, which is nothing.
+	w.updateLiveness()
+	v := w.currentView()
+	if w.settledAt.version == v.Map.Version() && w.settledAt.livenessVersion == w.livenessVersion {
+		// The scheduler is a pure function, and it decided nothing for the same input.
 		return
 	}
 	after := clusterstate.RepairAfter(v.Settings)
-	commands := clusterstate.GiveUps(v, func(m uint64) bool { return w.away(m, lostAfter) })
-	commands = append(commands, scheduling.Schedule(v, w.alive, func(m uint64) bool { return w.away(m, after) })...)
+	commands := clusterstate.GiveUps(v, func(m uint64) bool { return w.downFor(m, lostAfter) })
+	commands = append(commands, scheduling.Schedule(v, w.alive, func(m uint64) bool { return w.downFor(m, after) })...)
 	for _, cmd := range commands {
 		w.begin(cmd)
 	}
 	if len(commands) == 0 {
-		w.settledAt.version, w.settledAt.attended = v.Map.Version(), w.attended
+		w.settledAt.version, w.settledAt.livenessVersion = v.Map.Version(), w.livenessVersion
 	}
 }
 
-// attend notes who has been away for long enough to matter since the last look.
-func (w *World) attend() {
+// updateLiveness increments livenessVersion for each member whose downtime has crossed lostAfter or
+// the repair delay, or that has returned, since the last call.
+func (w *World) updateLiveness() {
 	after := clusterstate.RepairAfter(w.view.Settings)
 	for i, long := range []time.Duration{lostAfter, after} {
 		for _, m := range w.members {
@@ -51,15 +53,16 @@ func (w *World) attend() {
 			for at >= len(w.lastGone) {
 				w.lastGone = append(w.lastGone, false)
 			}
-			if gone := w.away(m.id, long); gone != w.lastGone[at] {
+			if gone := w.downFor(m.id, long); gone != w.lastGone[at] {
 				w.lastGone[at] = gone
-				w.attended++
+				w.livenessVersion++
 			}
 		}
 	}
 }
 
-// begin applies what the scheduler decided, and plays what the shard's owner does.
+// begin applies a scheduler command, and starts simulating the replica change that the shard's
+// owner would carry out.
 func (w *World) begin(cmd *kvdpb.PlacementCommand) {
 	if w.apply(cmd).Rejection != kvdpb.PlacementResult_NONE {
 		return
@@ -89,33 +92,33 @@ func (w *World) begin(cmd *kvdpb.PlacementCommand) {
 	}
 }
 
-// progress goes on with what is under way.
+// progress advances all elections, splits and replica changes by one tick.
 func (w *World) progress() {
-	w.goOnOwners()
-	w.goOnSplits()
+	w.advanceElections()
+	w.advanceSplits()
 	receives, sends := make([]int, len(w.members)), make([]int, len(w.members))
 	for _, c := range w.changes {
-		if w.copies(c) {
+		if w.copying(c) {
 			receives[c.to-1]++
 			sends[c.shard.owner-1]++
 		}
 	}
 	w.changes = slices.DeleteFunc(w.changes, func(c *change) bool {
-		if w.copies(c) {
+		if w.copying(c) {
 			c.left -= w.cfg.Bandwidth / float64(max(receives[c.to-1], sends[c.shard.owner-1])) * tick.Seconds()
 		}
-		return w.goOn(c)
+		return w.advanceChange(c)
 	})
 }
 
-// copies tells whether a copy flows.
-func (w *World) copies(c *change) bool {
+// copying reports whether a change is currently transferring data.
+func (w *World) copying(c *change) bool {
 	return c.to != 0 && c.left > 0 && w.alive(c.to) && c.shard.owner != 0
 }
 
-// goOn takes the next step of a change, if its time has come; done tells that it was
-// the last one.
-func (w *World) goOn(c *change) (done bool) {
+// advanceChange takes the next step of a change if that step is due, and reports whether the change
+// is complete.
+func (w *World) advanceChange(c *change) (done bool) {
 	s := c.shard
 	if w.now < c.ready || c.left > 0 || s.owner == 0 || !w.alive(s.owner) {
 		return false

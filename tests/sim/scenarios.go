@@ -10,27 +10,29 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Scenario is a run that is told of.
+// Scenario is a simulation run that appears in the report.
 type Scenario struct {
-	// Name names its files, Title and Story its part of the page.
+	// Name is the prefix of the scenario's plot files. Title and Story are the heading and
+	// description of its section in the report.
 	Name, Title, Story string
 	Config             Config
 	Until              time.Duration
-	// Prepare plans what happens; errors are kept in the result.
+	// Prepare schedules the scenario's events. An event reports an error through failed, and Play
+	// returns the first one.
 	Prepare func(w *World, failed func(error))
-	// Marks are times to be marked.
+	// Marks are the events to label in the plots.
 	Marks []Mark
-	// Check tells what the run has to show, beside what every run has to.
+	// Check returns the scenario's own claims, which are added to those of every run.
 	Check func(Result) []Claim
 }
 
-// Mark is a time at which something happens.
+// Mark labels a time in a plot.
 type Mark struct {
 	At   time.Duration
 	What string
 }
 
-// Result is what a scenario showed.
+// Result holds the measurements of one scenario.
 type Result struct {
 	Scenario
 	Samples    []Sample
@@ -39,11 +41,11 @@ type Result struct {
 	Most       Most
 	Rejections map[string]int
 	Claims     []Claim
-	// Quiet is how long nothing had been decided at the end.
+	// Quiet is the time from the last decision to the end of the run.
 	Quiet time.Duration
 }
 
-// Play plays a scenario.
+// Play runs a scenario and evaluates its claims.
 func Play(s Scenario) (Result, error) {
 	w, err := New(s.Config)
 	if err != nil {
@@ -58,11 +60,11 @@ func Play(s Scenario) (Result, error) {
 	w.Run(s.Until)
 	r := Result{Scenario: s, Samples: w.samples, Counts: w.counts, Cost: w.Cost(), Most: w.Most(), Rejections: w.Rejections(),
 		Quiet: s.Until - w.counts.LastDecision}
-	r.Claims = append(common(r), s.Check(r)...)
+	r.Claims = append(commonClaims(r), s.Check(r)...)
 	return r, failed
 }
 
-// Last is the last sample.
+// Last returns the last sample.
 func (r Result) Last() Sample { return r.Samples[len(r.Samples)-1] }
 
 const (
@@ -70,7 +72,8 @@ const (
 	gib = 1 << 30
 )
 
-// Scenarios are the runs of the report, at full size or at one that a test can play.
+// Scenarios returns the report's scenarios, at full size or at a size that is small enough for
+// tests.
 func Scenarios(seed uint64, full bool) []Scenario {
 	return []Scenario{growing(seed, full), losing(seed, full), joining(seed, full), heated(seed, full), following(seed, full)}
 }
@@ -82,7 +85,7 @@ func pick[T any](full bool, large, small T) T {
 	return small
 }
 
-// growing is one shard on three members that becomes a cluster.
+// growing starts with one shard on three members, and adds data and members.
 func growing(seed uint64, full bool) Scenario {
 	members, bytes, hours := pick(full, 30, 6), pick(full, 1024.0*gib, 24.0*gib), pick(full, 150*time.Minute, 40*time.Minute)
 	s := Scenario{
@@ -122,7 +125,7 @@ func growing(seed uint64, full bool) Scenario {
 	return s
 }
 
-// losing is a large cluster that loses members, for a while and for ever.
+// losing is a large cluster whose members fail, temporarily and permanently.
 func losing(seed uint64, full bool) Scenario {
 	members, shards := pick(full, 200, 12), pick(full, 100_000, 240)
 	const (
@@ -188,7 +191,7 @@ func losing(seed uint64, full bool) Scenario {
 	}
 }
 
-// joining is a large cluster that members join.
+// joining is a large cluster that several members join at once.
 func joining(seed uint64, full bool) Scenario {
 	members, shards, join := pick(full, 100, 12), pick(full, 20_000, 240), pick(full, 10, 2)
 	return Scenario{
@@ -224,7 +227,7 @@ func joining(seed uint64, full bool) Scenario {
 	}
 }
 
-// heated is a large cluster with a skewed load and a hot spot that wanders.
+// heated is a large cluster with a skewed load and a moving hot spot.
 func heated(seed uint64, full bool) Scenario {
 	members, shards := pick(full, 200, 12), pick(full, 100_000, 240)
 	every := 25 * time.Minute
@@ -262,8 +265,8 @@ func heated(seed uint64, full bool) Scenario {
 	}
 }
 
-// following is a small cluster whose owners live with the sequencer, until its CPUs
-// do not suffice.
+// following is a small cluster in which the sequencer's member owns the shards until its CPU is
+// overloaded.
 func following(seed uint64, full bool) Scenario {
 	shards := pick(full, 1_000, 60)
 	return Scenario{
@@ -274,7 +277,7 @@ func following(seed uint64, full bool) Scenario {
 			WriteCPU: 1.0 / 50_000,
 			Settings: &kvdpb.ClusterSettings{MaxTransfersPerMinute: proto.Uint32(pick(full, uint32(120), 12))},
 			Load: func(at time.Duration) Load {
-				// It rises and falls within four hours.
+				// The load rises and falls with a period of four hours.
 				day := 0.5 - 0.5*math.Cos(2*math.Pi*at.Minutes()/240)
 				return Load{Bytes: float64(shards) * 32 * mib, Writes: 5_000 + 75_000*day}
 			}},
@@ -296,12 +299,11 @@ func following(seed uint64, full bool) Scenario {
 	}
 }
 
-// SequencerMembers is how many members ask the sequencer, SequencerSteps what they
-// want.
+// SequencerMembers is the number of members in the report's sequencer simulation.
 const SequencerMembers = 200
 
-// SequencerSteps are the steps of the report, at full size or at one that a test can
-// play.
+// SequencerSteps returns the load steps of the sequencer simulation, at full size or at a size that
+// is small enough for tests.
 func SequencerSteps(full bool) []Step {
 	long := pick(full, 10*time.Second, 6*time.Second)
 	steps := []Step{{long, 0}, {long, 200}, {long, 20_000}}

@@ -16,16 +16,18 @@ import (
 
 var tenantCount = flag.Int("tenants", 500, "how many tenants there are; make test-long has 5,000")
 
-// seated is hosts with tenants. The plans are real; what tenants do about them is played.
-type seated struct {
+// tenantCluster is a set of hosts with tenants. The real placement code (package seating) makes the
+// decisions, and the tenants' membership changes are simulated.
+type tenantCluster struct {
 	rng     *rand.Rand
 	hosts   []seating.Host
 	tenants []*kvdpb.Tenant
 	moves   int
 }
 
-// settle plays until nothing happens any more, and holds each tenant to a majority on the way.
-func (s *seated) settle(t *testing.T) {
+// settle runs until no more changes are planned or in progress. It checks that every tenant keeps
+// its quorum meanwhile.
+func (s *tenantCluster) settle(t *testing.T) {
 	for round, busy := 0, true; busy; round++ {
 		require.Less(t, round, 2000, "it does not come to rest")
 		next := seating.New(s.hosts, s.tenants).Decide(true)
@@ -39,8 +41,9 @@ func (s *seated) settle(t *testing.T) {
 	}
 }
 
-// step has a tenant take a seat in or out, sooner or later, and tells whether it has one to.
-func (s *seated) step(t *testing.T, one *kvdpb.Tenant) bool {
+// step completes a tenant's pending member addition or removal with a probability of 3/4. It
+// reports whether the tenant had such a change pending.
+func (s *tenantCluster) step(t *testing.T, one *kvdpb.Tenant) bool {
 	for _, change := range [][2]kvdpb.Seat_State{{kvdpb.Seat_JOINING, kvdpb.Seat_SEATED}, {kvdpb.Seat_LEAVING, kvdpb.Seat_GONE}} {
 		i := slices.IndexFunc(one.Seats, func(seat *kvdpb.Seat) bool { return seat.State == change[0] })
 		if i < 0 {
@@ -65,8 +68,9 @@ func (s *seated) step(t *testing.T, one *kvdpb.Tenant) bool {
 	return false
 }
 
-// check looks at zones and evenness.
-func (s *seated) check(t *testing.T) {
+// check verifies that each tenant's members are in different zones, and that the hosts are evenly
+// loaded.
+func (s *tenantCluster) check(t *testing.T) {
 	zones, load := map[uint64]string{}, map[uint64]int{}
 	for _, h := range s.hosts {
 		zones[h.ID], load[h.ID] = h.Zone, 0
@@ -81,7 +85,7 @@ func (s *seated) check(t *testing.T) {
 			t.Fatalf("tenant %d lies in the zones %v", one.Number, in)
 		}
 	}
-	// With three zones a seat can only move within its own.
+	// With three zones, a tenant member can only move within its zone, so compare hosts per zone.
 	byZone := map[string][]int{}
 	for host, seats := range load {
 		byZone[zones[host]] = append(byZone[zones[host]], seats)
@@ -91,12 +95,12 @@ func (s *seated) check(t *testing.T) {
 	}
 }
 
-// TestSeatsOutliveAllHosts: tenants on 12 hosts in three zones, which are replaced one after
-// the other. Every second one is lost before its successor comes.
-func TestSeatsOutliveAllHosts(t *testing.T) {
+// TestSeatsSurviveReplacingAllHosts replaces 12 hosts in three zones one at a time, and checks the
+// placement of the tenant members (seats). Every second host fails before its replacement joins.
+func TestSeatsSurviveReplacingAllHosts(t *testing.T) {
 	const hosts = 12
 	tenants := *tenantCount
-	s := &seated{rng: rand.New(rand.NewPCG(1, 1))}
+	s := &tenantCluster{rng: rand.New(rand.NewPCG(1, 1))}
 	for i := range hosts {
 		s.hosts = append(s.hosts, seating.Host{ID: uint64(i) + 1, Zone: fmt.Sprint("z", i%3), Alive: true})
 	}

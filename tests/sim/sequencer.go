@@ -14,61 +14,63 @@ import (
 )
 
 const (
-	// hop is how long a message takes to another member, with a tail of hopTail on
-	// the average.
+	// hop is the minimum one-way latency between members. hopTail is the mean of an exponentially
+	// distributed extra delay.
 	hop     = 250 * time.Microsecond
 	hopTail = 50 * time.Microsecond
-	// readIndexTime and entryTime are how long raft takes for a ReadIndex and for an
-	// entry on disk.
+	// readIndexTime is the latency of a Raft ReadIndex, and entryTime that of committing a log
+	// entry.
 	readIndexTime = time.Millisecond
 	entryTime     = 3 * time.Millisecond
 )
 
-// Step is a time during which the cluster wants so many revisions per second, half
-// of them to be allotted and half to be told.
+// Step is a period with a constant load of Rate sequencer requests per second in the whole cluster.
+// Half of the requests allocate a revision, and half read the current one.
 type Step struct {
 	For  time.Duration
 	Rate float64
 }
 
-// StepResult is what a step showed. Rates are per second.
+// StepResult holds the measurements of one step. Rates are per second.
 type StepResult struct {
 	Step
-	// Messages are those of one member, Wishes how many one of them carried.
+	// Messages is the message rate of one member, and Wishes is the mean number of requests that
+	// are batched in a message.
 	Messages, Wishes float64
-	// Windows and Renewals are entries and ReadIndexes of the placement group.
+	// Windows is the rate of placement log entries that move the revision window. Renewals is the
+	// rate of ReadIndex calls that renew the sequencer's lease.
 	Windows, Renewals float64
 	// Parked is the share of the messages that had to wait at the sequencer.
 	Parked float64
-	// P50, P99 and Max are how long callers waited.
+	// P50, P99 and Max are request latencies.
 	P50, P99, Max time.Duration
-	// Skipped is the most that a crash of the sequencer would have skipped; in
-	// seconds of the step's use, SkippedTime.
+	// Skipped is the most revisions that a crash of the sequencer would have skipped. SkippedTime
+	// is the same in seconds at the step's allocation rate.
 	Skipped     int64
 	SkippedTime float64
-	// Bytes are those of an ask and its answer.
+	// Bytes is the mean size of a message plus its response.
 	Bytes float64
 }
 
-// WindowSample is a look at the window.
+// WindowSample is one measurement of the sequencer's revision window.
 type WindowSample struct {
 	At   time.Duration
 	Rate float64
-	// Left is what a crash would skip.
+	// Left is the number of unused revisions in the window, which a crash would skip.
 	Left int64
 }
 
-// asker is one member as the sequencer sees it.
-type asker struct {
+// requester is a member that sends requests to the sequencer, one message at a time.
+type requester struct {
 	number uint64
-	// flying: a message is on its way, since sent. before is how long the one before
-	// it was on its way, for callers that came meanwhile.
-	flying bool
-	sent   time.Duration
-	before time.Duration
-	// drawn tells arrivals apart that were drawn for another rate.
-	drawn int
-	wants int64
+	// inFlight is set while the message sent at time sent has no response. before is the round-trip
+	// time of the previous message, during which this message's requests were queued.
+	inFlight bool
+	sent     time.Duration
+	before   time.Duration
+	// generation invalidates the arrivals that were scheduled earlier, possibly for another rate.
+	generation int
+	wants      int64
 }
 
 type kind uint8
@@ -82,62 +84,63 @@ const (
 	relook
 )
 
-// happening is something that happens at a time.
-type happening struct {
-	at     time.Duration
-	order  int
-	kind   kind
-	member int
-	number uint64
-	drawn  int
-	end    func(bool) bool
-	cmd    *kvdpb.PlacementCommand
+// sequencerEvent is an entry in the simulation's event queue.
+type sequencerEvent struct {
+	at         time.Duration
+	order      int
+	kind       kind
+	member     int
+	number     uint64
+	generation int
+	end        func(bool) bool
+	cmd        *kvdpb.PlacementCommand
 }
 
-type calendar []happening
+type eventQueue []sequencerEvent
 
-func (c calendar) Len() int { return len(c) }
-func (c calendar) Less(i, j int) bool {
+func (c eventQueue) Len() int { return len(c) }
+func (c eventQueue) Less(i, j int) bool {
 	return c[i].at < c[j].at || c[i].at == c[j].at && c[i].order < c[j].order
 }
-func (c calendar) Swap(i, j int) { c[i], c[j] = c[j], c[i] }
-func (c *calendar) Push(x any)   { *c = append(*c, x.(happening)) }
-func (c *calendar) Pop() any {
+func (c eventQueue) Swap(i, j int) { c[i], c[j] = c[j], c[i] }
+func (c *eventQueue) Push(x any)   { *c = append(*c, x.(sequencerEvent)) }
+func (c *eventQueue) Pop() any {
 	last := (*c)[len(*c)-1]
 	*c = (*c)[:len(*c)-1]
 	return last
 }
 
-// Sequencer is a sequencer with the members that ask it, in virtual time.
+// Sequencer simulates the sequencer and the members that query it, in virtual time.
 type Sequencer struct {
-	rng      *rand.Rand
-	now      time.Duration
-	calendar calendar
-	order    int
-	core     *sequencer.SequencerCore
-	state    *clusterstate.State
-	view     *clusterstate.View
-	index    uint64
-	askers   []asker
-	rate     float64
+	rng        *rand.Rand
+	now        time.Duration
+	eventQueue eventQueue
+	order      int
+	core       *sequencer.SequencerCore
+	state      *clusterstate.State
+	view       *clusterstate.View
+	index      uint64
+	requesters []requester
+	rate       float64
 
 	wantsRenewal, renewing, wantsExtension, extending bool
 	relookAt                                          time.Duration
 
 	waits    []time.Duration
-	wishes   int64
+	requests int64
 	messages int64
 	failed   error
 
 	Windows []WindowSample
 }
 
-// NewSequencer makes one with so many members, the first of which it runs on.
+// NewSequencer returns a simulation with the given number of members. The sequencer runs on the
+// first.
 func NewSequencer(seed uint64, members int) (*Sequencer, error) {
-	s := &Sequencer{rng: rand.New(rand.NewPCG(seed, 1)), state: clusterstate.NewState(), askers: make([]asker, members)}
+	s := &Sequencer{rng: rand.New(rand.NewPCG(seed, 1)), state: clusterstate.NewState(), requesters: make([]requester, members)}
 	in := &kvdpb.PlacementInit{ClusterId: 1}
 	for i := range members {
-		in.Members = append(in.Members, described(uint64(i)+1, 0))
+		in.Members = append(in.Members, memberRecord(uint64(i)+1, 0))
 	}
 	in.Shards = []*kvdpb.Descriptor{{Shard: clusterstate.FirstShard, Start: encodedKey(0), End: encodedKey(positions), Generation: 1,
 		Replicas: []*kvdpb.Replica{{Member: 1, Replica: 1}}}}
@@ -166,17 +169,17 @@ func (s *Sequencer) apply(cmd *kvdpb.PlacementCommand) {
 	s.core.Observe(s.view)
 }
 
-func (s *Sequencer) plan(after time.Duration, h happening) {
+func (s *Sequencer) plan(after time.Duration, h sequencerEvent) {
 	s.order++
 	h.at, h.order = s.now+after, s.order
-	heap.Push(&s.calendar, h)
+	heap.Push(&s.eventQueue, h)
 }
 
 func (s *Sequencer) exponential(mean time.Duration) time.Duration {
 	return time.Duration(s.rng.ExpFloat64() * float64(mean))
 }
 
-// poisson draws how many wishes come in a time.
+// poisson draws a number of requests from a Poisson distribution with the given mean.
 func (s *Sequencer) poisson(mean float64) int64 {
 	if mean > 50 {
 		return max(int64(math.Round(mean+math.Sqrt(mean)*s.rng.NormFloat64())), 0)
@@ -189,35 +192,36 @@ func (s *Sequencer) poisson(mean float64) int64 {
 	return n
 }
 
-// expect draws when the next wish of a member comes that has none.
-func (s *Sequencer) expect(member int) {
-	a := &s.askers[member]
-	a.drawn++
+// scheduleArrival schedules the next request of an idle member.
+func (s *Sequencer) scheduleArrival(member int) {
+	a := &s.requesters[member]
+	a.generation++
 	if s.rate > 0 {
-		s.plan(s.exponential(time.Duration(float64(len(s.askers))/s.rate*float64(time.Second))), happening{kind: arrives, member: member, drawn: a.drawn})
+		s.plan(s.exponential(time.Duration(float64(len(s.requesters))/s.rate*float64(time.Second))),
+			sequencerEvent{kind: arrives, member: member, generation: a.generation})
 	}
 }
 
-// ask sends a message for so many wishes.
-func (s *Sequencer) ask(member int, wishes int64) {
-	a := &s.askers[member]
+// ask sends one message that carries the given number of requests.
+func (s *Sequencer) ask(member int, requests int64) {
+	a := &s.requesters[member]
 	allot := int64(0)
-	for range min(wishes, 64) {
+	for range min(requests, 64) {
 		allot += int64(s.rng.IntN(2))
 	}
-	allot += max(wishes-64, 0) / 2
-	s.wishes += wishes
+	allot += max(requests-64, 0) / 2
+	s.requests += requests
 	s.messages++
 	a.number++
-	a.flying, a.sent, a.wants = true, s.now, allot
+	a.inFlight, a.sent, a.wants = true, s.now, allot
 	if member == 0 {
-		s.plan(0, happening{kind: asked, member: member, number: a.number})
+		s.plan(0, sequencerEvent{kind: asked, member: member, number: a.number})
 		return
 	}
-	s.plan(hop+s.exponential(hopTail), happening{kind: asked, member: member, number: a.number})
+	s.plan(hop+s.exponential(hopTail), sequencerEvent{kind: asked, member: member, number: a.number})
 }
 
-// reply takes an answer of the core.
+// reply schedules the delivery of a response from the sequencer core.
 func (s *Sequencer) reply(member, number uint64, _ int64, allotted bool) {
 	if !allotted && s.failed == nil {
 		s.failed = fmt.Errorf("a message of member %d was refused", member)
@@ -226,10 +230,10 @@ func (s *Sequencer) reply(member, number uint64, _ int64, allotted bool) {
 	if member == 1 {
 		after = 0
 	}
-	s.plan(after, happening{kind: answered, member: int(member) - 1, number: number})
+	s.plan(after, sequencerEvent{kind: answered, member: int(member) - 1, number: number})
 }
 
-// Run plays steps, and tells what each showed.
+// Run simulates the steps in order, and returns the result of each.
 func (s *Sequencer) Run(steps []Step) ([]StepResult, error) {
 	var results []StepResult
 	for _, step := range steps {
@@ -243,38 +247,38 @@ func (s *Sequencer) Run(steps []Step) ([]StepResult, error) {
 
 func (s *Sequencer) step(step Step) StepResult {
 	s.rate = step.Rate
-	for i := range s.askers {
-		if !s.askers[i].flying {
-			s.expect(i)
+	for i := range s.requesters {
+		if !s.requesters[i].inFlight {
+			s.scheduleArrival(i)
 		}
 	}
 	began, until := s.now, s.now+step.For
-	s.waits, s.wishes, s.messages = s.waits[:0], 0, 0
+	s.waits, s.requests, s.messages = s.waits[:0], 0, 0
 	stats := &s.core.Stats
 	windows, renewals, parked := stats.Windows.Load(), stats.Renewals.Load(), stats.Parked.Load()
 	bytes := s.core.AskBytes + s.core.AnswerBytes
 	r := StepResult{Step: step}
 	next := began
-	for len(s.calendar) > 0 && s.calendar[0].at <= until && s.failed == nil {
-		for ; next <= s.calendar[0].at; next += 50 * time.Millisecond {
+	for len(s.eventQueue) > 0 && s.eventQueue[0].at <= until && s.failed == nil {
+		for ; next <= s.eventQueue[0].at; next += 50 * time.Millisecond {
 			left := s.left()
 			s.Windows = append(s.Windows, WindowSample{At: next, Rate: step.Rate, Left: left})
-			// What the step before left is its own.
+			// Skip the start of the step, when the window still has the previous step's size.
 			if next >= began+2*sequencer.WindowIdle {
 				r.Skipped = max(r.Skipped, left)
 			}
 		}
-		h := heap.Pop(&s.calendar).(happening)
+		h := heap.Pop(&s.eventQueue).(sequencerEvent)
 		s.now = h.at
-		s.happen(h)
+		s.handle(h)
 		s.drive()
 	}
 	s.now = until
 	seconds := step.For.Seconds()
-	r.Messages = float64(s.messages) / seconds / float64(len(s.askers))
+	r.Messages = float64(s.messages) / seconds / float64(len(s.requesters))
 	r.Windows, r.Renewals = float64(stats.Windows.Load()-windows)/seconds, float64(stats.Renewals.Load()-renewals)/seconds
 	if s.messages > 0 {
-		r.Wishes = float64(s.wishes) / float64(s.messages)
+		r.Wishes = float64(s.requests) / float64(s.messages)
 		r.Parked = float64(stats.Parked.Load()-parked) / float64(s.messages)
 		r.Bytes = float64(s.core.AskBytes+s.core.AnswerBytes-bytes) / float64(s.messages)
 	}
@@ -288,30 +292,30 @@ func (s *Sequencer) step(step Step) StepResult {
 	return r
 }
 
-// left is how many revisions a crash would skip now.
+// left returns the number of revisions that a crash would skip now.
 func (s *Sequencer) left() int64 {
 	next, _ := s.core.Next()
 	return s.view.WindowEnd - next
 }
 
-// Remembered is how many members' last answers the sequencer keeps.
+// Remembered returns the number of members whose last response the sequencer keeps.
 func (s *Sequencer) Remembered() int {
 	_, n := s.core.Next()
 	return n
 }
 
-func (s *Sequencer) happen(h happening) {
-	a := &s.askers[h.member]
+func (s *Sequencer) handle(h sequencerEvent) {
+	a := &s.requesters[h.member]
 	switch h.kind {
 	case arrives:
-		if !a.flying && h.drawn == a.drawn {
+		if !a.inFlight && h.generation == a.generation {
 			a.before = 0
 			s.ask(h.member, 1)
 		}
 	case asked:
 		if h.member == 0 {
 			if _, ok := s.core.Try(a.wants); ok {
-				s.plan(0, happening{kind: answered, number: h.number})
+				s.plan(0, sequencerEvent{kind: answered, number: h.number})
 				return
 			}
 		}
@@ -319,18 +323,18 @@ func (s *Sequencer) happen(h happening) {
 			s.failed = err
 		}
 	case answered:
-		if !a.flying || h.number != a.number {
+		if !a.inFlight || h.number != a.number {
 			return
 		}
 		flight := s.now - a.sent
-		// One of the callers, who came at any time while the message before it was on
-		// its way.
+		// Sample the latency of one request of the batch. It arrived at a random time while the
+		// previous message was in flight.
 		s.waits = append(s.waits, flight+time.Duration(s.rng.Float64()*float64(a.before)))
-		a.flying, a.before = false, flight
-		if more := s.poisson(s.rate / float64(len(s.askers)) * flight.Seconds()); more > 0 {
+		a.inFlight, a.before = false, flight
+		if more := s.poisson(s.rate / float64(len(s.requesters)) * flight.Seconds()); more > 0 {
 			s.ask(h.member, more)
 		} else {
-			s.expect(h.member)
+			s.scheduleArrival(h.member)
 		}
 	case renewed:
 		s.renewing = h.end(true)
@@ -354,7 +358,7 @@ func (s *Sequencer) happen(h happening) {
 		cmd, ok, watchful := s.core.Retreat()
 		if ok {
 			s.extending = true
-			s.plan(entryTime, happening{kind: extended, cmd: cmd})
+			s.plan(entryTime, sequencerEvent{kind: extended, cmd: cmd})
 		} else if watchful {
 			s.lookLater()
 		}
@@ -363,10 +367,10 @@ func (s *Sequencer) happen(h happening) {
 
 func (s *Sequencer) lookLater() {
 	s.relookAt = s.now + sequencer.WindowIdle
-	s.plan(sequencer.WindowIdle, happening{kind: relook})
+	s.plan(sequencer.WindowIdle, sequencerEvent{kind: relook})
 }
 
-// drive does what the core asked for.
+// drive starts the lease renewal or window extension that the core has requested.
 func (s *Sequencer) drive() {
 	if s.wantsRenewal && !s.renewing {
 		s.wantsRenewal = false
@@ -382,7 +386,7 @@ func (s *Sequencer) renew() {
 	end, ok := s.core.Renewal()
 	s.renewing = ok
 	if ok {
-		s.plan(readIndexTime, happening{kind: renewed, end: end})
+		s.plan(readIndexTime, sequencerEvent{kind: renewed, end: end})
 	}
 }
 
@@ -390,6 +394,6 @@ func (s *Sequencer) extend() {
 	cmd, ok := s.core.Extension()
 	s.extending = ok
 	if ok {
-		s.plan(entryTime, happening{kind: extended, cmd: cmd})
+		s.plan(entryTime, sequencerEvent{kind: extended, cmd: cmd})
 	}
 }

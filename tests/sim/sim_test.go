@@ -11,7 +11,7 @@ import (
 
 const seed = 1
 
-// TestScenarios plays each scenario of the report in its short form.
+// TestScenarios runs the short version of each scenario, and checks its claims.
 func TestScenarios(t *testing.T) {
 	for _, s := range Scenarios(seed, false) {
 		t.Run(s.Name, func(t *testing.T) {
@@ -27,8 +27,8 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestSeedsGiveTheSameRun compares every sample of two runs.
-func TestSeedsGiveTheSameRun(t *testing.T) {
+// TestSameSeedGivesTheSameRun compares every sample of two runs.
+func TestSameSeedGivesTheSameRun(t *testing.T) {
 	play := func(seed uint64) Result {
 		r, err := Play(losing(seed, false))
 		require.NoError(t, err)
@@ -39,7 +39,7 @@ func TestSeedsGiveTheSameRun(t *testing.T) {
 	require.NotEqual(t, first.Samples, play(seed+1).Samples)
 }
 
-// TestSequencer has 50 members ask the sequencer.
+// TestSequencer checks the sequencer's message rate, latency and window size with 50 members.
 func TestSequencer(t *testing.T) {
 	s, err := NewSequencer(seed, 50)
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func TestSequencer(t *testing.T) {
 	require.NoError(t, err)
 	for i, r := range results {
 		t.Logf("%+v", r)
-		// Half of the wishes want a revision. An idle cluster may skip 128.
+		// Half of the requests allocate a revision. An idle cluster may skip 128 revisions.
 		require.LessOrEqual(t, float64(r.Skipped), max(128, steps[i].Rate/2), "a crash skips no more than a second uses")
 		if steps[i].Rate >= 20_000 {
 			// Members send one message at a time, which takes half a millisecond.
@@ -61,9 +61,9 @@ func TestSequencer(t *testing.T) {
 	require.LessOrEqual(t, s.Remembered(), 50)
 }
 
-// TestFlappingIsFound has the checks look at a cluster that never settles, so that
-// they cannot hold whatever happens.
-func TestFlappingIsFound(t *testing.T) {
+// TestChecksDetectAnUnhealthyCluster makes sure that the checks can fail. It stops one run in the
+// middle of a repair, and takes quorum away from some shards in another.
+func TestChecksDetectAnUnhealthyCluster(t *testing.T) {
 	s := losing(seed, false)
 	s.Until = 12 * time.Minute
 	r, err := Play(s)

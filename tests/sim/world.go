@@ -16,67 +16,67 @@ import (
 )
 
 const (
-	// tick is how often the scheduler looks, and the step of the virtual time.
+	// tick is the step of virtual time. The scheduler runs once per tick.
 	tick = 500 * time.Millisecond
-	// lookEvery is how often the balancer looks, as in package server.
-	lookEvery = 5 * time.Second
-	// lostAfter is how long a member is gone until what it is being given is given up,
+	// balanceInterval is how often the balancer runs, as in package server.
+	balanceInterval = 5 * time.Second
+	// lostAfter is how long a member must be down before the replica additions to it are canceled,
 	// as in package placement.
 	lostAfter = time.Minute
-	// electionTime is how long a group is without owner after its owner was lost.
+	// electionTime is how long a shard has no owner after its owner fails.
 	electionTime = time.Second
-	// stepTime is how long a step of a change takes beside the copy: an entry of the
-	// shard, a change of raft's members, an entry of placement.
+	// stepTime is the duration of one step of a replica change, excluding the copy. It covers a
+	// shard log entry, a Raft membership change and a placement log entry.
 	stepTime = time.Second
-	// seedTime is how long a member takes to make the seed of a child.
+	// seedTime is how long a member takes to create the initial data (the seed) of a child shard in
+	// a split.
 	seedTime = 2 * time.Second
 )
 
-// Config is a cluster, and what is done with it.
+// Config describes a simulated cluster and its load.
 type Config struct {
 	Seed            uint64
 	Members, Shards int
-	// Zones is how many zones the members lie in, by turns; 0 for none.
+	// Zones is the number of zones, to which members are assigned round-robin. 0 means no zones.
 	Zones    int
 	Settings *kvdpb.ClusterSettings
-	// Load is what there is to do at a time.
+	// Load returns the load at a given time.
 	Load func(at time.Duration) Load
-	// Skew is that of the writes and of the data; see newDensity.
+	// Skew is the skew of both the writes and the data over the key space; see newDensity.
 	Skew float64
-	// Bandwidth is what a member sends and receives at most, each, in bytes per
-	// second.
+	// Bandwidth limits each member's sending and, separately, its receiving, in bytes per second.
 	Bandwidth float64
-	// Noise is the error of a measured rate of writes, as a share of it.
+	// Noise is the relative standard deviation of measured write rates.
 	Noise float64
-	// WriteCPU is the part of a member's CPUs that a write per second takes of its
-	// owner. Each of the others' replicas takes a third of it.
+	// WriteCPU is the fraction of the owner's CPU that one write per second uses. Each other
+	// replica uses a third as much.
 	WriteCPU float64
 	// Sample is how often the cluster is measured.
 	Sample time.Duration
 }
 
-// member is one played member.
+// member is one simulated member. since is the time at which it last started or stopped.
 type member struct {
 	id    uint64
 	up    bool
 	since time.Duration
 }
 
-// played is what is known of a shard beside its descriptor.
-type played struct {
+// simShard holds the simulated state of a shard that is not in its descriptor.
+type simShard struct {
 	id    uint64
 	low   uint64
 	high  uint64
 	owner uint64
-	// electedAt is when it gets a new owner; zero if it has one, or cannot.
+	// electedAt is the time at which the current election ends, or 0 if none is in progress.
 	electedAt time.Duration
 	bytes     float64
 	writes    float64
-	// added, split and handed count what was done with it.
+	// added, split and handed count the shard's replica additions, splits and ownership transfers.
 	added, split, handed int
 }
 
-// event is something that happens to the cluster.
+// event is an action that a scenario has scheduled.
 type event struct {
 	at time.Duration
 	do func(*World)
@@ -90,30 +90,30 @@ type World struct {
 	state *clusterstate.State
 	view  *clusterstate.View
 	index uint64
-	// entries and entryBytes count what went through placement's log.
+	// entries and entryBytes are the number and total size of the placement group's log entries.
 	entries    int
 	entryBytes int
-	// rejected counts what placement refused, by its reason.
+	// rejected counts the commands that the placement group rejected, by reason.
 	rejected map[kvdpb.PlacementResult_Rejection]int
 
 	members   []*member
-	shards    []*played
+	shards    []*simShard
 	sequencer uint64
 	balancer  *balance.Balancer
 	changes   []*change
 	splits    []*split
-	electing  []*played
+	electing  []*simShard
 	events    []event
 
 	data, heat *density
 	load       Load
 
-	// attended counts changes of who is there, or away for long; settledAt is what
-	// the scheduler had nothing to do about.
-	attended  int
-	settledAt struct {
-		attended int
-		version  uint64
+	// livenessVersion increases whenever membership or liveness changes in a way that matters to
+	// the scheduler. settledAt is the last input for which the scheduler decided nothing.
+	livenessVersion int
+	settledAt       struct {
+		livenessVersion int
+		version         uint64
 	}
 	lastGone []bool
 
@@ -122,22 +122,22 @@ type World struct {
 	cpu     []float64
 }
 
-// Counts are what was begun since the beginning.
+// Counts holds the number of operations started during the run.
 type Counts struct {
-	// Moves are replicas that moved between living members, Repairs those that were
-	// made anew, Removals those that were taken out.
+	// Moves counts the replicas moved away from running members, Repairs the other added replicas,
+	// and Removals the removed ones.
 	Moves, Repairs, Removals int
 	Splits, Transfers        int
-	// Elections are owners that were lost.
+	// Elections counts the elections after an owner failed.
 	Elections int
-	// Copied is in bytes.
+	// Copied is the total size of the copied replicas, in bytes.
 	Copied float64
-	// LastDecision is when the last of them was begun.
+	// LastDecision is the time of the scheduler's or the balancer's most recent decision.
 	LastDecision time.Duration
 }
 
-// New makes a cluster whose replicas are dealt evenly and whose shards cut the key
-// space evenly. Its owners are those of the first replicas.
+// New returns a cluster with equally wide shards whose replicas are spread evenly over the members.
+// Each shard starts with its first replica as the owner.
 func New(cfg Config) (*World, error) {
 	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0)), state: clusterstate.NewState(), sequencer: 1,
 		balancer: balance.New(), rejected: map[kvdpb.PlacementResult_Rejection]int{}}
@@ -145,11 +145,11 @@ func New(cfg Config) (*World, error) {
 	in := &kvdpb.PlacementInit{ClusterId: 1}
 	for i := range cfg.Members {
 		w.addMember()
-		in.Members = append(in.Members, described(uint64(i)+1, cfg.Zones))
+		in.Members = append(in.Members, memberRecord(uint64(i)+1, cfg.Zones))
 	}
 	deal := w.dealer()
 	for i := range uint64(cfg.Shards) {
-		s := &played{id: clusterstate.FirstShard + i, low: i * (positions / uint64(cfg.Shards)), high: (i + 1) * (positions / uint64(cfg.Shards))}
+		s := &simShard{id: clusterstate.FirstShard + i, low: i * (positions / uint64(cfg.Shards)), high: (i + 1) * (positions / uint64(cfg.Shards))}
 		if i+1 == uint64(cfg.Shards) {
 			s.high = positions
 		}
@@ -176,14 +176,14 @@ func New(cfg Config) (*World, error) {
 		w.state.Level = version.Level4
 	}
 	w.entries, w.entryBytes = 0, 0
-	w.look()
+	w.currentView()
 	w.measure()
 	w.settleOwners()
 	w.counts = Counts{}
 	return w, nil
 }
 
-func described(id uint64, zones int) *kvdpb.Member {
+func memberRecord(id uint64, zones int) *kvdpb.Member {
 	m := &kvdpb.Member{Id: id, Replica: id, Name: fmt.Sprintf("m%d", id), PeerUrls: []string{fmt.Sprintf("http://member-%d:2380", id)}}
 	if zones > 0 {
 		m.Zone = fmt.Sprint("z", (id-1)%uint64(zones))
@@ -195,12 +195,12 @@ func (w *World) addMember() *member {
 	m := &member{id: uint64(len(w.members)) + 1, up: true}
 	w.members = append(w.members, m)
 	w.cpu = append(w.cpu, 0)
-	w.attended++
+	w.livenessVersion++
 	return m
 }
 
-// dealer returns a function that gives the members of a shard's replicas, so that
-// each member has as many as any other, in an order without pattern.
+// dealer returns a function that picks the members for one shard's replicas. It draws from shuffled
+// lists of all members, so that the assignment is random but even.
 func (w *World) dealer() func() []uint64 {
 	var deck []uint64
 	replicas := min(3, w.cfg.Members)
@@ -226,7 +226,7 @@ func (w *World) dealer() func() []uint64 {
 	}
 }
 
-// apply lets placement apply a command, as the sequencer proposes it.
+// apply applies a command to the cluster state, as if the sequencer had proposed it.
 func (w *World) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	cmd.Epoch = 1
 	res := w.state.Apply(cmd)
@@ -239,33 +239,33 @@ func (w *World) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	return res
 }
 
-// look returns the present view.
-func (w *World) look() *clusterstate.View {
+// currentView updates and returns the view of the cluster state.
+func (w *World) currentView() *clusterstate.View {
 	w.view = w.state.View(w.view, w.index)
 	return w.view
 }
 
-func (w *World) descriptor(s *played) *kvdpb.Descriptor { return w.state.Shard(s.id) }
+func (w *World) descriptor(s *simShard) *kvdpb.Descriptor { return w.state.Shard(s.id) }
 
-func (w *World) shard(id uint64) *played { return w.shards[id-clusterstate.FirstShard] }
+func (w *World) shard(id uint64) *simShard { return w.shards[id-clusterstate.FirstShard] }
 
-// alive tells whether a member runs.
+// alive reports whether a member is running.
 func (w *World) alive(id uint64) bool {
 	return id > 0 && id <= uint64(len(w.members)) && w.members[id-1].up
 }
 
-// away tells whether a member has been down for so long.
-func (w *World) away(id uint64, long time.Duration) bool {
+// downFor reports whether a member has been down for at least the given time.
+func (w *World) downFor(id uint64, long time.Duration) bool {
 	return !w.alive(id) && w.now-w.members[id-1].since >= long
 }
 
-// At has something happen to the cluster.
+// At schedules an action at a virtual time.
 func (w *World) At(at time.Duration, do func(*World)) {
 	w.events = append(w.events, event{at, do})
 	slices.SortStableFunc(w.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 }
 
-// Run plays the cluster until a time.
+// Run advances the simulation to the given virtual time.
 func (w *World) Run(until time.Duration) {
 	for w.now < until {
 		w.now += tick
@@ -275,7 +275,7 @@ func (w *World) Run(until time.Duration) {
 		}
 		w.progress()
 		w.schedule()
-		if w.now%lookEvery == 0 {
+		if w.now%balanceInterval == 0 {
 			w.rebalance()
 		}
 		if w.now%w.cfg.Sample == 0 {
@@ -289,7 +289,7 @@ func (w *World) Kill(ids ...uint64) {
 	for _, id := range ids {
 		w.members[id-1].up, w.members[id-1].since = false, w.now
 	}
-	w.attended++
+	w.livenessVersion++
 	if !w.alive(w.sequencer) {
 		for _, m := range w.members {
 			if m.up {
@@ -297,25 +297,25 @@ func (w *World) Kill(ids ...uint64) {
 				break
 			}
 		}
-		// Its successor begins with a clean memory.
+		// The new sequencer's balancer starts without any history.
 		w.balancer = balance.New()
 	}
 	w.settleOwners()
 }
 
-// Restart brings members back.
+// Restart starts stopped members again.
 func (w *World) Restart(ids ...uint64) {
 	for _, id := range ids {
 		w.members[id-1].up, w.members[id-1].since = true, w.now
 	}
-	w.attended++
+	w.livenessVersion++
 	w.settleOwners()
 }
 
 // Join adds members.
 func (w *World) Join(n int) error {
 	for range n {
-		m := described(w.addMember().id, w.cfg.Zones)
+		m := memberRecord(w.addMember().id, w.cfg.Zones)
 		for _, cmd := range []*kvdpb.PlacementCommand{
 			{Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m}}},
 			{Command: &kvdpb.PlacementCommand_UpdateMember{UpdateMember: &kvdpb.UpdateMember{Member: m}}},
@@ -328,7 +328,7 @@ func (w *World) Join(n int) error {
 	return nil
 }
 
-// Remove removes members for ever, dead or alive.
+// Remove permanently removes members from the cluster, whether or not they are running.
 func (w *World) Remove(ids ...uint64) error {
 	for _, id := range ids {
 		remove := &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: id}}
@@ -336,6 +336,6 @@ func (w *World) Remove(ids ...uint64) error {
 			return fmt.Errorf("member %d could not be removed: %s", id, res.Reason)
 		}
 	}
-	w.attended++
+	w.livenessVersion++
 	return nil
 }

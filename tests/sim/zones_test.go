@@ -9,14 +9,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestZones deals replicas without regard to zones, lets the cluster spread them, and then takes a
-// zone away and gives it back.
+// TestZones starts with replicas that ignore zones, and checks that the scheduler spreads them. It
+// then stops a whole zone and starts it again.
 func TestZones(t *testing.T) {
 	w, err := New(Config{Seed: seed, Members: 12, Zones: 3, Shards: 200, Sample: time.Second, Bandwidth: 100 * mib,
 		Settings: &kvdpb.ClusterSettings{}, Load: func(time.Duration) Load { return Load{Bytes: 200 * mib} }})
 	require.NoError(t, err)
 	crowded := func() (shards int) {
-		v := w.look()
+		v := w.currentView()
 		for _, d := range v.Map.Live() {
 			shards += min(v.Crowding(d), 1)
 		}
