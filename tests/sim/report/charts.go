@@ -13,17 +13,17 @@ type chart struct {
 	marks             []sim.Mark
 }
 
-// line is one line of a plot; marks and points have their times in the unit of x.
+// line is one series of a plot. The x values are in the unit of the chart's x axis.
 type line struct {
 	name   string
 	points [][2]float64
 }
 
-// maxPoints bounds the points of a line, for the sake of the files.
+// maxPoints limits the points per line, to keep the SVG files small.
 const maxPoints = 400
 
-// over makes a line of the samples.
-func over(r sim.Result, name string, of func(sim.Sample) float64) line {
+// timeSeries returns a line that plots one quantity of the samples over time.
+func timeSeries(r sim.Result, name string, of func(sim.Sample) float64) line {
 	l := line{name: name}
 	stride := (len(r.Samples) + maxPoints - 1) / maxPoints
 	for i, s := range r.Samples {
@@ -36,9 +36,9 @@ func over(r sim.Result, name string, of func(sim.Sample) float64) line {
 
 func spread(r sim.Result, of func(sim.Sample) sim.Spread) []line {
 	return []line{
-		over(r, "most", func(s sim.Sample) float64 { return of(s).Max }),
-		over(r, "mean", func(s sim.Sample) float64 { return of(s).Mean }),
-		over(r, "least", func(s sim.Sample) float64 { return of(s).Min }),
+		timeSeries(r, "most", func(s sim.Sample) float64 { return of(s).Max }),
+		timeSeries(r, "mean", func(s sim.Sample) float64 { return of(s).Mean }),
+		timeSeries(r, "least", func(s sim.Sample) float64 { return of(s).Min }),
 	}
 }
 
@@ -55,16 +55,16 @@ func (rep *report) charts() []chart {
 			add("work", "Owned work of a member", "writes/s, and 10 for each shard", spread(r, func(s sim.Sample) sim.Spread { return s.Work })...)
 		}
 		count := func(name string, of func(sim.Counts) int) line {
-			return over(r, name, func(s sim.Sample) float64 { return float64(of(s.Counts)) })
+			return timeSeries(r, name, func(s sim.Sample) float64 { return float64(of(s.Counts)) })
 		}
 		switch r.Name {
 		case "growing":
-			add("shards", "Shards", "shards", over(r, "shards", func(s sim.Sample) float64 { return float64(s.Shards) }))
+			add("shards", "Shards", "shards", timeSeries(r, "shards", func(s sim.Sample) float64 { return float64(s.Shards) }))
 			replicas()
 			work()
 		case "losing":
-			add("under", "Shards that lack a running replica", "shards", over(r, "shards", func(s sim.Sample) float64 { return float64(s.Under) }))
-			add("headless", "Shards without owner", "shards", over(r, "shards", func(s sim.Sample) float64 { return float64(s.Headless) }))
+			add("under", "Shards that lack a running replica", "shards", timeSeries(r, "shards", func(s sim.Sample) float64 { return float64(s.Under) }))
+			add("headless", "Shards without owner", "shards", timeSeries(r, "shards", func(s sim.Sample) float64 { return float64(s.Headless) }))
 			replicas()
 			work()
 		case "joining":
@@ -76,10 +76,10 @@ func (rep *report) charts() []chart {
 				count("transfers", func(c sim.Counts) int { return c.Transfers }), count("moves", func(c sim.Counts) int { return c.Moves }))
 		case "following":
 			add("cpu", "CPU of the sequencer's member, and of the busiest", "percent",
-				over(r, "sequencer's", func(s sim.Sample) float64 { return 100 * s.SequencerCPU }),
-				over(r, "busiest", func(s sim.Sample) float64 { return 100 * s.MaxCPU }))
+				timeSeries(r, "sequencer's", func(s sim.Sample) float64 { return 100 * s.SequencerCPU }),
+				timeSeries(r, "busiest", func(s sim.Sample) float64 { return 100 * s.MaxCPU }))
 			add("strayed", "Shards that the sequencer's member could own and does not", "shards",
-				over(r, "shards", func(s sim.Sample) float64 { return float64(s.Strayed) }))
+				timeSeries(r, "shards", func(s sim.Sample) float64 { return float64(s.Strayed) }))
 		}
 	}
 	if len(rep.windows) > 0 {

@@ -19,7 +19,7 @@ func main() {
 	}
 }
 
-// report is everything that was played.
+// report holds the results of all simulations.
 type report struct {
 	seed      uint64
 	results   []sim.Result
@@ -49,7 +49,7 @@ func run() error {
 		work = append(work, func() {
 			began := time.Now()
 			rep.results[i], errs[i] = sim.Play(s)
-			// How long it took is no part of the page: that would be another one each time.
+			// Print the run time instead of putting it on the page, which must be deterministic.
 			fmt.Fprintf(os.Stderr, "%s: %v for %v\n", s.Name, time.Since(began).Round(time.Second), s.Until)
 		})
 	}
@@ -84,7 +84,7 @@ func (rep *report) sequencer(full bool) error {
 	return err
 }
 
-// parallel runs everything, as many at once as there are processors.
+// parallel runs the functions, at most GOMAXPROCS at a time.
 func parallel(work []func()) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, runtime.GOMAXPROCS(0))

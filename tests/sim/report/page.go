@@ -11,7 +11,7 @@ import (
 
 func lines(all []string) string { return strings.Join(all, "\n") }
 
-// page is the README.md of the results.
+// page returns the contents of the results' README.md.
 func (rep *report) page() []byte {
 	var b bytes.Buffer
 	say := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
