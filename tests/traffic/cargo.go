@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// parcelBytes is the size of each value of the cargo.
-const parcelBytes = 64 << 10
+// cargoValueBytes is the size of each value that Cargo writes.
+const cargoValueBytes = 64 << 10
 
 // Cargo is bulk data that makes shards large, and gives a member that was down a backlog. It is
 // read only at the end. Its keys sort before and after the clients' keys, in the first and the last
@@ -22,14 +22,14 @@ const parcelBytes = 64 << 10
 type Cargo struct {
 	cli  *clientv3.Client
 	seed uint64
-	// loaded parcels are acknowledged.
+	// loaded is the number of values written so far.
 	loaded int
 }
 
-// NewCargo is a cargo whose values follow from the seed.
+// NewCargo returns a Cargo whose values are determined by the seed.
 func NewCargo(cli *clientv3.Client, seed uint64) *Cargo { return &Cargo{cli: cli, seed: seed} }
 
-// Loaded is how many parcels are acknowledged.
+// Loaded returns the number of values written so far.
 func (c *Cargo) Loaded() int { return c.loaded }
 
 func (c *Cargo) key(i int) string { return fmt.Sprintf("%c/%07d", "az"[i%2], i) }
@@ -38,7 +38,7 @@ func (c *Cargo) value(i int) []byte {
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], c.seed)
 	binary.LittleEndian.PutUint64(seed[8:], uint64(i))
-	value := make([]byte, parcelBytes)
+	value := make([]byte, cargoValueBytes)
 	rand.NewChaCha8(seed).Read(value)
 	return value
 }
@@ -46,7 +46,7 @@ func (c *Cargo) value(i int) []byte {
 // Load writes the given number of additional megabytes, a few values at a time, and retries until
 // all are acknowledged.
 func (c *Cargo) Load(ctx context.Context, megabytes int) error {
-	end := c.loaded + megabytes<<20/parcelBytes
+	end := c.loaded + megabytes<<20/cargoValueBytes
 	work, ctx := errgroup.WithContext(ctx)
 	work.SetLimit(4)
 	for i := c.loaded; i < end; i++ {
@@ -70,7 +70,7 @@ func (c *Cargo) put(ctx context.Context, i int) error {
 	}
 }
 
-// Check compares the first loaded values with a store.
+// Check verifies that the store behind cli has the first loaded values.
 func (c *Cargo) Check(ctx context.Context, cli *clientv3.Client, loaded int) error {
 	const page = 64
 	var errs []error

@@ -24,7 +24,7 @@ const (
 	Timeout = 3 * time.Second
 )
 
-// Key is the i-th key.
+// Key returns the i-th key.
 func Key(i int) string { return fmt.Sprintf("%s%02d", Begin, i) }
 
 // Traffic is the state that the clients of a run share.
@@ -35,14 +35,14 @@ type Traffic struct {
 	oneShard atomic.Bool
 	seen     atomic.Int64
 	values   atomic.Int64
-	// asking is read-locked by each working client while it has a request in flight.
-	asking sync.RWMutex
+	// active is read-locked during each request of Client.Work, so that Hold can wait for them.
+	active sync.RWMutex
 }
 
-// New is the traffic of a run that begins now.
+// New returns the shared state for a run that starts now.
 func New() *Traffic { return &Traffic{Recorder: history.NewRecorder()} }
 
-// now is the time on the history's clock.
+// now returns the time on the recorder's clock.
 func (t *Traffic) now() time.Duration { return time.Duration(t.Recorder.Now()) }
 
 // Seen returns the highest revision in any response.
@@ -51,13 +51,14 @@ func (t *Traffic) Seen() int64 { return t.seen.Load() }
 // OneShard reports whether the server rejected cross-shard transactions.
 func (t *Traffic) OneShard() bool { return t.oneShard.Load() }
 
-// Hold waits for the requests of clients that work, and lets them send no more until release.
+// Hold waits for the requests that Client.Work has in flight, and blocks new ones until release is
+// called.
 func (t *Traffic) Hold() (release func()) {
-	t.asking.Lock()
-	return t.asking.Unlock
+	t.active.Lock()
+	return t.active.Unlock
 }
 
-// Client sends one request after the other through one connection.
+// Client sends one request at a time over one connection.
 type Client struct {
 	ID int
 	// Member is the name of the client's member in the history.
@@ -85,9 +86,9 @@ func (c *Client) Work(stop <-chan struct{}, pace time.Duration) {
 			return
 		case <-tick.C:
 		}
-		c.t.asking.RLock()
+		c.t.active.RLock()
 		_, _ = c.Do(context.Background(), c.request())
-		c.t.asking.RUnlock()
+		c.t.active.RUnlock()
 	}
 }
 
@@ -116,10 +117,10 @@ func (c *Client) Do(ctx context.Context, req history.Request) (*history.Operatio
 // Value returns a unique value.
 func (c *Client) Value() []byte { return fmt.Appendf(nil, "c%d-%d", c.ID, c.t.values.Add(1)) }
 
-// Key is one of the keys.
+// Key returns a random key.
 func (c *Client) Key() []byte { return []byte(Key(c.Rand.IntN(Keys))) }
 
-// span is a range of keys, mostly small.
+// span returns a random range of key indexes, which is usually short.
 func (c *Client) span() (from, to int) {
 	n := 2 + c.Rand.IntN(6)
 	if c.Rand.IntN(5) == 0 {
@@ -142,7 +143,7 @@ func (c *Client) request() history.Request {
 		return history.Request{Range: r}
 	case n < 46:
 		r := c.rangeRequest()
-		// Now and then a revision that is not there yet.
+		// Read a recent revision, or occasionally a future one.
 		r.Revision = max(1, c.t.seen.Load()+2-c.Rand.Int64N(60)*c.Rand.Int64N(4))
 		return history.Request{Range: r}
 	case n < 66:
@@ -158,7 +159,7 @@ func (c *Client) request() history.Request {
 	return history.Request{Txn: c.txn(2)}
 }
 
-// Put is a put of a new value.
+// Put returns a request that puts a unique value.
 func (c *Client) Put(key []byte) *pb.PutRequest {
 	return &pb.PutRequest{Key: key, Value: c.Value(), PrevKv: c.Rand.IntN(2) == 0}
 }
@@ -196,8 +197,8 @@ func (c *Client) swap() *pb.TxnRequest {
 	}
 }
 
-// txn is a transaction over several keys; where the server keeps transactions in one shard, all of
-// one key.
+// txn generates a transaction over several keys, or over a single key if the server rejects
+// cross-shard transactions.
 func (c *Client) txn(depth int) *pb.TxnRequest {
 	t := &txnMaker{Client: c}
 	if c.t.oneShard.Load() {
@@ -219,8 +220,8 @@ func (c *Client) txn(depth int) *pb.TxnRequest {
 // txnMaker generates transactions that etcd accepts: no key is written twice on any path.
 type txnMaker struct {
 	*Client
-	free     []int                  // keys that nothing of the transaction writes yet
-	wide     *pb.DeleteRangeRequest // a range of which none is free, to be deleted once
+	free     []int                  // keys that the transaction does not write yet
+	wide     *pb.DeleteRangeRequest // a range delete to use at most once; excludes free
 	readable func() (from, to int)
 }
 
@@ -270,14 +271,14 @@ func (t *txnMaker) compare() *pb.Compare {
 	}
 	c := &pb.Compare{Key: []byte(key), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{Version: t.Rand.Int64N(3)}}
 	if t.Rand.IntN(3) == 0 {
-		// A compare of a range: all of its keys are older than some revision.
+		// Compare a range: all its keys must be older than a recent revision.
 		c = &pb.Compare{Key: []byte(key), RangeEnd: []byte(Key(to)), Target: pb.Compare_MOD, Result: pb.Compare_LESS,
 			TargetUnion: &pb.Compare_ModRevision{ModRevision: t.t.seen.Load() - t.Rand.Int64N(20)}}
 	}
 	return c
 }
 
-// Burst is a put to one of a few keys.
+// Burst returns a put to one of five fixed keys.
 func (c *Client) Burst() history.Request {
 	return history.Request{Put: &pb.PutRequest{Key: []byte(Key(7 * c.Rand.IntN(Keys/7))), Value: c.Value()}}
 }

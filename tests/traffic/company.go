@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Company is the clients, watches and latency control that run while a cluster is being operated.
+// Company is the background load during cluster operations: recorded clients, watches, and a
+// control probe that measures the machine's own delays.
 type Company struct {
 	*Traffic
 	Watchers *Watchers
@@ -63,10 +64,10 @@ func (c *Company) Rest() {
 type Verdict struct {
 	history.Report
 	Watches int
-	// Seen is the longest wait as clients saw it, Late how late the control was meanwhile, and
-	// Longest the longest wait without the machine's share.
+	// Seen is the longest request latency outside of a fault, and Late is the control probe's delay
+	// during that request. Longest is the longest latency after subtracting the machine's delays.
 	Seen, Late, Longest time.Duration
-	// Slowest is the request that Seen is about.
+	// Slowest describes the request whose latency is Seen.
 	Slowest string
 }
 
@@ -77,9 +78,10 @@ func (v Verdict) String() string {
 		v.Slowest, v.Late.Round(time.Millisecond), v.Longest.Round(time.Millisecond))
 }
 
-// Judge judges everything, once the clients rest; complete is as in Watchers.Judge.
+// Judge checks the history, the watches and the latencies. Call it after Rest. For complete, see
+// Watchers.Judge.
 func (c *Company) Judge(complete bool) (v Verdict, err error) {
-	waited := c.waits(&v)
+	waited := c.checkLatencies(&v)
 	var told error
 	v.Report, v.Watches, told = c.Watchers.Judge(complete)
 	return v, errors.Join(c.control.err(), waited, told)

@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	// beatEvery is the interval between the control's probes.
-	beatEvery = 10 * time.Millisecond
-	// usual is the normal time for waking up and syncing.
-	usual = 10 * time.Millisecond
-	// dependence is how many times a write suffers the delay of one probe: its client, the
-	// receiving member, the owner and the follower are scheduled in turn, and two of them sync.
-	dependence = 3
+	// probeInterval is the interval between the control's probes.
+	probeInterval = 10 * time.Millisecond
+	// normalProbeTime is how long waking up and syncing take on a healthy machine.
+	normalProbeTime = 10 * time.Millisecond
+	// delayFactor is how many times a machine delay that one probe sees can affect one write. The
+	// client, the receiving member, the owner and a follower are scheduled in turn, and two of them
+	// sync.
+	delayFactor = 3
 )
 
 // control measures the scheduling and disk delays of the machine, which are not the store's fault.
@@ -50,18 +51,18 @@ func (c *control) run(ctx context.Context) {
 	defer c.file.Close()
 	for ctx.Err() == nil {
 		began := c.t.now()
-		time.Sleep(beatEvery) // its lateness is what is measured
+		time.Sleep(probeInterval) // oversleeping shows the scheduling delay
 		_, err := c.file.WriteAt([]byte("beat"), 0)
 		err = errors.Join(err, c.file.Sync())
 		end := c.t.now()
 		c.mu.Lock()
-		c.mu.beats = append(c.mu.beats, beat{end, max(end-began-beatEvery-usual, 0)})
+		c.mu.beats = append(c.mu.beats, beat{end, max(end-began-probeInterval-normalProbeTime, 0)})
 		c.mu.err = errors.Join(c.mu.err, err)
 		c.mu.Unlock()
 	}
 }
 
-// late is how late the control was, all in all, between two times.
+// late returns the total delay of the probes between two times.
 func (c *control) late(from, to time.Duration) (sum time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

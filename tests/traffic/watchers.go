@@ -20,7 +20,7 @@ type Watchers struct {
 	key, end   string
 	clients    []*clientv3.Client
 	names      []string
-	everything []*history.LiveWatch // one of each client
+	everything []*history.LiveWatch // one per client
 
 	mu struct {
 		sync.Mutex
@@ -49,7 +49,8 @@ func (w *Watchers) Position() int64 {
 	return least
 }
 
-// Come opens watches and closes them again after a while, until stop is closed; some stay open.
+// Come keeps opening random watches until stop is closed. It closes one whenever 20 are open, and
+// leaves the last ones open.
 func (w *Watchers) Come(ctx context.Context, stop <-chan struct{}, rng *rand.Rand) {
 	pace := time.NewTicker(150 * time.Millisecond)
 	defer pace.Stop()
@@ -99,7 +100,7 @@ func (w *Watchers) random(rng *rand.Rand, seen int64) history.WatchRequest {
 	switch rng.IntN(5) {
 	case 0: // from now on
 	case 1:
-		req.Revision = seen + 1 + rng.Int64N(30) // from a revision to come
+		req.Revision = seen + 1 + rng.Int64N(30) // from a future revision
 	default:
 		req.Revision = max(1, seen-rng.Int64N(400))
 	}
@@ -107,7 +108,8 @@ func (w *Watchers) random(rng *rand.Rand, seen int64) history.WatchRequest {
 	return req
 }
 
-// Snapshot is the watches of everything, and the others by whether they are still open.
+// Snapshot returns copies of the watches of all keys, of the closed random watches and of the open
+// ones.
 func (w *Watchers) Snapshot() (all, done, open []*history.Watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

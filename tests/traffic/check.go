@@ -49,7 +49,7 @@ func (w *Watchers) Judge(complete bool) (report history.Report, watches int, err
 	return report, len(all) + len(done) + len(open), errors.Join(errs...)
 }
 
-// Keep writes all that was recorded into a directory.
+// Keep writes the recorded operations, lease calls and watches to JSON files in dir.
 func (w *Watchers) Keep(dir string) error {
 	all, done, open := w.Snapshot()
 	var errs []error

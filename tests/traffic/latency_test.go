@@ -26,8 +26,9 @@ func (s slowKV) Put(context.Context, *pb.PutRequest, ...grpc.CallOption) (*pb.Pu
 	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 2}}, s.err
 }
 
-// TestWaits: a request may neither wait nor fail, unless something struck or the machine was late.
-func TestWaits(t *testing.T) {
+// TestLatencyCheck checks that a slow or failed request is a violation, unless an unplanned fault
+// or a delay of the machine explains it.
+func TestLatencyCheck(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		kv   slowKV
@@ -57,7 +58,7 @@ func TestWaits(t *testing.T) {
 				began := company.now()
 				_, _ = company.Recorder.Do(t.Context(), c.kv, 0, "", history.Request{Put: &pb.PutRequest{}})
 				company.control.mu.beats = []beat{{end: began + time.Millisecond + c.late, late: c.late}}
-				err := company.waits(&Verdict{})
+				err := company.checkLatencies(&Verdict{})
 				if c.want == "" {
 					require.NoError(t, err)
 				} else {
@@ -68,8 +69,9 @@ func TestWaits(t *testing.T) {
 	}
 }
 
-// TestControl checks that only the part of the control's delay between two times is counted.
-func TestControl(t *testing.T) {
+// TestControlSumsDelaysInAnInterval checks that only the part of the control's delay between two
+// times is counted.
+func TestControlSumsDelaysInAnInterval(t *testing.T) {
 	c := &control{}
 	c.mu.beats = []beat{{end: 10, late: 0}, {end: 30, late: 10}, {end: 50, late: 5}}
 	for _, want := range []struct{ from, to, late time.Duration }{{0, 100, 15}, {0, 20, 0}, {0, 25, 5}, {25, 47, 7}, {30, 45, 0}, {60, 70, 0}} {

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// longestWait is the longest delay that a planned step may cause.
-	longestWait = time.Second
+	// maxPlannedDelay is the longest that a planned operation, such as a split, may delay a
+	// request.
+	maxPlannedDelay = time.Second
 	// Election is how long etcd's members may take to start an election: one to two seconds with
 	// the default --election-timeout.
 	Election = 2 * time.Second
@@ -42,8 +43,9 @@ func (s *Strike) Over(after time.Duration) {
 	s.over = s.company.now() + after
 }
 
-// excused is from when on a request that lasted from one time to another has to be judged.
-func (c *Company) excused(from, to time.Duration) time.Duration {
+// checkedFrom returns the time from which a request's latency counts. That is its start, from,
+// unless an unplanned fault that began before the request's end, to, lasts longer.
+func (c *Company) checkedFrom(from, to time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	judged := from
@@ -55,15 +57,15 @@ func (c *Company) excused(from, to time.Duration) time.Duration {
 	return judged
 }
 
-// waits finds requests that failed or took more than a second outside of a fault, and records the
-// longest waits in v.
-func (c *Company) waits(v *Verdict) error {
+// checkLatencies finds requests that failed or took more than a second outside of a fault, and
+// records the longest waits in v.
+func (c *Company) checkLatencies(v *Verdict) error {
 	var errs []error
 	for _, op := range c.Recorder.Operations() {
 		call, end := time.Duration(op.Call), time.Duration(op.Return)
-		from := c.excused(call, end)
+		from := c.checkedFrom(call, end)
 		lateness := c.control.late(from, end)
-		machine := min(dependence*lateness, end-from)
+		machine := min(delayFactor*lateness, end-from)
 		wait := max(end-from, 0) - max(machine, 0)
 		if end-from > v.Seen {
 			v.Seen, v.Late, v.Slowest = end-from, lateness, fmt.Sprintf("%.80s…", op)
@@ -72,7 +74,7 @@ func (c *Company) waits(v *Verdict) error {
 		switch {
 		case from == call && op.Outcome != history.Answered && !isAnswer(op.Error):
 			errs = append(errs, fmt.Errorf("a request failed, and nothing had happened that was not planned: %s", op))
-		case wait > longestWait:
+		case wait > maxPlannedDelay:
 			errs = append(errs, fmt.Errorf("a request waited for %v, of which the machine explains %v: %s",
 				(end-from).Round(time.Millisecond), machine.Round(time.Millisecond), op))
 		}
