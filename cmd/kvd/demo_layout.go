@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/durable"
 	"github.com/kvd-io/kvd/internal/freeport"
+	"github.com/kvd-io/kvd/internal/shellquote"
 )
 
 // demoFile is the file in the demo's directory that stores its demoLayout.
@@ -213,11 +214,5 @@ func shellQuote(path string) string {
 	if strings.IndexFunc(path, func(r rune) bool { return !strconv.IsPrint(r) }) >= 0 {
 		return strconv.Quote(path)
 	}
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("/._-+@%", r)
-	}
-	if path != "" && strings.IndexFunc(path, func(r rune) bool { return !plain(r) }) < 0 {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	return shellquote.Quote(path, "")
 }

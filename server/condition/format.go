@@ -2,8 +2,9 @@ package condition
 
 import (
 	"fmt"
-	"strings"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/shellquote"
 )
 
 // span formats a duration in the largest unit in which it is at least 2, such as "90 minutes" or "3
@@ -42,12 +43,4 @@ func replicasHave(n uint32, who string) string {
 func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
 // quote quotes a path for use in a shell command, if necessary.
-func quote(path string) string {
-	plain := func(r rune) bool {
-		return strings.ContainsRune("/._-+:@%", r) || (r >= '0' && r <= '9') || (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
-	}
-	if path != "" && strings.IndexFunc(path, func(r rune) bool { return !plain(r) }) < 0 {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-}
+func quote(path string) string { return shellquote.Quote(path, ":") }
