@@ -83,6 +83,7 @@ func TestMistakes(t *testing.T) {
 	needsNode(t)
 	for value, want := range map[string]string{
 		"tls.client.enabled=true":      "tls.client is enabled: set tls.client.secret, or tls.client.issuer for cert-manager",
+		"auth.enabled=true":            "auth is enabled: set auth.secret",
 		"replicas=-1":                  "replicas must not be negative",
 		"initialMembers=0":             "initialMembers must be at least 1",
 		"tenants.domain=cluster.local": "use a separate domain for tenants",

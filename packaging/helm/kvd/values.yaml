@@ -46,6 +46,17 @@ tls:
     secret: ""
     issuer: {}
 
+# Authentication, enabled before the first client is served. Protect the peer port too, with tls.peer or
+# networkPolicy. Setting enabled back to false does not disable it: also run kvctl auth disable.
+auth:
+  enabled: false
+  # The Secret with root's password. The chart's jobs and kvctl in the pods log in with it.
+  secret: ""
+  passwordKey: password
+  # A job applies these users after each installation and upgrade, and deletes no other user. A user
+  # without a secret logs in with a client certificate.
+  users: []           # [{name: app, secret: app, passwordKey: password, readwrite: [/app/], read: [/shared/]}]
+
 # Multi-tenancy (kvctl tenant create). Clients connect to a tenant at NAME.DOMAIN, so point *.DOMAIN at
 # the Service in your DNS. The members' own host names must be outside this domain.
 tenants:
@@ -57,7 +68,7 @@ tenants:
   list: []
   # Delete tenants that are not in the list. An empty list deletes nothing.
   prune: false
-  # If authentication is enabled: a secret with the username and password of a root user.
+  # A Secret with the username and password of a root user. The default is auth.secret.
   userSecret: ""
   # With tls.client.enabled, a tenant needs a clientCA unless authentication is enabled. Set this
   # to allow tenants without one. Their clients can then read and delete every tenant.
@@ -120,7 +131,7 @@ backup:
   keep: 7
   size: 20Gi
   className: ""
-  # If authentication is enabled: a Secret with the username and password of a user who can save snapshots.
+  # A Secret with the username and password of a user who can save snapshots. The default is auth.secret.
   userSecret: ""
   # The snapshot file that a job of the suspended CronJob NAME-restore restores; the newest if empty.
   restore: ""

@@ -113,5 +113,23 @@ capabilities: {drop: [ALL]}
   valueFrom: {secretKeyRef: {name: {{ .Values.backup.userSecret }}, key: username}}
 - name: ETCDCTL_PASSWORD
   valueFrom: {secretKeyRef: {name: {{ .Values.backup.userSecret }}, key: password}}
+{{- else if (.Values.auth).enabled }}
+{{ include "kvd.rootEnv" . }}
 {{- end }}
+{{- end -}}
+
+{{/* How kvctl logs in as root, and the volume that it needs for that. */}}
+{{- define "kvd.rootEnv" -}}
+- {name: ETCDCTL_USER, value: root}
+- {name: ETCDCTL_PASSWORD_FILE, value: /etc/kvd/root/password}
+{{- end -}}
+{{- define "kvd.rootMount" -}}
+- {name: root-password, mountPath: /etc/kvd/root, readOnly: true}
+{{- end -}}
+{{- define "kvd.rootVolume" -}}
+- name: root-password
+  secret:
+    secretName: {{ .Values.auth.secret | quote }}
+    items: [{key: {{ .Values.auth.passwordKey | default "password" | quote }}, path: password}]
+    defaultMode: 0440
 {{- end -}}

@@ -1,4 +1,5 @@
 {{- if .Values.backup.enabled }}
+{{- $asRoot := and (.Values.auth).enabled (not .Values.backup.userSecret) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -42,11 +43,13 @@ spec:
               env: {{- include "kvd.kvctlEnv" . | nindent 16 }}
               volumeMounts:
                 - {name: backup, mountPath: /backup}
+                {{- if $asRoot }}{{ include "kvd.rootMount" . | nindent 16 }}{{ end }}
                 {{- if .Values.tls.client.enabled }}
                 - {name: client-tls, mountPath: /etc/kvd/client, readOnly: true}
                 {{- end }}
           volumes:
             - {name: backup, persistentVolumeClaim: {claimName: {{ include "kvd.name" . }}-backup}}
+            {{- if $asRoot }}{{ include "kvd.rootVolume" . | nindent 12 }}{{ end }}
             {{- if .Values.tls.client.enabled }}
             - {name: client-tls, secret: {secretName: {{ include "kvd.clientSecret" . }}, defaultMode: 0440}}
             {{- end }}

@@ -20,6 +20,9 @@ spec:
         {{- if (.Values.tenants).list }}
         - podSelector: {matchLabels: {app.kubernetes.io/component: tenants}}
         {{- end }}
+        {{- if and (.Values.auth).enabled (.Values.auth).users }}
+        - podSelector: {matchLabels: {app.kubernetes.io/component: users}}
+        {{- end }}
       {{- end }}
     - ports: [{port: metrics}]
       {{- with .Values.networkPolicy.metrics }}

@@ -3,6 +3,9 @@
 {{- with .Values.tls.client }}
 {{- if and .enabled (not .secret) (not .issuer) }}{{ fail "tls.client is enabled: set tls.client.secret, or tls.client.issuer for cert-manager" }}{{ end }}
 {{- end }}
+{{- with .Values.auth }}
+{{- if and .enabled (not .secret) }}{{ fail "auth is enabled: set auth.secret to a Secret with root's password" }}{{ end }}
+{{- end }}
 {{- with include "kvd.tenantDomain" . }}
 {{- if hasSuffix (printf ".%s" .) (printf ".%s" (include "kvd.peers" $)) }}{{ fail "tenants.domain contains the members' own names: use a separate domain for tenants" }}{{ end }}
 {{- end }}
@@ -104,6 +107,10 @@ spec:
             # Reverse DNS lookups of new pods fail for a short time.
             - --peer-skip-client-san-verification=true
             {{- end }}
+            {{- if (.Values.auth).enabled }}
+            - --auth-bootstrap
+            - --auth-bootstrap-password-file=/etc/kvd/root/password
+            {{- end }}
             {{- with include "kvd.tenantDomain" . }}
             - {{ printf "--tenant-domain=%s" . | quote }}
             {{- end }}
@@ -130,6 +137,7 @@ spec:
             - {name: ETCDCTL_CERT, value: /etc/kvd/client/tls.crt}
             - {name: ETCDCTL_KEY, value: /etc/kvd/client/tls.key}
             {{- end }}
+            {{- if (.Values.auth).enabled }}{{ include "kvd.rootEnv" . | nindent 12 }}{{ end }}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: client, containerPort: 2379}
@@ -158,8 +166,10 @@ spec:
             {{- if .Values.tls.peer.enabled }}
             - {name: peer-tls, mountPath: /etc/kvd/peer, readOnly: true}
             {{- end }}
-      {{- if or .Values.tls.client.enabled .Values.tls.peer.enabled }}
+            {{- if (.Values.auth).enabled }}{{ include "kvd.rootMount" . | nindent 12 }}{{ end }}
+      {{- if or .Values.tls.client.enabled .Values.tls.peer.enabled (.Values.auth).enabled }}
       volumes:
+        {{- if (.Values.auth).enabled }}{{ include "kvd.rootVolume" . | nindent 8 }}{{ end }}
         {{- if .Values.tls.client.enabled }}
         - {name: client-tls, secret: {secretName: {{ include "kvd.clientSecret" . }}, defaultMode: 0440}}
         {{- end }}

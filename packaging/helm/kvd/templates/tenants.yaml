@@ -1,5 +1,6 @@
 {{- $tenants := .Values.tenants | default dict }}
 {{- if $tenants.list }}
+{{- $asRoot := and (.Values.auth).enabled (not $tenants.userSecret) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -43,11 +44,13 @@ spec:
           env: {{- include "kvd.kvctlEnv" (dict "Values" $values "Chart" .Chart "Release" .Release) | nindent 12 }}
           volumeMounts:
             - {name: tenants, mountPath: /etc/kvd/tenants, readOnly: true}
+            {{- if $asRoot }}{{ include "kvd.rootMount" . | nindent 12 }}{{ end }}
             {{- if .Values.tls.client.enabled }}
             - {name: client-tls, mountPath: /etc/kvd/client, readOnly: true}
             {{- end }}
       volumes:
         - {name: tenants, configMap: {name: {{ include "kvd.name" . }}-tenants}}
+        {{- if $asRoot }}{{ include "kvd.rootVolume" . | nindent 8 }}{{ end }}
         {{- if .Values.tls.client.enabled }}
         - {name: client-tls, secret: {secretName: {{ include "kvd.clientSecret" . }}, defaultMode: 0440}}
         {{- end }}

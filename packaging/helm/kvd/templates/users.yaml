@@ -1,0 +1,79 @@
+{{- if and (.Values.auth).enabled (.Values.auth).users }}
+{{- $users := list }}
+{{- range $i, $user := .Values.auth.users }}
+{{- if not .name }}{{ fail "each entry of auth.users needs a name" }}{{ end }}
+{{- with omit . "name" "secret" "passwordKey" "read" "readwrite" }}
+{{- fail (printf "auth.users: %s has the unknown key %s: use secret, passwordKey, read and readwrite" $user.name (keys . | sortAlpha | first)) }}
+{{- end }}
+{{- if not (or .secret (and $.Values.tls.client.enabled $.Values.tls.client.clientCertAuth)) }}
+{{- fail (printf "auth.users: %s cannot log in: set its secret, or tls.client.clientCertAuth" .name) }}
+{{- end }}
+{{- $entry := pick . "name" "read" "readwrite" }}
+{{- if .secret }}{{ $_ := set $entry "password-file" (printf "/etc/kvd/passwords/%d/password" $i) }}{{ end }}
+{{- $users = append $users $entry }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "kvd.name" . }}-users
+  labels: {{- include "kvd.labels" . | nindent 4 }}
+data:
+  users.yaml: {{ dict "users" $users | toJson | quote }}
+{{- if int .Values.replicas }}
+---
+# Applies the list, and is retried until the cluster is ready. It is not a hook, because with --wait a hook
+# would wait for applications that need their users. A Job is immutable, so each upgrade gives it a new name.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "kvd.name" . }}-users-{{ list .Values .Chart.Version .Chart.AppVersion .Release.Revision | toJson | sha256sum | trunc 8 }}
+  labels: {{- include "kvd.labels" . | nindent 4 }}
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/component: users
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      securityContext: {{- include "kvd.securityContext" . | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: apply
+          image: {{ include "kvd.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext: {{- include "kvd.containerSecurityContext" . | nindent 12 }}
+          command: [kvctl, auth, apply, --file=/etc/kvd/users/users.yaml]
+          {{- $values := set (omit .Values "backup") "backup" dict }}
+          env: {{- include "kvd.kvctlEnv" (dict "Values" $values "Chart" .Chart "Release" .Release) | nindent 12 }}
+          volumeMounts:
+            - {name: users, mountPath: /etc/kvd/users, readOnly: true}
+            {{- include "kvd.rootMount" . | nindent 12 }}
+            {{- range $i, $user := .Values.auth.users }}
+            {{- if .secret }}
+            - {name: password-{{ $i }}, mountPath: /etc/kvd/passwords/{{ $i }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+            {{- if .Values.tls.client.enabled }}
+            - {name: client-tls, mountPath: /etc/kvd/client, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: users, configMap: {name: {{ include "kvd.name" . }}-users}}
+        {{- include "kvd.rootVolume" . | nindent 8 }}
+        {{- range $i, $user := .Values.auth.users }}
+        {{- if .secret }}
+        - name: password-{{ $i }}
+          secret:
+            secretName: {{ .secret | quote }}
+            items: [{key: {{ .passwordKey | default "password" | quote }}, path: password}]
+            defaultMode: 0440
+        {{- end }}
+        {{- end }}
+        {{- if .Values.tls.client.enabled }}
+        - {name: client-tls, secret: {secretName: {{ include "kvd.clientSecret" . }}, defaultMode: 0440}}
+        {{- end }}
+{{- end }}
+{{- end }}
