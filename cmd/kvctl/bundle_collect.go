@@ -159,7 +159,7 @@ func (b *bundle) collectMember(ctx context.Context, s *bundleSource) {
 		s.status = addResponse(ctx, b, s.dir+"status.json", admin.Status, &kvdpb.StatusRequest{Busiest: bundleEntries})
 	}
 	if b.tenant {
-		b.add("metrics, flags and profiles", nil, errors.New("they belong to the host cluster: save another bundle without --tenant"))
+		b.add("metrics, flags and profiles", nil, errors.New("they belong to the host cluster: save another bundle with no tenant selected"))
 		return
 	}
 	b.collectHTTP(ctx, s)

@@ -100,6 +100,25 @@ func TestContextPrecedence(t *testing.T) {
 	require.Equal(t, local, connectionOf(""))
 }
 
+func TestAdviceForAnEmptyTenantLeadsToTheHostCluster(t *testing.T) {
+	ownContexts(t)
+	mustRun(t, "context set host --endpoints "+nobody)
+	mustRun(t, "context set team --tenant a --endpoints "+nobody)
+	mustRun(t, "context use team")
+	said := func(flags string) string {
+		_, errs, code := kvctl(strings.Fields("shard list --tenant= " + flags)...)
+		require.NotZero(t, code)
+		return errs
+	}
+	require.Contains(t, said(""), "omit the flag and use a context without a tenant (context team selects tenant a)\n")
+	require.Contains(t, said("--context host"), "To use the host cluster, omit the flag\n")
+	require.Contains(t, said("--endpoints "+nobody), "To use the host cluster, omit the flag\n")
+	t.Setenv("KVCTL_TENANT", "b")
+	require.Contains(t, said("--context host"), "omit the flag and unset KVCTL_TENANT\n")
+	t.Setenv("ETCDCTL_TENANT", "b")
+	require.Contains(t, said(""), "overrides ETCDCTL_TENANT, so this command uses the host cluster")
+}
+
 func TestCommandsConnectThroughTheContext(t *testing.T) {
 	ownContexts(t)
 	address := serve(t, &fakeAdmin{shards: twoShards()})

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.etcd.io/etcd/pkg/v3/flags"
 
 	"github.com/kvd-io/kvd/cmd/internal/contexts"
@@ -134,6 +135,29 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 		}
 	}
 	return nil
+}
+
+// checkEmptyTenant rejects an empty --tenant, which usually comes from an unset shell variable. Its
+// advice depends on what the command would select without the flag.
+func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
+	if _, overrides := flag.Value.(pinnedValue); overrides { // scripts may rely on this
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --tenant is empty and overrides %s, so this command uses the host cluster\n",
+			flags.FlagToEnv(etcdctlPrefix, tenantFlag))
+	}
+	if !flag.Changed {
+		return nil
+	}
+	var steps []string
+	if variable := flags.FlagToEnv("KVCTL", tenantFlag); os.Getenv(variable) != "" {
+		steps = append(steps, "unset "+variable)
+	}
+	if inContext(cmd) != "" {
+		if name, c, _ := selectContext(cmd); c != nil && c.Tenant != "" { // applyContext has reported any error
+			steps = append(steps, fmt.Sprintf("use a context without a tenant (context %s selects tenant %s)", name, c.Tenant))
+		}
+	}
+	return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--tenant is empty: specify a tenant. To use the host cluster, %s",
+		strings.Join(append([]string{"omit the flag"}, steps...), " and "))}
 }
 
 // suggesting lists the commands whose output contains other commands to run.

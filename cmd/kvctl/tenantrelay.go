@@ -51,10 +51,7 @@ func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	name := flag.Value.String()
 	if name == "" {
-		if flag.Changed { // for example, from an unset shell variable
-			return &codedError{cobrautl.ExitBadArgs, errors.New("--tenant is empty: specify a tenant, or omit the flag to use the host cluster")}
-		}
-		return nil
+		return checkEmptyTenant(cmd, flag)
 	}
 	if !canIdentifyPeer {
 		return &codedError{cobrautl.ExitBadFeature, errors.New("--tenant requires Linux: pass the tenant's own URLs to --endpoints instead")}
