@@ -50,9 +50,11 @@ func TestAuthBootstrap(t *testing.T) {
 	start("first", 0, 1, 2)
 	require.Empty(t, statusWarnings(t, root("first")))
 
-	// While authentication is enabled, the file changes nothing.
-	c.stop(2)
-	start("second", 2)
+	// While authentication is enabled, the file changes nothing, and need not be usable.
+	for _, password := range []string{"second", ""} {
+		c.stop(2)
+		start(password, 2)
+	}
 	_, err := root("first").AuthDisable(t.Context())
 	require.NoError(t, err)
 	require.Contains(t, statusWarnings(t, c.client(t, 0)), kvdpb.Problem_AUTH_DISABLED)
