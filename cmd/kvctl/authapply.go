@@ -40,9 +40,17 @@ prefixes. Other users and roles stay unchanged. The file looks like this:
 			for _, user := range users {
 				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
 				err := grants.Apply(ctx, client, user, passwords[user.Name])
+				var others []string
+				if err == nil {
+					others, err = grants.OtherRoles(ctx, client, user.Name)
+				}
 				cancel()
 				if err != nil {
 					return fmt.Errorf("cannot apply user %s: %w", user.Name, err)
+				}
+				for _, role := range others {
+					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: user %s also has the role %s, which can permit more than the listed prefixes. "+
+						"To remove it, use kvctl user revoke-role.\n", user.Name, role)
 				}
 				fmt.Fprintf(cmd.OutOrStdout(), "User %s is up to date\n", user.Name)
 			}

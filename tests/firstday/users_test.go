@@ -44,6 +44,8 @@ func TestUsersFromFiles(t *testing.T) {
 	fails("kvctl --user app:second put /app/k v", "permission denied")
 	fails("kvctl --user app:second get /old/k", "permission denied")
 
+	require.Contains(t, sh.run(t, "kvctl user grant-role app root;"+apply("{name: app}")+" 2>&1"), "user app also has the role root")
+
 	fails(apply("{name: certified, password-file: app}"), "created without a password")
 	fails("kvctl role add ops; kvctl role grant-permission ops read k;"+apply("{name: ops}"), "a role named ops already has permissions")
 	fails(apply("{name: new}, {name: root}"), "root has access to all keys")

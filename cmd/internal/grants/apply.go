@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -32,6 +33,15 @@ func Apply(ctx context.Context, auth clientv3.Auth, u User, password string) err
 		return nil
 	}
 	return setPassword(ctx, auth, u.Name, password)
+}
+
+// OtherRoles returns the user's roles that Apply does not manage. They can permit more keys.
+func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string, error) {
+	user, err := auth.UserGet(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(user.Roles, func(role string) bool { return role == name }), nil
 }
 
 func setPassword(ctx context.Context, auth clientv3.Auth, name, password string) error {
