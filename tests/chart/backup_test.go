@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
@@ -54,10 +55,13 @@ func (r *release) certify(secret string) *tls.Config {
 // gets others again. All clients show certificates.
 func TestRestore(t *testing.T) {
 	r := newRelease(t, "kept", "backup.enabled=true", "backup.size=1Gi",
-		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client")
+		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client", "tls.peer.enabled=true",
+		"auth.enabled=true", "auth.secret=kept-root", "auth.users[0].name=client", "auth.users[0].readwrite[0]=when")
 	secure := r.certify("kept-client")
+	run(t, "kubectl", "create", "secret", "generic", "kept-root", "--from-literal=password=secret")
 	r.helm("install")
 	r.pods(3)
+	r.awaitUsers()
 	cli := r.connect(secure)
 	put := func(value string) {
 		t.Helper()
@@ -106,4 +110,6 @@ func TestRestore(t *testing.T) {
 	r.pods(3)
 	r.members(cli, 3)
 	has("after the restore")
+	_, err := cli.Get(t.Context(), "other")
+	require.ErrorIs(t, err, rpctypes.ErrPermissionDenied)
 }

@@ -79,9 +79,31 @@ func TestTenantList(t *testing.T) {
 	require.Contains(t, objects["Job store-kvd-tenants"].Spec.Template.Spec.Containers[0].Args, "--prune=true")
 }
 
+func TestEveryPodCanPullFromAPrivateRegistry(t *testing.T) {
+	needsNode(t)
+	text := run(t, "helm", "template", "store", os.Getenv("KVD_TEST_CHART"), "--set", "image.pullSecrets[0].name=registry,backup.enabled=true,"+
+		"tenants.list[0].name=a,networkPolicy.enabled=true,auth.enabled=true,auth.secret=s,auth.users[0].name=a,auth.users[0].secret=s")
+	require.Equal(t, 5, strings.Count(text, " containers:"))
+	require.Equal(t, 5, strings.Count(text, " imagePullSecrets:"))
+}
+
 func TestMistakes(t *testing.T) {
 	needsNode(t)
+	const (
+		auth = "auth.enabled=true,auth.secret=s,"
+		user = auth + "networkPolicy.enabled=true,auth.users[0].secret=s,auth.users[0]."
+	)
 	for value, want := range map[string]string{
+		auth + "replicas=3":                      "any pod could bypass it through the peer port",
+		user + "name=root":                       "auth.users cannot limit root",
+		user + "name=7":                          "each entry of auth.users needs a name",
+		user + "name=a,auth.users[1].name=a":     "auth.users lists a twice",
+		user + "name=a,auth.users[0].read=/a/":   "read of a must be a list",
+		user + "name=a,auth.users[0].read[0]=":   "read of a must be a list",
+		user + "name=a,auth.users[0].write[0]=a": "a has the unknown key write",
+
+		"tls.client.enabled=true,tls.client.secret=s,tls.client.serverOnly=true,tls.client.clientCertAuth=true": "needs client certificates",
+
 		"tls.client.enabled=true":      "tls.client is enabled: set tls.client.secret, or tls.client.issuer for cert-manager",
 		"auth.enabled=true":            "auth is enabled: set auth.secret",
 		"replicas=-1":                  "replicas must not be negative",

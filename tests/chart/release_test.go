@@ -29,6 +29,8 @@ type release struct {
 	// values are those of all commands.
 	values []string
 	jobs   []string
+	// user and password are the credentials of the release's clients, if any.
+	user, password string
 }
 
 // storeKvctl is kvctl for the store below the node's API server.
@@ -76,7 +78,7 @@ func (r *release) remove() {
 	if r.t.Failed() {
 		for _, args := range [][]string{
 			{"logs", "-l", selector, "--prefix", "--tail=30"}, {"get", "events", "--field-selector=type=Warning"},
-			{"get", "pvc,jobs", "-o", "wide"},
+			{"get", "pvc,jobs", "-o", "wide"}, {"logs", "-l", "app.kubernetes.io/component", "--prefix", "--ignore-errors", "--tail=3"},
 			// What says most comes last, where it is read: who has ended, and with which words.
 			{"logs", "-l", selector, "--prefix", "--previous", "--ignore-errors", "--tail=2"}, {"get", "pods", "-l", selector, "-o", "wide"},
 		} {

@@ -59,7 +59,7 @@ func (r *release) dial(secure *tls.Config) *clientv3.Client {
 	address := run(r.t, "kubectl", "get", "service", r.set(), "-o", "jsonpath={.spec.clusterIP}") + ":2379"
 	cli, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{scheme + r.service() + ":2379"}, TLS: secure, DialTimeout: stepTimeout, Logger: zap.NewNop(),
-		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
+		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second, Username: r.user, Password: r.password,
 		DialOptions: []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		})},

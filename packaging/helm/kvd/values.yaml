@@ -35,7 +35,9 @@ resources:
 tls:
   client:
     enabled: false
-    # Require client certificates.
+    # Accept clients without a certificate, such as those with a password. Otherwise each client needs one from ca.crt.
+    serverOnly: false
+    # Use the common name of a client's certificate as its user name. A certificate for "root" has full access.
     clientCertAuth: false
     secret: ""
     issuer: {}        # {name: my-issuer, kind: ClusterIssuer}
@@ -46,8 +48,8 @@ tls:
     secret: ""
     issuer: {}
 
-# Authentication, enabled before the first client is served. Protect the peer port too, with tls.peer or
-# networkPolicy. Setting enabled back to false does not disable it: also run kvctl auth disable.
+# Authentication, enabled before the first client is served. It requires tls.peer or networkPolicy, which
+# protect the peer port. If you set enabled back to false, also run kvctl --user root auth disable afterward.
 auth:
   enabled: false
   # The Secret with root's password. The chart's jobs and kvctl in the pods log in with it.

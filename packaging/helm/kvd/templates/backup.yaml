@@ -34,6 +34,9 @@ spec:
           restartPolicy: OnFailure
           automountServiceAccountToken: false
           securityContext: {{- include "kvd.securityContext" . | nindent 12 }}
+          {{- with .Values.image.pullSecrets }}
+          imagePullSecrets: {{- toYaml . | nindent 12 }}
+          {{- end }}
           containers:
             - name: backup
               image: {{ include "kvd.image" . | quote }}
@@ -72,6 +75,9 @@ spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           securityContext: {{- include "kvd.securityContext" . | nindent 12 }}
+          {{- with .Values.image.pullSecrets }}
+          imagePullSecrets: {{- toYaml . | nindent 12 }}
+          {{- end }}
           {{- $first := printf "%s-0" (include "kvd.name" .) }}
           {{- $host := printf "%s.%s" $first (include "kvd.peers" .) }}
           containers:

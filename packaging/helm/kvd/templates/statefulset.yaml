@@ -2,9 +2,13 @@
 {{- if lt (int .Values.replicas) 0 }}{{ fail "replicas must not be negative" }}{{ end }}
 {{- with .Values.tls.client }}
 {{- if and .enabled (not .secret) (not .issuer) }}{{ fail "tls.client is enabled: set tls.client.secret, or tls.client.issuer for cert-manager" }}{{ end }}
+{{- if and .enabled .serverOnly .clientCertAuth }}{{ fail "tls.client.clientCertAuth needs client certificates: unset it or tls.client.serverOnly" }}{{ end }}
 {{- end }}
 {{- with .Values.auth }}
 {{- if and .enabled (not .secret) }}{{ fail "auth is enabled: set auth.secret to a Secret with root's password" }}{{ end }}
+{{- if and .enabled (not $.Values.tls.peer.enabled) (not $.Values.networkPolicy.enabled) }}
+{{- fail "auth is enabled, but any pod could bypass it through the peer port: set tls.peer.enabled or networkPolicy.enabled. To enable peer TLS in a running release, see docs/kubernetes.md" }}
+{{- end }}
 {{- end }}
 {{- with include "kvd.tenantDomain" . }}
 {{- if hasSuffix (printf ".%s" .) (printf ".%s" (include "kvd.peers" $)) }}{{ fail "tenants.domain contains the members' own names: use a separate domain for tenants" }}{{ end }}
@@ -96,7 +100,10 @@ spec:
             {{- if .Values.tls.client.enabled }}
             - --cert-file=/etc/kvd/client/tls.crt
             - --key-file=/etc/kvd/client/tls.key
+            {{- if not .Values.tls.client.serverOnly }}
+            # As in etcd, this flag alone makes client certificates mandatory.
             - --trusted-ca-file=/etc/kvd/client/ca.crt
+            {{- end }}
             - --client-cert-auth={{ .Values.tls.client.clientCertAuth }}
             {{- end }}
             {{- if .Values.tls.peer.enabled }}

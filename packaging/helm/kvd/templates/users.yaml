@@ -1,7 +1,17 @@
 {{- if and (.Values.auth).enabled (.Values.auth).users }}
 {{- $users := list }}
 {{- range $i, $user := .Values.auth.users }}
-{{- if not .name }}{{ fail "each entry of auth.users needs a name" }}{{ end }}
+{{- /* Helm does not wait for the job, so reject here what the job would reject. */}}
+{{- if not (and (kindIs "map" .) .name (kindIs "string" .name)) }}{{ fail "each entry of auth.users needs a name: quote it if it looks like a number" }}{{ end }}
+{{- if eq .name "root" }}{{ fail "auth.users cannot limit root: remove the entry, and set root's password with auth.secret" }}{{ end }}
+{{- range $users }}
+{{- if eq .name $user.name }}{{ fail (printf "auth.users lists %s twice" .name) }}{{ end }}
+{{- end }}
+{{- range $access, $prefixes := pick . "read" "readwrite" }}
+{{- $wrong := printf "auth.users: %s of %s must be a list of non-empty prefixes, such as [/app/]" $access $user.name }}
+{{- if not (or (kindIs "slice" $prefixes) (kindIs "invalid" $prefixes)) }}{{ fail $wrong }}{{ end }}
+{{- range $prefixes }}{{ if not (and . (kindIs "string" .)) }}{{ fail $wrong }}{{ end }}{{ end }}
+{{- end }}
 {{- with omit . "name" "secret" "passwordKey" "read" "readwrite" }}
 {{- fail (printf "auth.users: %s has the unknown key %s: use secret, passwordKey, read and readwrite" $user.name (keys . | sortAlpha | first)) }}
 {{- end }}
@@ -12,22 +22,26 @@
 {{- if .secret }}{{ $_ := set $entry "password-file" (printf "/etc/kvd/passwords/%d/password" $i) }}{{ end }}
 {{- $users = append $users $entry }}
 {{- end }}
+{{- /* A Job is immutable, so each upgrade gives it a new name. The list gets that name too: with a newer
+list, an older job would give its passwords to the wrong users. */}}
+{{- $name := printf "%s-users-%s" (include "kvd.name" .) (list .Values .Chart.Version .Chart.AppVersion .Release.Revision | toJson | sha256sum | trunc 8) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "kvd.name" . }}-users
+  name: {{ $name }}
   labels: {{- include "kvd.labels" . | nindent 4 }}
 data:
   users.yaml: {{ dict "users" $users | toJson | quote }}
 {{- if int .Values.replicas }}
 ---
 # Applies the list, and is retried until the cluster is ready. It is not a hook, because with --wait a hook
-# would wait for applications that need their users. A Job is immutable, so each upgrade gives it a new name.
+# would wait for applications that need their users.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "kvd.name" . }}-users-{{ list .Values .Chart.Version .Chart.AppVersion .Release.Revision | toJson | sha256sum | trunc 8 }}
+  name: {{ $name }}
   labels: {{- include "kvd.labels" . | nindent 4 }}
+    app.kubernetes.io/component: users
 spec:
   backoffLimit: 10
   template:
@@ -61,7 +75,7 @@ spec:
             - {name: client-tls, mountPath: /etc/kvd/client, readOnly: true}
             {{- end }}
       volumes:
-        - {name: users, configMap: {name: {{ include "kvd.name" . }}-users}}
+        - {name: users, configMap: {name: {{ $name }}}}
         {{- include "kvd.rootVolume" . | nindent 8 }}
         {{- range $i, $user := .Values.auth.users }}
         {{- if .secret }}
