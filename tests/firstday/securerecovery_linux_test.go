@@ -1,0 +1,197 @@
+package firstday
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
+)
+
+// prepared is a cluster from kvctl cert init, whose members run in prod/members/NAME.
+type prepared struct {
+	sh *shell
+	// ports holds the client port of each member. Its peer port is the next one.
+	ports   map[string]int
+	running map[string]*job
+}
+
+var preparedMembers = []string{"m1", "m2", "m3"}
+
+// TestSecureRecovery follows the steps for volume snapshots in docs/recovery.md and for leaked keys
+// in docs/security.md, with TLS and authentication. Each step continues from the previous one.
+func TestSecureRecovery(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts three members several times")
+	}
+	t.Parallel()
+	p := &prepared{
+		sh:    newShell(t, install(t), "KVCTL_COMMAND_TIMEOUT=1m", "KVCTL_DIAL_TIMEOUT=1m"),
+		ports: map[string]int{}, running: map[string]*job{},
+	}
+	for _, name := range preparedMembers {
+		ports, err := loopback.ReserveRow(2)
+		require.NoError(t, err)
+		for _, port := range ports {
+			t.Cleanup(port.Release)
+		}
+		p.ports[name] = ports[0].Number
+	}
+	p.init(t, "prod")
+	p.sh.run(t, "kvctl context use prod")
+	p.serve(t, "", preparedMembers...)
+	p.sh.run(t, "kvctl cert add-user prod app --readwrite /app/; kvctl put /app/early v")
+
+	// History dates a write to within a second, so no write may be that close to this time.
+	before := time.Now().Add(2 * time.Second).Truncate(time.Second)
+	require.Eventually(t, func() bool { return time.Since(before) > time.Second }, testcluster.Timeout, 10*time.Millisecond)
+	p.snapshotVolumes(t)
+
+	p.continueFromOneMember(t)
+	p.salvage(t, before)
+	p.replaceCAs(t)
+}
+
+func (p *prepared) init(t *testing.T, dir string) {
+	p.sh.run(t, fmt.Sprintf("kvctl cert init %s m1=127.0.0.1:%d m2=127.0.0.1:%d m3=127.0.0.1:%d --config-dir . --data-dir data",
+		dir, p.ports["m1"], p.ports["m2"], p.ports["m3"]))
+}
+
+// start starts a member with one more line in its configuration file.
+func (p *prepared) start(t *testing.T, setting, name string) *job {
+	p.running[name] = p.sh.start(t, fmt.Sprintf(
+		"cd prod/members/%s; { cat kvd.yaml; echo '%s'; } >edited.yaml; exec kvd --config-file edited.yaml", name, setting))
+	return p.running[name]
+}
+
+// serve starts members and waits until they are ready.
+func (p *prepared) serve(t *testing.T, setting string, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		p.start(t, setting, name)
+	}
+	for _, name := range names {
+		p.running[name].await(t, "ready to serve client requests", 1)
+	}
+}
+
+func (p *prepared) killAll() {
+	for _, member := range p.running {
+		_ = member.Signal(syscall.SIGKILL) // it may have exited already
+		<-member.Exited()
+	}
+}
+
+// as returns the start of a command that a user of the directory dir sends to one member.
+func (p *prepared) as(dir, user, member string) string {
+	return fmt.Sprintf("kvctl --endpoints https://127.0.0.1:%d --cacert %s/users/%s/ca.crt "+
+		"--cert %[2]s/users/%[3]s/client.crt --key %[2]s/users/%[3]s/client.key ", p.ports[member], dir, user)
+}
+
+// check verifies that the cluster is healthy, has these keys, and limits app to its prefix.
+func (p *prepared) check(t *testing.T, dir string, keys ...string) {
+	t.Helper()
+	awaitMembers(t, p.sh, preparedMembers...)
+	for _, name := range preparedMembers {
+		require.Equal(t, keys, strings.Fields(p.sh.run(t, p.as(dir, "app", name)+"get /app/ --prefix --keys-only")))
+		_, err := p.sh.try(t, p.as(dir, "app", name)+"get /other")
+		require.ErrorContains(t, err, "permission denied")
+	}
+}
+
+// snapshotVolumes copies each running member at one instant, with writes in between. m1 is last.
+func (p *prepared) snapshotVolumes(t *testing.T) {
+	for _, name := range []string{"m3", "m2", "m1"} {
+		// After two rounds, each member has stored how far the logs of the others have got.
+		for range 2 {
+			for _, through := range preparedMembers {
+				p.sh.retry(t, p.as("prod", "app", through)+"put /app/late v")
+			}
+		}
+		member := p.running[name]
+		require.NoError(t, member.Signal(syscall.SIGSTOP))
+		p.sh.retry(t, fmt.Sprintf(`[ -z "$(grep -L '^State:.*stopped' /proc/%d/task/*/status)" ]`, member.Pid()))
+		_, err := p.sh.try(t, fmt.Sprintf("tar -C prod/members/%s --exclude ballast -cSf %[1]s.tar data", name))
+		require.NoError(t, member.Signal(syscall.SIGCONT))
+		require.NoError(t, err)
+	}
+}
+
+func (p *prepared) restoreVolumes(t *testing.T) {
+	p.killAll()
+	p.sh.run(t, "for m in m1 m2 m3; do rm -r prod/members/$m/data; tar -C prod/members/$m -xf $m.tar; done")
+}
+
+// continueFromOneMember follows "Restore from volume snapshots".
+func (p *prepared) continueFromOneMember(t *testing.T) {
+	p.restoreVolumes(t)
+	newest := p.start(t, "", "m1")
+	for _, name := range []string{"m2", "m3"} {
+		p.start(t, "", name).await(t, "this data directory is not the newest one of its member", 1)
+	}
+	select {
+	case <-newest.Exited():
+		t.Fatal("the member with the newest data has exited")
+	default:
+	}
+	p.killAll()
+
+	p.sh.run(t, "rm -r prod/members/m[23]/data")
+	p.serve(t, "force-new-cluster: true", "m1")
+	p.serve(t, "", "m2", "m3")
+	p.check(t, "prod", "/app/early", "/app/late")
+}
+
+// salvage follows "Salvage keys from mismatched volume snapshots".
+func (p *prepared) salvage(t *testing.T, before time.Time) {
+	p.restoreVolumes(t)
+	p.serve(t, "unsafe-no-fsync: true", "m1", "m2")
+	p.serve(t, "unsafe-no-fsync: true", "m3")
+	root := p.as("prod", "root", "m1")
+	p.sh.run(t, root+"undo '' --yes --to "+before.Format(time.RFC3339)+"\n"+root+"snapshot save salvaged.db")
+	p.killAll()
+
+	p.sh.run(t, `for m in m1 m2 m3; do
+  setting() { sed -n "s/^$1: //p" prod/members/$m/kvd.yaml; }
+  rm -r prod/members/$m/data
+  kvctl snapshot restore salvaged.db --name $m --data-dir prod/members/$m/data --initial-cluster "$(setting initial-cluster)" \
+    --initial-advertise-peer-urls "$(setting initial-advertise-peer-urls)" --bump-revision 1000000000 --mark-compacted
+done`)
+	p.serve(t, "", preparedMembers...)
+	p.check(t, "prod", "/app/early")
+}
+
+// replaceCAs follows "Revoke access".
+func (p *prepared) replaceCAs(t *testing.T) {
+	p.init(t, "new")
+	p.sh.run(t, "kvctl cert add-user new app")
+	for _, step := range []string{
+		"cat $new/ca.crt >>$old/ca.crt; cat $new/peer-ca.crt >>$old/peer-ca.crt; cp $old/ca.crt prod/users/app/",
+		"cp $new/server.* $new/peer.* $old; cp new/users/app/client.* prod/users/app/",
+		"cp $new/ca.crt $new/peer-ca.crt $old",
+	} {
+		for _, name := range preparedMembers {
+			p.sh.run(t, fmt.Sprintf("old=prod/members/%s new=new/members/%[1]s; %s", name, step))
+			p.sh.run(t, p.as("prod", "app", name)+"put /app/early v")
+		}
+	}
+	p.sh.run(t, "kvctl context use new")
+	for _, name := range preparedMembers {
+		p.running[name].stop()
+		p.serve(t, "", name)
+		_, err := p.sh.try(t, p.as("prod", "root", name)+"--cacert new/ca/client-ca.crt get /app/early")
+		require.ErrorContains(t, err, "requires a valid client certificate")
+	}
+
+	// The new directory's configuration files, which have another cluster token, can replace a member.
+	p.running["m3"].stop()
+	p.sh.retry(t, "kvctl member remove m3")
+	p.sh.run(t, "rm -r prod/members/m3/data; cp new/members/m3/* prod/members/m3/")
+	p.serve(t, "", "m3")
+	p.check(t, "new", "/app/early")
+}
