@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	// NodeVariable is the variable of the environment that names a pod's node.
+	// NodeVariable is the environment variable that holds the name of the pod's node.
 	NodeVariable = "POD_NODE"
 	zoneLabel    = "topology.kubernetes.io/zone"
 )
 
-// Zone asks for the zone of a node; it is empty if the node has none.
+// Zone returns the zone label of a node, or "" if the node has none.
 func (s *Set) Zone(ctx context.Context, node string) (string, error) {
-	body, status, err := s.ask(ctx, http.MethodGet, "/api/v1/nodes", node)
+	body, status, err := s.request(ctx, http.MethodGet, "/api/v1/nodes", node)
 	if err != nil {
 		return "", err
 	}

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// lookEvery is how often the owner looks for members whose pods are gone permanently.
-	lookEvery = 30 * time.Second
-	// removeTimeout bounds the removal of one of them.
+	// checkInterval is how often the sequencer's member looks for members whose pods will not be recreated.
+	checkInterval = 30 * time.Second
+	// removeTimeout limits the removal of one such member.
 	removeTimeout = time.Minute
-	// leaveRetry is how long a member waits before it asks again to leave.
+	// leaveRetry is how long a member waits before it tries again to leave or stop.
 	leaveRetry = time.Second
-	// Linger is enough for the nodes of most clusters to hear that a pod ends.
+	// Linger is long enough for most Kubernetes clusters to stop routing to a terminating pod.
 	Linger = 5 * time.Second
 	// maxRetireWait limits how long a restarting member keeps running because the others need it.
 	maxRetireWait = 5 * time.Minute
@@ -31,19 +31,19 @@ const (
 // Config configures a Keeper. All fields except Linger are required.
 type Config struct {
 	Set *Set
-	// Linger is how long a member serves at least after it was told to end. Services go on sending
-	// new connections to its pod meanwhile, which would wait for an address that is gone.
+	// Linger is the minimum time that a member keeps serving after a termination signal. Services
+	// still send it new connections during that time, and those would hang if the pod were gone.
 	Linger time.Duration
 	// Pod is the name of this member's pod.
 	Pod string
-	// Joins reports whether the member could come back with an empty volume.
+	// Joins reports whether the member can safely rejoin with an empty volume.
 	Joins bool
-	// Members are the cluster's, Absences since when which of them are missed.
+	// Members returns the cluster's members. Absences returns since when each down member has been down.
 	Members  func() []*kvdpb.Member
 	Absences func() map[uint64]time.Time
-	// Owner reports whether it is up to this member to remove others.
+	// Owner reports whether this member is responsible for removing others.
 	Owner func() bool
-	// Remove takes another member out of the cluster. It refuses what would cost data.
+	// Remove removes another member from the cluster. It fails if data would be lost.
 	Remove func(ctx context.Context, id uint64) error
 	// Leave removes this member from the cluster, and returns when the cluster no longer needs it.
 	// It fails if data would be lost.
@@ -54,24 +54,24 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// Keeper keeps the members in step with the stateful set.
+// Keeper keeps the cluster's membership in line with the StatefulSet.
 type Keeper struct {
 	cfg    Config
 	cancel context.CancelFunc
 	done   sync.WaitGroup
-	// refusals are the last reasons why a member could not be removed; only the loop uses them.
+	// refusals holds the last logged removal error of each member. Only Start's goroutine uses it.
 	refusals map[uint64]string
 }
 
 // New returns a keeper that does nothing until Start or Retire.
 func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, refusals: map[uint64]string{}} }
 
-// Start begins to look for members whose pods are gone permanently.
+// Start periodically removes members that are down and whose pods will not be recreated.
 func (k *Keeper) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.done.Go(func() {
-		for range tick.After(ctx, lookEvery) {
+		for range tick.After(ctx, checkInterval) {
 			if k.cfg.Owner() {
 				k.removeDismissed(ctx)
 			}
@@ -79,7 +79,7 @@ func (k *Keeper) Start() {
 	})
 }
 
-// Close ends that.
+// Close stops the work that Start began, and waits for it.
 func (k *Keeper) Close() {
 	if k.cancel != nil {
 		k.cancel()
@@ -87,12 +87,12 @@ func (k *Keeper) Close() {
 	k.done.Wait()
 }
 
-// removeDismissed removes the members that are down and whose pods will not be made again.
+// removeDismissed removes the members that are down and whose pods will not be recreated.
 func (k *Keeper) removeDismissed(ctx context.Context) {
 	absent := k.cfg.Absences()
 	var down []*kvdpb.Member
 	for _, m := range k.cfg.Members() {
-		if since, missed := absent[m.Id]; missed && time.Since(since) > lookEvery {
+		if since, missed := absent[m.Id]; missed && time.Since(since) > checkInterval {
 			down = append(down, m)
 		}
 	}
@@ -125,7 +125,8 @@ func (k *Keeper) removeDismissed(ctx context.Context) {
 	}
 }
 
-// podOf is the pod of a member. One that never served has no name, but the address of its pod.
+// podOf returns the name of a member's pod. A member that has never served has no name yet, so the
+// pod's name comes from its peer URL.
 func podOf(m *kvdpb.Member) string {
 	if m.Name != "" {
 		return m.Name
@@ -139,7 +140,7 @@ func podOf(m *kvdpb.Member) string {
 	return ""
 }
 
-// Retire keeps serving for Linger. Then, if the stateful set will not recreate the pod, it removes
+// Retire keeps serving for Linger. Then, if the StatefulSet will not recreate the pod, it removes
 // this member from the cluster and deletes its volumes. Otherwise it returns once the member is
 // safe to stop. If ctx ends first, the member stays in the cluster and keeps its volumes.
 //
@@ -182,7 +183,7 @@ func (k *Keeper) depart(ctx context.Context) {
 	k.cfg.Logger.Info("the member has left the cluster; its volumes are deleted with its pod")
 }
 
-// leave asks until the cluster can do without this member.
+// leave retries this member's removal until it succeeds or ctx ends, and reports whether it succeeded.
 func (k *Keeper) leave(ctx context.Context) bool {
 	refusal := ""
 	for {

@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// kubernetes answers like its API for one stateful set.
+// kubernetes is a fake Kubernetes API with one StatefulSet.
 type kubernetes struct {
 	set     string // the object, or empty for none
 	deleted []string
@@ -43,8 +43,8 @@ func (k *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// in starts the API and returns the set as a pod finds it.
-func in(t *testing.T, k *kubernetes) *Set {
+// openFake serves the fake API and returns a client for it.
+func openFake(t *testing.T, k *kubernetes) *Set {
 	t.Helper()
 	srv := httptest.NewTLSServer(k)
 	t.Cleanup(srv.Close)
@@ -64,7 +64,7 @@ func in(t *testing.T, k *kubernetes) *Set {
 
 const claims = `"volumeClaimTemplates":[{"metadata":{"name":"data"}}]`
 
-func TestWhoseTimeIsOver(t *testing.T) {
+func TestOnlyScaledDownPodsAreDismissed(t *testing.T) {
 	for _, c := range []struct {
 		name, set, pod string
 		dismissed      bool
@@ -73,17 +73,17 @@ func TestWhoseTimeIsOver(t *testing.T) {
 		{"scaled down", `{"spec":{"replicas":3}}`, "store-3", true},
 		{"scaled down far", `{"spec":{"replicas":1}}`, "store-1", true},
 		{"paused", `{"spec":{"replicas":0}}`, "store-0", false},
-		{"no number of replicas", `{"spec":{}}`, "store-7", false},
+		{"replicas unset", `{"spec":{}}`, "store-7", false},
 		{"being deleted", `{"metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"},"spec":{"replicas":1}}`, "store-2", false},
 		{"deleted", ``, "store-2", false},
-		{"counted from five", `{"spec":{"replicas":3,"ordinals":{"start":5}}}`, "store-7", false},
-		{"counted from five, scaled down", `{"spec":{"replicas":3,"ordinals":{"start":5}}}`, "store-8", true},
+		{"ordinals start at five", `{"spec":{"replicas":3,"ordinals":{"start":5}}}`, "store-7", false},
+		{"ordinals start at five, scaled down", `{"spec":{"replicas":3,"ordinals":{"start":5}}}`, "store-8", true},
 		{"another set's pod", `{"spec":{"replicas":1}}`, "other-4", false},
-		{"a set whose name begins alike", `{"spec":{"replicas":1}}`, "store-a-4", false},
-		{"a name that only looks like a pod's", `{"spec":{"replicas":1}}`, "store-04", false},
+		{"a set with the same name prefix", `{"spec":{"replicas":1}}`, "store-a-4", false},
+		{"an ordinal with a leading zero", `{"spec":{"replicas":1}}`, "store-04", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := in(t, &kubernetes{set: c.set})
+			s := openFake(t, &kubernetes{set: c.set})
 			set, err := s.read(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, c.dismissed, s.dismisses(set, c.pod))
@@ -91,11 +91,11 @@ func TestWhoseTimeIsOver(t *testing.T) {
 	}
 }
 
-// keeper makes one for a pod; leaves says what becomes of each try to leave.
+// keeper returns a pod's Keeper and the count of its attempts to leave. leaves holds their results.
 func keeper(t *testing.T, k *kubernetes, pod string, joins bool, leaves ...error) (*Keeper, *int) {
 	tries := 0
 	return New(Config{
-		Set: in(t, k), Pod: pod, Joins: joins, Logger: zap.NewNop(),
+		Set: openFake(t, k), Pod: pod, Joins: joins, Logger: zap.NewNop(),
 		Needed: func(context.Context) string { return "" },
 		Leave: func(context.Context) error {
 			tries++
@@ -116,7 +116,7 @@ func TestRetire(t *testing.T) {
 		k.cfg.Linger = 100 * time.Millisecond
 		began := time.Now()
 		k.Retire(t.Context())
-		require.GreaterOrEqual(t, time.Since(began), k.cfg.Linger, "connections still come")
+		require.GreaterOrEqual(t, time.Since(began), k.cfg.Linger, "the Service still sends connections")
 	})
 	t.Run("restart while the others need it", func(t *testing.T) {
 		k, _ := keeper(t, &kubernetes{set: smaller}, "store-1", true)
@@ -127,12 +127,12 @@ func TestRetire(t *testing.T) {
 			return why
 		}
 		k.Retire(t.Context())
-		require.Empty(t, reasons, "it asks until it may")
+		require.Empty(t, reasons, "the member retries until it is allowed")
 	})
 	t.Run("a pause while the others need it", func(t *testing.T) {
 		k, _ := keeper(t, &kubernetes{set: `{"spec":{"replicas":0}}`}, "store-1", true)
 		k.cfg.Needed = func(context.Context) string {
-			t.Error("all of them end")
+			t.Error("a member must not wait when all members stop")
 			return ""
 		}
 		k.Retire(t.Context())
@@ -141,21 +141,21 @@ func TestRetire(t *testing.T) {
 		k, tries := keeper(t, &kubernetes{set: smaller}, "store-4", true)
 		require.NoError(t, os.WriteFile(k.cfg.Set.tokenFile, []byte("old"), 0o600))
 		k.Retire(t.Context())
-		require.Zero(t, *tries, "nobody leaves on a guess")
+		require.Zero(t, *tries, "a member must stay if it cannot read the StatefulSet")
 	})
 	t.Run("scaled down", func(t *testing.T) {
 		api := &kubernetes{set: smaller}
 		k, tries := keeper(t, api, "store-4", true, errors.New("a shard would lose its majority"), nil)
 		k.Retire(t.Context())
-		require.Equal(t, 2, *tries, "it asks until it may")
+		require.Equal(t, 2, *tries, "the member retries until it is allowed")
 		require.Equal(t, []string{"/api/v1/namespaces/data/persistentvolumeclaims/data-store-4"}, api.deleted)
 	})
-	t.Run("one of the first members", func(t *testing.T) {
+	t.Run("an initial member", func(t *testing.T) {
 		api := &kubernetes{set: `{"spec":{"replicas":1}}`}
 		k, tries := keeper(t, api, "store-2", false, nil)
 		k.Retire(t.Context())
 		require.Equal(t, 1, *tries)
-		require.Empty(t, api.deleted, "an empty volume could found another cluster")
+		require.Empty(t, api.deleted, "an empty volume could bootstrap another cluster")
 	})
 	t.Run("never allowed", func(t *testing.T) {
 		api := &kubernetes{set: smaller}
@@ -163,16 +163,16 @@ func TestRetire(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		k.Retire(ctx)
-		require.Empty(t, api.deleted, "the member is still one, and its volume is needed")
+		require.Empty(t, api.deleted, "the member has not left, so its volume is needed")
 	})
 }
 
-func TestRemoveWhoseNodeWasLost(t *testing.T) {
+func TestMembersOnLostNodesAreRemoved(t *testing.T) {
 	long, short := time.Now().Add(-time.Hour), time.Now()
 	var removed []uint64
 	refuse := false
 	k := New(Config{
-		Set: in(t, &kubernetes{set: `{"spec":{"replicas":3}}`}), Logger: zap.NewNop(),
+		Set: openFake(t, &kubernetes{set: `{"spec":{"replicas":3}}`}), Logger: zap.NewNop(),
 		Members: func() []*kvdpb.Member {
 			return []*kvdpb.Member{
 				{Id: 1, Name: "store-0"}, {Id: 2, Name: "store-1"}, {Id: 3, Name: "store-3"}, {Id: 4, Name: "store-4"},
@@ -193,11 +193,11 @@ func TestRemoveWhoseNodeWasLost(t *testing.T) {
 	require.Empty(t, removed)
 	refuse = false
 	k.removeDismissed(t.Context())
-	require.Equal(t, []uint64{3, 5}, removed, "those that are down for long, and whose pods will not be made again")
+	require.Equal(t, []uint64{3, 5}, removed, "members that have been down for long and whose pods will not be recreated")
 }
 
 func TestZoneOfNode(t *testing.T) {
-	s := in(t, &kubernetes{})
+	s := openFake(t, &kubernetes{})
 	for node, want := range map[string]string{"zoned": "north-1a", "plain": ""} {
 		zone, err := s.Zone(t.Context(), node)
 		require.NoError(t, err)

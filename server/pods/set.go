@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// accountDir is where Kubernetes puts what a pod needs to ask its API.
+	// accountDir is where Kubernetes mounts the credentials of the pod's service account.
 	accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
-	// askTimeout bounds one question to the API.
-	askTimeout = 5 * time.Second
-	// maxAnswer bounds an answer in bytes; etcd's limit for an object is 1.5 MiB.
-	maxAnswer = 4 << 20
+	// requestTimeout limits one request to the Kubernetes API.
+	requestTimeout = 5 * time.Second
+	// maxResponseBytes limits the size of a response. etcd's limit for an object is 1.5 MiB.
+	maxResponseBytes = 4 << 20
 )
 
-// Set is a stateful set, as the API of Kubernetes tells of it.
+// Set is a client of the Kubernetes API for one StatefulSet.
 type Set struct {
 	name, namespace string
 	api             *url.URL
@@ -35,7 +35,7 @@ type Set struct {
 	client          *http.Client
 }
 
-// Open finds the API by what Kubernetes gives each pod.
+// Open returns a client that uses the pod's environment variables and service account.
 func Open(name string, getenv func(string) string) (*Set, error) {
 	host, port := getenv("KUBERNETES_SERVICE_HOST"), getenv("KUBERNETES_SERVICE_PORT")
 	if host == "" || port == "" {
@@ -60,13 +60,13 @@ func open(name string, api *url.URL, account string) (*Set, error) {
 	return &Set{
 		name: name, namespace: strings.TrimSpace(string(namespace)), api: api, tokenFile: filepath.Join(account, "token"),
 		client: &http.Client{
-			Timeout:   askTimeout,
+			Timeout:   requestTimeout,
 			Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}},
 		},
 	}, nil
 }
 
-// statefulSet is what is read of the object.
+// statefulSet holds the fields of a StatefulSet that this package needs.
 type statefulSet struct {
 	Metadata struct {
 		DeletionTimestamp *string `json:"deletionTimestamp"`
@@ -84,9 +84,9 @@ type statefulSet struct {
 	} `json:"spec"`
 }
 
-// read asks for the stateful set as it is now; nil if there is none.
+// read returns the current StatefulSet, or nil if it does not exist.
 func (s *Set) read(ctx context.Context) (*statefulSet, error) {
-	body, status, err := s.ask(ctx, http.MethodGet, "/apis/apps/v1/namespaces", s.namespace, "statefulsets", s.name)
+	body, status, err := s.request(ctx, http.MethodGet, "/apis/apps/v1/namespaces", s.namespace, "statefulsets", s.name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -103,12 +103,13 @@ func (s *Set) read(ctx context.Context) (*statefulSet, error) {
 	return set, nil
 }
 
-// runs reports whether the set is to have pods at all.
+// runs reports whether the StatefulSet exists, is not being deleted, and wants at least one pod.
 func (s *statefulSet) runs() bool {
 	return s != nil && s.Metadata.DeletionTimestamp == nil && (s.Spec.Replicas == nil || *s.Spec.Replicas > 0)
 }
 
-// dismisses reports whether the set will never make a pod again. A set without replicas is paused.
+// dismisses reports whether the StatefulSet was scaled down below the pod. Zero replicas only
+// pause the cluster, so they dismiss no pod.
 func (s *Set) dismisses(set *statefulSet, pod string) bool {
 	ordinal, ok := s.ordinal(pod)
 	if !ok || !set.runs() || set.Spec.Replicas == nil {
@@ -117,7 +118,7 @@ func (s *Set) dismisses(set *statefulSet, pod string) bool {
 	return ordinal >= set.Spec.Ordinals.Start+*set.Spec.Replicas
 }
 
-// ordinal is the number of one of the set's pods.
+// ordinal returns the number in a pod's name. ok is false if the pod is not in this StatefulSet.
 func (s *Set) ordinal(pod string) (n int, ok bool) {
 	text, ok := strings.CutPrefix(pod, s.name+"-")
 	if !ok {
@@ -127,11 +128,11 @@ func (s *Set) ordinal(pod string) (n int, ok bool) {
 	return n, err == nil && n >= 0 && strconv.Itoa(n) == text
 }
 
-// dropClaims deletes the claims of a pod's volumes. They go once no pod uses them.
+// dropClaims deletes a pod's PersistentVolumeClaims. Kubernetes keeps them until the pod is gone.
 func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) error {
 	for _, t := range set.Spec.VolumeClaimTemplates {
 		claim := t.Metadata.Name + "-" + pod
-		body, status, err := s.ask(ctx, http.MethodDelete, "/api/v1/namespaces", s.namespace, "persistentvolumeclaims", claim)
+		body, status, err := s.request(ctx, http.MethodDelete, "/api/v1/namespaces", s.namespace, "persistentvolumeclaims", claim)
 		switch {
 		case err != nil:
 			return err
@@ -143,7 +144,7 @@ func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) erro
 	return nil
 }
 
-func (s *Set) ask(ctx context.Context, method string, path ...string) (body []byte, status int, err error) {
+func (s *Set) request(ctx context.Context, method string, path ...string) (body []byte, status int, err error) {
 	// The token is renewed while the pod runs.
 	token, err := os.ReadFile(s.tokenFile)
 	if err != nil {
@@ -160,14 +161,14 @@ func (s *Set) ask(ctx context.Context, method string, path ...string) (body []by
 		return nil, 0, fmt.Errorf("query the Kubernetes API: %w", err)
 	}
 	defer resp.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return nil, 0, fmt.Errorf("read the response of the Kubernetes API: %w", err)
 	}
 	return body, resp.StatusCode, nil
 }
 
-// reason is the message of an answer that is an error.
+// reason returns the message in an error response.
 func reason(body []byte) string {
 	var status struct {
 		Message string `json:"message"`

@@ -36,7 +36,7 @@ func TestAuthentication(t *testing.T) {
 	r.helm("upgrade", "auth.users[1].readwrite[0]=/old/")
 	r.pods(3)
 	r.awaitUsers()
-	w.judgeOutage("authentication is enabled") // a member may enable it before the job has created the user
+	w.checkOutage("authentication is enabled") // a member may enable it before the job has created the user
 	put := func(pod int, user, key string) string {
 		// The output contains any error.
 		out, _ := exec.CommandContext(t.Context(), "kubectl", "exec", r.pod(pod), "--", "kvctl", "--user="+user, "put", key, "v").CombinedOutput()
@@ -53,7 +53,7 @@ func TestAuthentication(t *testing.T) {
 	r.pods(4)
 	r.awaitUsers()
 	r.members(w.cli, 4)
-	w.judge("3 to 4 members")
+	w.check("3 to 4 members")
 	require.Equal(t, "OK\n", put(3, "ops@example.com:second", "/new/k"))
 	require.Contains(t, put(3, "ops@example.com:second", "/old/k"), "permission denied")
 	require.Contains(t, put(3, "ops@example.com:first", "/new/k"), "authentication failed")
@@ -61,6 +61,6 @@ func TestAuthentication(t *testing.T) {
 	r.scale(3)
 	r.pods(3)
 	r.members(w.cli, 3)
-	w.judge("4 to 3 members")
+	w.check("4 to 3 members")
 	require.Len(t, r.claims(), 3, "the volume of the departed member is deleted")
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// job runs one of a cron job, and waits for its end.
+// job creates a Job from a CronJob, and waits until it completes.
 func (r *release) job(name, cronjob string) {
 	r.t.Helper()
 	r.jobs = append(r.jobs, name)
@@ -25,7 +25,7 @@ func (r *release) job(name, cronjob string) {
 	})
 }
 
-// dropOtherClaims keeps the volume of the first member alone, while no pod runs.
+// dropOtherClaims deletes all volumes except the first member's. No pod may be running.
 func (r *release) dropOtherClaims() {
 	r.t.Helper()
 	for _, claim := range r.claims() {
@@ -35,7 +35,7 @@ func (r *release) dropOtherClaims() {
 	}
 }
 
-// certify makes the secret of a release whose clients speak TLS, and what they need for that.
+// certify creates the Secret for tls.client, and returns a matching client configuration.
 func (r *release) certify(secret string) *tls.Config {
 	r.t.Helper()
 	dir := r.t.TempDir()
@@ -51,8 +51,8 @@ func (r *release) certify(secret string) *tls.Config {
 	return conf
 }
 
-// A backup takes the place of what a release has; later one member that is left goes on alone, and
-// gets others again. All clients show certificates.
+// TestRestore restores a backup, and then recovers from permanent quorum loss. Authentication is
+// enabled, and the client logs in with its certificate.
 func TestRestore(t *testing.T) {
 	r := newRelease(t, "kept", "backup.enabled=true", "backup.size=1Gi",
 		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client", "tls.peer.enabled=true",
@@ -94,7 +94,7 @@ func TestRestore(t *testing.T) {
 	r.scale(3)
 	r.pods(3)
 	r.members(cli, 3)
-	require.Greater(t, has("before the backup").Header.Revision, seen, "clients notice that time went back")
+	require.Greater(t, has("before the backup").Header.Revision, seen, "the revision is bumped, so that clients notice the restore")
 
 	// Two of three volumes are lost.
 	put("after the restore")

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// control are steady writes to a release to which no test does anything. What holds them up is the
-// machine, which has other work.
+// control is a steady write load on a release that no test changes. It measures the delays that the
+// machine's load causes.
 var control struct {
 	begin sync.Once
 
@@ -16,13 +16,13 @@ var control struct {
 	waits []wait
 }
 
-// wait is a write that took long.
+// wait records a slow write.
 type wait struct {
 	ended time.Time
 	took  time.Duration
 }
 
-const worthNoting = 50 * time.Millisecond
+const slowWrite = 50 * time.Millisecond
 
 func startControl(t *testing.T) {
 	t.Helper()
@@ -31,14 +31,14 @@ func startControl(t *testing.T) {
 		r.helm("install")
 		r.pods(1)
 		cli := r.dial(nil)
-		// It ends with the node.
+		// This goroutine runs until the test process exits.
 		go func() {
-			for range time.Tick(writeEach) {
+			for range time.Tick(writeInterval) {
 				began := time.Now()
 				if _, err := cli.Put(context.Background(), "control", began.String()); err != nil {
 					continue
 				}
-				if took := time.Since(began); took > worthNoting {
+				if took := time.Since(began); took > slowWrite {
 					control.mu.Lock()
 					control.waits = append(control.waits, wait{time.Now(), took})
 					control.mu.Unlock()
@@ -48,8 +48,8 @@ func startControl(t *testing.T) {
 	})
 }
 
-// heldUp is the longest that the machine held up a write since then.
-func heldUp(since time.Time) (longest time.Duration) {
+// machineDelay returns the duration of the slowest control write that ended after since.
+func machineDelay(since time.Time) (longest time.Duration) {
 	control.mu.Lock()
 	defer control.mu.Unlock()
 	for _, w := range control.waits {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// nodes are those that the release's pods are on.
+// nodes returns the nodes that run the release's pods.
 func (r *release) nodes() []string {
 	r.t.Helper()
 	nodes := strings.Fields(run(r.t, "kubectl", "get", "pods", "-l", "app.kubernetes.io/instance="+r.name, "-o", "jsonpath={.items[*].spec.nodeName}"))
@@ -21,7 +21,7 @@ func (r *release) nodes() []string {
 	return slices.Compact(nodes)
 }
 
-// evict has a pod leave its node as soon as the disruption budget allows that.
+// evict evicts a pod as soon as the disruption budget allows it.
 func (r *release) evict(pod string) {
 	file := filepath.Join(r.t.TempDir(), pod+".json")
 	require.NoError(r.t, os.WriteFile(file, fmt.Appendf(nil, `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, pod), 0o600))
@@ -32,7 +32,7 @@ func (r *release) evict(pod string) {
 	})
 }
 
-// Nodes are drained, one and then all at the same time.
+// TestDrain drains one node, and then evicts all pods at once.
 func TestDrain(t *testing.T) {
 	r := newRelease(t, "moving", "tolerations[0].key=spare", "tolerations[0].operator=Exists")
 	r.helm("install")
@@ -40,12 +40,12 @@ func TestDrain(t *testing.T) {
 	w := startWrites(t, r.connect(nil))
 	r.members(w.cli, 3)
 	require.Equal(t, []string{"node", "spare"}, r.nodes(), "members avoid each other's nodes where they can")
-	w.judge("install")
+	w.check("install")
 
 	run(t, "kubectl", "drain", "spare", "--ignore-daemonsets", "--timeout="+stepTimeout.String())
 	r.pods(3)
 	require.Equal(t, []string{"node"}, r.nodes())
-	w.judge("a node is drained")
+	w.check("a node is drained")
 	run(t, "kubectl", "uncordon", "spare")
 
 	var all errgroup.Group
@@ -55,5 +55,5 @@ func TestDrain(t *testing.T) {
 	require.NoError(t, all.Wait())
 	r.pods(3)
 	r.members(w.cli, 3)
-	w.judge("all nodes are drained")
+	w.check("all nodes are drained")
 }

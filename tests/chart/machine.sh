@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Whether this machine lets a node of Kubernetes run, which is up to its kernel and to who runs it.
-# It tries each thing in namespaces that end with it. If one fails it says which, and why, and fails.
+# Checks whether the kernel and the user's privileges allow a Kubernetes node on this machine.
+# It tries each feature in temporary namespaces, and fails with the reason for the first missing one.
 set -euo pipefail
 
 if [ "${1:-}" != inside ]; then
@@ -9,7 +9,7 @@ if [ "${1:-}" != inside ]; then
   dir=$(mktemp -d "$home/machine-XXXXXX")
   trap 'rm -rf "$dir"' EXIT
   why=$(unshare --cgroup --mount --pid --net --uts --ipc --fork --mount-proc --propagation private "$0" inside "$dir" 2>&1) && exit
-  echo "${why:-this machine gives no namespaces}"
+  echo "${why:-this machine cannot create namespaces}"
   exit 1
 fi
 
@@ -23,22 +23,22 @@ attempt() {
 }
 
 mkdir "$dir"/{groups,lower,upper,work,merged}
-attempt "file systems in memory" mount -t tmpfs tmpfs "$dir/groups"
+attempt "tmpfs" mount -t tmpfs tmpfs "$dir/groups"
 for controller in cpu cpuacct cpuset memory devices freezer blkio pids none,name=systemd; do
   group=$dir/groups/$controller
   mkdir "$group"
   attempt "control groups of version 1 ($controller)" mount -t cgroup -o "$controller" cgroup "$group"
-  attempt "leave to make control groups ($controller)" mkdir "$group/machine-$$"
+  attempt "permission to create control groups ($controller)" mkdir "$group/machine-$$"
   rmdir "$group/machine-$$"
 done
 attempt "overlay mounts in $dir" mount -t overlay -o "lowerdir=$dir/lower,upperdir=$dir/upper,workdir=$dir/work" overlay "$dir/merged"
 umount "$dir/merged"
 attempt "virtual network devices" ip link add one type veth peer name other
 attempt "network bridges" ip link add bridge type bridge
-attempt "leave to forward packets" tee /proc/sys/net/ipv4/ip_forward <<<1
+attempt "permission to forward packets" tee /proc/sys/net/ipv4/ip_forward <<<1
 for rule in "POSTROUTING -m comment --comment x -j MASQUERADE" "PREROUTING -m addrtype --dst-type LOCAL -j MARK --set-xmark 1" \
   "PREROUTING -p tcp -m statistic --mode random --probability 0.5 -j DNAT --to-destination 10.0.0.1:1"; do
   # shellcheck disable=SC2086
-  attempt "rules of iptables" iptables -w -t nat -A $rule
+  attempt "iptables rules" iptables -w -t nat -A $rule
 done
-attempt "rules of iptables" iptables -w -A FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+attempt "iptables rules" iptables -w -A FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Runs a command on a node of a real Kubernetes that lives as long as the command does:
+# Runs a command in a temporary Kubernetes cluster on this machine:
 #
 #   tests/chart/node.sh bash                  # a shell with kubectl and helm
 #   tests/chart/node.sh PROGRAM ARGUMENT...
 #
-# The node has namespaces of its own for processes, mounts, network and the rest. It sees no process
-# and no socket of this machine, reaches nothing outside, and ends as a whole with its first process.
-# Below its API server is a tenant of a member of kvd. What it needs is installed if it can be:
-# Debian's containerd, runc and CNI plugins, and Kubernetes' programs from conda-forge. It takes root.
+# The node has its own PID, mount, network and other namespaces. It cannot see this machine's processes
+# or reach its network, and all its processes exit with the first one. Its API server stores its data
+# in a kvd tenant. The script requires root, and installs what is missing: containerd, runc and the
+# CNI plugins from Debian, and Kubernetes from conda-forge.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 home=$PWD/.tools/kubernetes
@@ -15,7 +15,7 @@ version=1.34.3
 
 fail() { echo "$*" >&2; exit 1; }
 
-# needs FILE PACKAGE...: the packages are installed if the file is missing.
+# needs FILE PACKAGE...: installs the packages if the file is missing.
 needs() {
   local file=$1
   shift
@@ -42,7 +42,7 @@ see https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.
   fi
 }
 
-# The image in which each pod has its network: one program that waits.
+# Builds the sandbox image, whose only program holds a pod's namespaces open.
 make_pause_image() {
   local dir=$home/pause layer
   [ ! -e "$home/images/pause.tar" ] || return 0
@@ -77,12 +77,12 @@ make_groups() {
       cat "$dir/../cpuset.mems" >"$dir/cpuset.mems"
     fi
   done
-  # Its many processes would have as much time as a single one beside them.
+  # By default, the whole group would get only as much CPU time as one process outside it.
   echo 6144 >"/sys/fs/cgroup/cpu/kvd-node-$$/cpu.shares"
 }
 
 [ $# -gt 0 ] || fail "usage: tests/chart/node.sh COMMAND..."
-[ "$(id -u)" = 0 ] || fail "a node of Kubernetes takes root"
+[ "$(id -u)" = 0 ] || fail "a Kubernetes node requires root"
 mkdir -p "$home"
 exec 9>"$home/lock"
 flock 9 # one node at a time
@@ -100,14 +100,14 @@ clean
 trap clean EXIT
 mkdir -p "$state"
 make_groups
-# The node ends with this script, even if that is killed.
+# The node stops when this script exits or is killed.
 export KVD_NODE_GROUP=kvd-node-$$ KVD_NODE_HOME=$home KVD_NODE_FILES=$PWD/tests/chart/node KVD_NODE_KVD=$PWD/bin/kvd
 code=0
 setpriv --pdeathsig KILL bash -c '
   for controller in '"$controllers"'; do echo $$ >/sys/fs/cgroup/$controller/$KVD_NODE_GROUP/cgroup.procs; done
   exec unshare --cgroup --mount --pid --net --uts --ipc --fork --kill-child --mount-proc --propagation private \
     "$KVD_NODE_FILES/first.sh" "$@"' bash "$@" 9>&- || code=$?
-# Its last processes may still be ending.
+# Wait for the node's last processes to exit.
 for _ in $(seq 50); do
   [ -z "$(cat /sys/fs/cgroup/pids/kvd-node-$$/cgroup.procs)" ] && break
   sleep 0.1

@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// object is one of Kubernetes, as far as it is looked at.
+// object holds the fields of a Kubernetes object that the tests check.
 type object struct {
 	Kind     string
 	Metadata struct {
@@ -30,7 +30,7 @@ type object struct {
 	Data map[string]string
 }
 
-// rendered are the objects that helm makes of the chart with values of a file, by kind and name.
+// rendered renders the chart with a values file, and returns the objects by kind and name.
 func rendered(t *testing.T, values string) map[string]object {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "values.yaml")
@@ -48,8 +48,8 @@ func rendered(t *testing.T, values string) map[string]object {
 	}
 }
 
-// Objects for operators that this Kubernetes does not have.
-func TestOperators(t *testing.T) {
+// The test node has neither cert-manager nor the Prometheus operator, so their objects are only rendered.
+func TestOperatorObjects(t *testing.T) {
 	needsNode(t)
 	objects := rendered(t, `
 tls:
@@ -87,7 +87,7 @@ func TestEveryPodCanPullFromAPrivateRegistry(t *testing.T) {
 	require.Equal(t, 5, strings.Count(text, " imagePullSecrets:"))
 }
 
-func TestMistakes(t *testing.T) {
+func TestInvalidValuesAreRejected(t *testing.T) {
 	needsNode(t)
 	const (
 		auth = "auth.enabled=true,auth.secret=s,"

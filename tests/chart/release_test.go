@@ -17,23 +17,23 @@ import (
 )
 
 const (
-	// stepTimeout bounds what Kubernetes and kvd do in one step; the machine may be busy.
-	stepTimeout = 2 * time.Minute
-	lookEvery   = 200 * time.Millisecond
+	// stepTimeout limits one step. It is generous, because the machine may be busy.
+	stepTimeout  = 2 * time.Minute
+	pollInterval = 200 * time.Millisecond
 )
 
 // release is an installation of the chart with small pods.
 type release struct {
 	t    *testing.T
 	name string
-	// values are those of all commands.
+	// values are passed to every helm command.
 	values []string
 	jobs   []string
 	// user and password are the credentials of the release's clients, if any.
 	user, password string
 }
 
-// storeKvctl is kvctl for the store below the node's API server.
+// storeKvctl runs kvctl against the kvd member that stores the API server's data.
 var storeKvctl = filepath.Join(os.Getenv("KVD_NODE_FILES"), "kvctl.sh")
 
 // onNode skips a test that does not run on the node.
@@ -44,7 +44,7 @@ func onNode(t *testing.T) {
 	}
 }
 
-// needsNode is onNode for a test that runs beside others.
+// needsNode is like onNode, and runs the test in parallel with others.
 func needsNode(t *testing.T) {
 	t.Helper()
 	onNode(t)
@@ -72,14 +72,14 @@ func (r *release) uninstall() {
 	run(r.t, "kubectl", "wait", "--for=delete", "pods", "-l", "app.kubernetes.io/instance="+r.name, "--timeout=2m")
 }
 
-// remove leaves room for the next one, and shows what became of this one if the test failed.
+// remove deletes the release to free its resources. If the test failed, it first logs diagnostics.
 func (r *release) remove() {
 	selector := "app.kubernetes.io/instance=" + r.name
 	if r.t.Failed() {
 		for _, args := range [][]string{
 			{"logs", "-l", selector, "--prefix", "--tail=30"}, {"get", "events", "--field-selector=type=Warning"},
 			{"get", "pvc,jobs", "-o", "wide"}, {"logs", "-l", "app.kubernetes.io/component", "--prefix", "--ignore-errors", "--tail=3"},
-			// What says most comes last, where it is read: who has ended, and with which words.
+			// Crashed containers and their last log lines matter most, so they come last.
 			{"logs", "-l", selector, "--prefix", "--previous", "--ignore-errors", "--tail=2"}, {"get", "pods", "-l", selector, "-o", "wide"},
 		} {
 			out, err := exec.Command("kubectl", args...).CombinedOutput()
@@ -98,7 +98,7 @@ func (r *release) remove() {
 	}
 }
 
-// run runs a program, which has to succeed, and returns what it prints.
+// run runs a program, which must succeed, and returns its standard output.
 func run(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), stepTimeout)
@@ -111,7 +111,7 @@ func run(t *testing.T, program string, args ...string) string {
 	return strings.TrimSpace(stdout.String())
 }
 
-// helm runs install, upgrade or template with the values of the release and these.
+// helm runs install, upgrade or template with the release's values and the given ones.
 func (r *release) helm(command string, values ...string) string {
 	r.t.Helper()
 	args := []string{command, r.name, os.Getenv("KVD_TEST_CHART")}
@@ -121,8 +121,8 @@ func (r *release) helm(command string, values ...string) string {
 	return run(r.t, "helm", args...)
 }
 
-// apply does what many tools for GitOps do: they render the chart without asking the cluster, run
-// no hooks, and apply what came out.
+// apply acts like many GitOps tools: it renders the chart without querying the cluster, and applies
+// the result without Helm.
 func (r *release) apply(values ...string) {
 	r.t.Helper()
 	file := filepath.Join(r.t.TempDir(), "rendered.yaml")
@@ -132,7 +132,7 @@ func (r *release) apply(values ...string) {
 
 func (r *release) set() string { return r.name + "-kvd" }
 
-// service is what clients call it.
+// service returns the DNS name of the release's Service.
 func (r *release) service() string { return r.set() + ".default.svc.cluster.local" }
 
 func (r *release) scale(replicas int) {
@@ -140,16 +140,16 @@ func (r *release) scale(replicas int) {
 	run(r.t, "kubectl", "scale", "statefulset", r.set(), fmt.Sprintf("--replicas=%d", replicas))
 }
 
-// pod is the pod of a member.
+// pod returns the name of member i's pod.
 func (r *release) pod(i int) string { return fmt.Sprintf("%s-%d", r.set(), i) }
 
-// kvctl runs it in the pod of a member.
+// kvctl runs kvctl in member i's pod.
 func (r *release) kvctl(i int, args ...string) string {
 	r.t.Helper()
 	return run(r.t, "kubectl", append([]string{"exec", r.pod(i), "--", "kvctl"}, args...)...)
 }
 
-// pods waits until the release has exactly so many pods, all of today's form and ready.
+// pods waits until the release has exactly this many pods, all up to date and ready.
 func (r *release) pods(replicas int) {
 	r.t.Helper()
 	run(r.t, "kubectl", "rollout", "status", "statefulset", r.set(), "--timeout="+stepTimeout.String())
@@ -160,18 +160,18 @@ func (r *release) pods(replicas int) {
 	})
 }
 
-// startTimes tell which pods are the same as before.
+// startTimes returns when each pod's container started, so that a test can detect restarts.
 func (r *release) startTimes() string {
 	r.t.Helper()
 	return run(r.t, "kubectl", "get", "pods", "-l", "app.kubernetes.io/instance="+r.name, "-o",
 		`jsonpath={range .items[*]}{.metadata.name} {.status.containerStatuses[0].state.running.startedAt}{"\n"}{end}`)
 }
 
-// await waits for a condition, and tells what it saw last if that does not come.
+// await waits for a condition, and reports the last observation if it times out.
 func (r *release) await(what string, look func() (seen string, ok bool)) {
 	r.t.Helper()
 	deadline := time.After(stepTimeout)
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		seen, ok := look()
@@ -181,12 +181,12 @@ func (r *release) await(what string, look func() (seen string, ok bool)) {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			require.FailNow(r.t, "waited in vain for "+what, seen)
+			require.FailNow(r.t, "timed out waiting for "+what, seen)
 		}
 	}
 }
 
-// claims are the names of the members' volume claims.
+// claims returns the names of the members' volume claims.
 func (r *release) claims() []string {
 	r.t.Helper()
 	var claims []string
@@ -198,10 +198,10 @@ func (r *release) claims() []string {
 	return claims
 }
 
-// members waits until the cluster has exactly so many members, all of whom vote.
+// members waits until the cluster has exactly this many members, all of them voters.
 func (r *release) members(cli *clientv3.Client, want int) {
 	r.t.Helper()
-	r.await(fmt.Sprintf("%d members that vote", want), func() (string, bool) {
+	r.await(fmt.Sprintf("%d voting members", want), func() (string, bool) {
 		ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Second)
 		defer cancel()
 		list, err := cli.MemberList(ctx)

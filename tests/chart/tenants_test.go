@@ -21,10 +21,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// secondServer has kubectl ask the API server on the tenant team-a.
+// secondServer points kubectl at the API server on the tenant team-a.
 const secondServer = "--server=https://10.99.0.1:6444"
 
-// background starts a program that ends with the test, and returns what it prints.
+// background starts a program that is killed when the test ends, and returns its standard output.
 func background(t *testing.T, stderr io.Writer, program string, args ...string) io.Reader {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
@@ -36,7 +36,7 @@ func background(t *testing.T, stderr io.Writer, program string, args ...string) 
 	return out
 }
 
-// startSecond makes the tenant team-a with the commands of the manual, and an API server on it.
+// startSecond creates the tenant team-a with the manual's commands, and starts an API server on it.
 // It returns a client of that tenant.
 func startSecond(t *testing.T) *clientv3.Client {
 	t.Helper()
@@ -47,7 +47,7 @@ func startSecond(t *testing.T) *clientv3.Client {
 	dir := t.TempDir()
 	run(t, "sh", "-ec", "cd "+dir+"\nkvctl() { "+storeKvctl+` "$@"; }`+"\n"+string(commands[1]))
 
-	// It is like the first one in all but these.
+	// All other flags are copied from the first API server.
 	args := []string{
 		"--etcd-servers=https://team-a.kvd.example:2379", "--etcd-certfile=" + dir + "/client.crt", "--etcd-keyfile=" + dir + "/client.key",
 		"--etcd-compaction-interval=1s", "--secure-port=6444",
@@ -66,11 +66,11 @@ func startSecond(t *testing.T) *clientv3.Client {
 	background(t, log, "kube-apiserver", args...)
 	require.Eventually(t, func() bool {
 		return exec.CommandContext(t.Context(), "kubectl", secondServer, "get", "--raw=/readyz").Run() == nil
-	}, stepTimeout, 5*lookEvery)
+	}, stepTimeout, 5*pollInterval)
 	return dialTenant(t, "team-a", dir+"/client")
 }
 
-// dialTenant is a client of a tenant of the node's store, with the files NAME.crt and NAME.key.
+// dialTenant returns a client of a tenant in the node's store. It uses the files NAME.crt and NAME.key.
 func dialTenant(t *testing.T, tenant, name string) *clientv3.Client {
 	t.Helper()
 	secure, err := transport.TLSInfo{TrustedCAFile: "/run/node/pki/etcd/ca.crt", CertFile: name + ".crt", KeyFile: name + ".key"}.ClientConfig()
@@ -80,11 +80,11 @@ func dialTenant(t *testing.T, tenant, name string) *clientv3.Client {
 }
 
 // compacts waits until the API server on a tenant has compacted it beyond a revision, and returns
-// how far.
+// the compacted revision.
 func compacts(t *testing.T, tenant *clientv3.Client, beyond int64) (revision int64) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		// An API server notes the revision, and compacts then.
+		// An API server records the revision before it compacts.
 		noted, err := tenant.Get(t.Context(), "compact_rev_key")
 		require.NoError(c, err)
 		require.Len(c, noted.Kvs, 1)
@@ -93,14 +93,14 @@ func compacts(t *testing.T, tenant *clientv3.Client, beyond int64) (revision int
 		require.Greater(c, revision, beyond)
 		_, err = tenant.Get(t.Context(), "none", clientv3.WithRev(revision-1))
 		require.ErrorIs(c, err, rpctypes.ErrCompacted)
-	}, stepTimeout, lookEvery)
+	}, stepTimeout, pollInterval)
 	return revision
 }
 
-// TestTwoControlPlanes: two API servers compact a tenant each. One is restored to yesterday while
-// it runs, and the other notices nothing.
+// TestTwoControlPlanes runs two API servers, each of which compacts its own tenant. One tenant is
+// restored from a snapshot while its API server runs. The other API server must be unaffected.
 func TestTwoControlPlanes(t *testing.T) {
-	onNode(t) // alone: an API server that starts would hold up the writes of others
+	onNode(t) // not parallel: starting an API server would delay the writes of other tests
 	node, teamA := dialTenant(t, "node", "/run/node/pki/apiserver-etcd-client"), startSecond(t)
 	const days = `-o=jsonpath={range .items[*]}{.metadata.name}={.data.day} {end}`
 	second := func(args ...string) string { return run(t, "kubectl", append([]string{secondServer}, args...)...) }
@@ -112,18 +112,18 @@ func TestTwoControlPlanes(t *testing.T) {
 	second("create", "configmap", "mistake", "--from-literal=day=today")
 	require.Equal(t, "diary=today mistake=today", second("get", "configmaps", days))
 
-	// The first one has an object of the same name. Its watches would end if it had to list anew.
+	// The first API server has an object with the same name. Its watch would end if it had to list again.
 	run(t, "kubectl", "create", "configmap", "diary", "--from-literal=day=0")
 	watch := bufio.NewScanner(background(t, os.Stderr, "kubectl", "get", "configmap", "diary", "--watch", `-o=jsonpath={.data.day}{"\n"}`,
 		"--request-timeout="+stepTimeout.String()))
 	day := 0
-	goesOn := func() {
+	checkWatch := func() {
 		require.True(t, watch.Scan(), "the watch has ended")
 		require.Equal(t, strconv.Itoa(day), watch.Text())
 		day++
 		run(t, "kubectl", "patch", "configmap", "diary", fmt.Sprintf(`-p={"data": {"day": "%d"}}`, day))
 	}
-	goesOn()
+	checkWatch()
 	restored := make(chan error, 1)
 	var told []byte
 	go func() {
@@ -132,24 +132,24 @@ func TestTwoControlPlanes(t *testing.T) {
 		restored <- err
 	}()
 	for len(restored) == 0 {
-		goesOn()
+		checkWatch()
 	}
 	require.NoError(t, <-restored, "%s", told)
 
-	// Resource version 0 is answered by the cache, which has to find out by itself.
+	// Resource version 0 is served from the watch cache, which must detect the restore.
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		cached, err := exec.CommandContext(t.Context(), "kubectl", secondServer, "get",
 			"--raw=/api/v1/namespaces/default/configmaps?resourceVersion=0").Output()
 		require.NoError(c, err)
 		require.Contains(c, string(cached), `"day":"yesterday"`)
-	}, stepTimeout, lookEvery)
+	}, stepTimeout, pollInterval)
 	require.Equal(t, "diary=yesterday", second("get", "configmaps", days))
 	second("create", "configmap", "mistake", "--from-literal=day=tomorrow")
 
 	const bump = 1_000_000_000
 	compacts(t, teamA, compacts(t, teamA, bump))
 	require.Less(t, compacts(t, node, 1), int64(bump))
-	goesOn()
-	goesOn()
-	require.Empty(t, run(t, storeKvctl, "get", "", "--prefix", "--keys-only"), "keys of the first cluster")
+	checkWatch()
+	checkWatch()
+	require.Empty(t, run(t, storeKvctl, "get", "", "--prefix", "--keys-only"), "keys of the host cluster")
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A release that runs without TLS between its members is changed to it, in two steps, under writes.
+// TestPeerTLS enables peer TLS in a running release, in two steps and under steady writes.
 func TestPeerTLS(t *testing.T) {
 	r := newRelease(t, "secure")
 	r.helm("install")
@@ -17,11 +17,11 @@ func TestPeerTLS(t *testing.T) {
 	r.members(w.cli, 3)
 	r.helm("upgrade", "tls.peer.enabled=true", "tls.peer.alsoPlain=true")
 	r.pods(3)
-	w.judge("with and without TLS")
+	w.check("with and without TLS")
 	r.helm("upgrade", "tls.peer.enabled=true")
 	r.pods(3)
-	w.judge("only with TLS")
-	r.await("members that are known by URLs with TLS", func() (string, bool) {
+	w.check("only with TLS")
+	r.await("members with only https peer URLs", func() (string, bool) {
 		list, err := w.cli.MemberList(t.Context())
 		if err != nil {
 			return err.Error(), false
@@ -34,7 +34,7 @@ func TestPeerTLS(t *testing.T) {
 		return "", true
 	})
 
-	// Their certificates stay, also when the release does not.
+	// The generated certificates outlive the release.
 	secret := func() string {
 		return run(t, "kubectl", "get", "secret", "secure-kvd-peer-tls", "-o", "jsonpath={.data}")
 	}
@@ -42,12 +42,12 @@ func TestPeerTLS(t *testing.T) {
 	r.scale(4)
 	r.pods(4)
 	r.members(w.cli, 4)
-	w.judge("another member")
+	w.check("another member")
 	w.end()
 	r.uninstall()
 	r.helm("install", "tls.peer.enabled=true", "replicas=4")
 	r.pods(4)
 	w.resume(r.connect(nil))
-	w.judgeOutage("installed again")
+	w.checkOutage("installed again")
 	require.Equal(t, before, secret())
 }

@@ -45,13 +45,13 @@ spec:
   containers: [{name: alone, image: "localhost/pause:1", imagePullPolicy: Never}]
 `
 
-// nodeStore runs kvctl for the tenant below the node's API server.
+// nodeStore runs kvctl against the tenant that stores the API server's data.
 func nodeStore(t *testing.T, args ...string) string {
 	t.Helper()
 	return run(t, storeKvctl, append([]string{"--tenant=node"}, args...)...)
 }
 
-// deploy makes a namespace in which a deployment runs.
+// deploy creates a namespace with a running Deployment.
 func deploy(t *testing.T, name string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), name+".yaml")
@@ -66,8 +66,8 @@ func runs(t *testing.T, name string) {
 	run(t, "kubectl", "-n", name, "wait", "pods", "-l", "app=web", "--for=condition=Ready", "--timeout="+stepTimeout.String())
 }
 
-// TestUndoneNamespace deletes a namespace, undoes that in the store, and it runs again.
-func TestUndoneNamespace(t *testing.T) {
+// TestUndoNamespaceDeletion deletes a namespace and restores it with kvctl undo. Its pods must run again.
+func TestUndoNamespaceDeletion(t *testing.T) {
 	needsNode(t)
 	deploy(t, "shop")
 	objects := func() string {
@@ -88,10 +88,10 @@ func TestUndoneNamespace(t *testing.T) {
 	t.Log(nodeStore(t, "undo", "/registry/", "--to-rev", now.Header.Revision.String(), "--deleted-only", "--namespace", "shop", "--yes"))
 	runs(t, "shop")
 
-	// A pod without a controller is the same one, and starts anew.
-	require.Eventually(t, func() bool { now := address(); return now != "" && now != old }, stepTimeout, lookEvery)
+	// A pod without a controller is restored too, and starts again with a new address.
+	require.Eventually(t, func() bool { now := address(); return now != "" && now != old }, stepTimeout, pollInterval)
 
-	// The garbage collector has looked at what came back once it has collected what goes after it.
+	// Once the garbage collector has deleted a later namespace, it has also seen the restored objects.
 	deploy(t, "marker")
 	run(t, "kubectl", "delete", "namespace", "marker", "--timeout="+stepTimeout.String())
 	runs(t, "shop")

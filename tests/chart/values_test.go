@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Values reach kvd whether a file or the command line gives them, and Kubernetes takes what they
-// turn on.
+// TestValues checks that values from a file and from --set reach kvd, and that Kubernetes accepts
+// the optional objects.
 func TestValues(t *testing.T) {
 	r := newRelease(t, "small", "initialMembers=1", "replicas=1", "podSecurityContext.runAsUser=null", "podSecurityContext.runAsGroup=null",
 		"networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.app=api",
@@ -33,7 +33,7 @@ func TestValues(t *testing.T) {
 	r.helm("install", "config.quota-backend-bytes=8589934592")
 	r.pods(1)
 	require.Contains(t, quota(), "\netcd_server_quota_backend_bytes 8.589934592e+09\n")
-	// What the notes tell people to type.
+	// Run the commands in the chart's notes.
 	for line := range strings.Lines(run(t, "helm", "get", "notes", r.name)) {
 		if strings.Contains(line, "kubectl") && strings.Contains(line, "exec") {
 			run(t, "sh", "-c", line)

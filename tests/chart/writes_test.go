@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	writers   = 4
-	writeEach = 50 * time.Millisecond
-	// writeTimeout is how long a writer waits before it asks again. No write takes as long in a
-	// planned step, however busy the machine is.
+	writers       = 4
+	writeInterval = 50 * time.Millisecond
+	// writeTimeout is how long a writer waits before it retries. During a planned step, no write
+	// takes this long, even on a busy machine.
 	writeTimeout = 20 * time.Second
 )
 
-// writes are steady writes through the service of a release, by clients that know nothing of pods.
+// writes is a steady write load that goes through a release's Service.
 type writes struct {
 	t    *testing.T
 	cli  *clientv3.Client
@@ -33,15 +33,15 @@ type writes struct {
 	done sync.WaitGroup
 
 	mu sync.Mutex
-	// acknowledged is how many writes of each writer were.
+	// acknowledged counts the acknowledged writes of each writer.
 	acknowledged [writers]int
 	longest      time.Duration
 	errs         []error
-	// judged is when the last step ended.
-	judged time.Time
+	// checked is when the last step ended.
+	checked time.Time
 }
 
-// connect makes a client of the release's service, for as long as the test lasts.
+// connect returns a client of the release's Service, and closes it when the test ends.
 func (r *release) connect(secure *tls.Config) *clientv3.Client {
 	r.t.Helper()
 	cli := r.dial(secure)
@@ -49,7 +49,8 @@ func (r *release) connect(secure *tls.Config) *clientv3.Client {
 	return cli
 }
 
-// dial goes by the service's name, which this process cannot look up, so that certificates fit.
+// dial uses the Service's name as the endpoint, so that certificates match. This process cannot
+// resolve that name, so it connects to the cluster IP.
 func (r *release) dial(secure *tls.Config) *clientv3.Client {
 	r.t.Helper()
 	scheme := "http://"
@@ -71,13 +72,13 @@ func (r *release) dial(secure *tls.Config) *clientv3.Client {
 func startWrites(t *testing.T, cli *clientv3.Client) *writes {
 	t.Helper()
 	startControl(t)
-	w := &writes{t: t, judged: time.Now()}
+	w := &writes{t: t, checked: time.Now()}
 	w.resume(cli)
 	t.Cleanup(w.end)
 	return w
 }
 
-// resume goes on, through another client, with what follows the writes that were acknowledged.
+// resume continues after the last acknowledged writes, with another client.
 func (w *writes) resume(cli *clientv3.Client) {
 	awaitConnected(w.t, cli)
 	ctx, stop := context.WithCancel(w.t.Context())
@@ -96,7 +97,7 @@ func awaitConnected(t *testing.T, cli *clientv3.Client) {
 	require.Eventually(t, func() bool {
 		conn.Connect()
 		return conn.GetState() == connectivity.Ready
-	}, stepTimeout, writeEach, "the service is not routed")
+	}, stepTimeout, writeInterval, "the service is not routed")
 }
 
 func (w *writes) end() {
@@ -107,7 +108,7 @@ func (w *writes) end() {
 func writeKey(id, n int) string { return fmt.Sprintf("writes/%d/%08d", id, n) }
 
 func (w *writes) write(ctx context.Context, id, next int) {
-	tick := time.NewTicker(writeEach)
+	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
 	for n := next; ; n++ {
 		for began := time.Now(); ; {
@@ -146,28 +147,28 @@ func (w *writes) counts() [writers]int {
 	return w.acknowledged
 }
 
-// A planned step holds up no write for longer than a second, but for what the machine does: a write
-// goes through several processes and disks, each of which may have to wait.
+// A planned step may delay a write by maxStepDelay, plus the delays that the machine's load causes. A write
+// passes through up to writeHops processes and disks, and load can delay each of them.
 const (
-	mayWait  = time.Second
-	waysToGo = 5
+	maxStepDelay = time.Second
+	writeHops    = 5
 )
 
-// judge ends a planned step: whatever was acknowledged has to be there, no client saw an error, and
-// none waited for long.
-func (w *writes) judge(step string) {
+// check checks a planned step: every acknowledged write exists, and no write failed or took long.
+func (w *writes) check(step string) {
 	w.t.Helper()
-	longest, machine, errs := w.judgeOutage(step)
+	longest, machine, errs := w.checkOutage(step)
 	require.Empty(w.t, errs, step)
-	require.Less(w.t, longest, mayWait+waysToGo*machine, "%s holds up writes", step)
+	require.Less(w.t, longest, maxStepDelay+writeHops*machine, "%s delays writes", step)
 }
 
-// judgeOutage is judge for a step in which nobody could write. It returns what judge goes by.
-func (w *writes) judgeOutage(step string) (longest, machine time.Duration, errs []error) {
+// checkOutage checks only that writes have resumed and that none was lost. It returns the step's
+// longest write, the longest delay caused by the machine, and the errors.
+func (w *writes) checkOutage(step string) (longest, machine time.Duration, errs []error) {
 	w.t.Helper()
 	before := w.counts()
 	acknowledged := before
-	// What waits belongs to this step, not to the next.
+	// Wait for pending writes, so that their delay counts toward this step.
 	require.Eventually(w.t, func() bool {
 		acknowledged = w.counts()
 		for id := range acknowledged {
@@ -176,7 +177,7 @@ func (w *writes) judgeOutage(step string) (longest, machine time.Duration, errs 
 			}
 		}
 		return true
-	}, 2*time.Minute, writeEach, step)
+	}, 2*time.Minute, writeInterval, step)
 	total := 0
 	for id, count := range acknowledged {
 		ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
@@ -190,9 +191,9 @@ func (w *writes) judgeOutage(step string) (longest, machine time.Duration, errs 
 		total += count
 	}
 	w.mu.Lock()
-	longest, machine, errs = w.longest, heldUp(w.judged), w.errs
-	w.longest, w.errs, w.judged = 0, nil, time.Now()
+	longest, machine, errs = w.longest, machineDelay(w.checked), w.errs
+	w.longest, w.errs, w.checked = 0, nil, time.Now()
 	w.mu.Unlock()
-	w.t.Logf("%s: %d writes, longest wait %v, of the machine %v", step, total, longest.Round(time.Millisecond), machine.Round(time.Millisecond))
+	w.t.Logf("%s: %d writes, longest write %v, longest control write %v", step, total, longest.Round(time.Millisecond), machine.Round(time.Millisecond))
 	return longest, machine, errs
 }

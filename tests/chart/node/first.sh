@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The first process of the node that node.sh makes: it prepares the namespaces, starts Kubernetes and
-# runs a command. When it ends, the kernel ends all others.
+# The first process of the node that node.sh creates. It prepares the namespaces, starts Kubernetes and
+# runs a command. When it exits, the kernel kills the node's other processes.
 set -euo pipefail
 files=$KVD_NODE_FILES
 
@@ -15,14 +15,14 @@ mkdir /sys/fs/cgroup/systemd
 mount -t cgroup -o none,name=systemd cgroup /sys/fs/cgroup/systemd
 for dir in /sys/fs/cgroup/*/; do mkdir "$dir"{node,spare}; done # one for each kubelet
 mount -t tmpfs tmpfs /run
-# Everything lies below /run/node, which is what the files beside this one say.
+# The configuration files in this directory expect all state under /run/node.
 mkdir -p /run/lock /run/node
 mount --bind "$KVD_NODE_HOME/state" /run/node
 mkdir -p /run/node/{log,pods,cni,kernel,volumes} /var/lib/{cni,kubelet}
 mount --make-private -t tmpfs tmpfs /var/lib/kubelet # see start_kubelet
 mount --bind /run/node/cni /var/lib/cni
 mount --bind /run/node/pods /var/log
-# The kubelet sets these for the whole machine unless they are so already: it gets files of its own.
+# The kubelet would change these sysctls for the whole machine, so show it files with the values it wants.
 for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1; do
   file=/run/node/kernel/$(basename "${setting%=*}")
   echo "${setting#*=}" >"$file"
@@ -37,7 +37,7 @@ ip link add node0 type veth peer name node1
 ip link set node1 up
 ip address add 10.99.0.1/24 dev node0
 ip link set node0 up
-ip route add default via 10.99.0.254 dev node0 # nobody is there, but addresses of services need a route
+ip route add default via 10.99.0.254 dev node0 # no such gateway exists, but Service addresses need a route
 echo 1 >/proc/sys/net/ipv4/ip_forward
 
 export PATH=$KVD_NODE_HOME/programs/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
@@ -51,7 +51,7 @@ daemon() {
   "$@" >"/run/node/log/$name.log" 2>&1 </dev/null &
 }
 
-# await WHAT COMMAND...: until the command succeeds.
+# await WHAT COMMAND...: retries the command until it succeeds.
 await() {
   local what=$1 deadline=$((SECONDS + 180))
   shift
@@ -61,7 +61,7 @@ await() {
   done
 }
 
-# container_engine NODE: with the images that lie on this machine.
+# container_engine NODE: starts containerd and imports the local images.
 container_engine() {
   local image
   mkdir -p "/run/node/$1"
@@ -85,8 +85,8 @@ cat "$files/kubeadm.yaml" "$files/names.yaml" >/run/node/certs.yaml
 kubeadm init phase certs all --config /run/node/certs.yaml >/run/node/log/kubeadm.log
 kubeadm init phase kubeconfig all --config "$files/kubeadm.yaml" --kubeconfig-dir $pki >>/run/node/log/kubeadm.log
 
-# As docs/kubernetes.md has it: kvd takes the certificates that kubeadm makes for etcd, and kubeadm
-# sets the API server up for an external one, which is the tenant "node".
+# kvd uses the certificates that kubeadm creates for etcd. kubeadm configures the API server for an
+# external etcd, which is the tenant "node".
 daemon store "$KVD_NODE_KVD" --name=store --data-dir=/run/node/store \
   --listen-client-urls=https://127.0.0.1:2379 --advertise-client-urls=https://127.0.0.1:2379 \
   --listen-peer-urls=https://127.0.0.1:2380 --initial-advertise-peer-urls=https://127.0.0.1:2380 --initial-cluster=store=https://127.0.0.1:2380 \
@@ -115,12 +115,12 @@ daemon controllers kube-controller-manager --kubeconfig=$pki/controller-manager.
 daemon scheduler kube-scheduler --kubeconfig=$pki/scheduler.conf --leader-elect=false --bind-address=127.0.0.1
 for engine in "${engines[@]}"; do wait "$engine"; done
 start_kubelet node 10250 $pki/kubelet.conf ""
-# Another node for those who tolerate it, so that it can be drained while others test other things.
+# A second, tainted node, which one test can drain without disturbing the others.
 start_kubelet spare 10251 "$KUBECONFIG" "{key: spare, effect: NoSchedule}"
 daemon proxy kube-proxy --config="$files/proxy.yaml"
 daemon dns coredns -conf "$files/Corefile"
 
-# Volumes, which claims take one after the other.
+# A pool of volumes for the claims.
 for i in $(seq 60); do
   mkdir "/run/node/volumes/$i"
   sed "s/NUMBER/$i/g" "$files/volume.yaml"

@@ -1,4 +1,4 @@
-# Below kubeadm.yaml, for the certificate of the store: it serves its tenants by their names.
+# Appended to kubeadm.yaml. The server certificate of the store must cover the names of its tenants.
 etcd:
   local:
     serverCertSANs: ["*.kvd.example"]

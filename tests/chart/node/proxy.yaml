@@ -3,6 +3,6 @@ kind: KubeProxyConfiguration
 clientConnection: {kubeconfig: /run/node/pki/super-admin.conf}
 clusterCIDR: 10.244.0.0/24
 mode: iptables
-# These are settings of the whole machine.
+# Leave these unchanged, because they apply to the whole machine.
 conntrack: {maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 hostnameOverride: node

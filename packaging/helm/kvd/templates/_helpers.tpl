@@ -42,15 +42,15 @@ values of an older chart has no tenants in them. */}}
 {{ .Values.tls.peer.secret | default (printf "%s-peer-tls" (include "kvd.name" .)) }}
 {{- end -}}
 
-{{/* The peer URLs of a host, each with something before it. With TLS there are two ports: while a
-release is changed to it, members that still speak without it have the first one. */}}
+{{/* The peer URLs of a host, each with the prefix "before". TLS adds a second port, so that the first
+one can stay plaintext while a running release switches to TLS. */}}
 {{- define "kvd.peerURLs" -}}
 {{- $tls := .root.Values.tls.peer -}}
 {{ .before }}{{ ternary "https" "http" (and $tls.enabled (not $tls.alsoPlain)) }}://{{ .host }}:2380
 {{- if $tls.enabled }},{{ .before }}https://{{ .host }}:2382{{ end -}}
 {{- end -}}
 
-{{/* name=url of the members that the cluster begins with. */}}
+{{/* name=url of each initial member. */}}
 {{- define "kvd.initialCluster" -}}
 {{- $root := . -}}
 {{- range $i := until (int .Values.initialMembers) -}}
@@ -60,8 +60,8 @@ release is changed to it, members that still speak without it have the first one
 {{- end -}}
 {{- end -}}
 
-{{/* Whoever is new asks the members that the cluster began with. The number of replicas does not
-stand here: a change of it restarts nobody. */}}
+{{/* New members join through the initial members. The list does not depend on replicas, so scaling
+restarts no pod. */}}
 {{- define "kvd.join" -}}
 {{- $root := . -}}
 {{- range $i := until (int .Values.initialMembers) -}}
@@ -70,7 +70,7 @@ stand here: a change of it restarts nobody. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* A setting as a flag takes it. Helm reads all numbers as fractions, and writes large ones as
+{{/* Formats a setting as a flag value. Helm reads all numbers as floats, and would write large ones as
 8.5e+09. */}}
 {{- define "kvd.setting" -}}
 {{- if kindIs "slice" . -}}
