@@ -28,6 +28,10 @@ resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}
 
+# For the chart's jobs. Without a request, a job gets almost no CPU time on a busy node.
+jobResources:
+  requests: {cpu: 50m}
+
 # TLS for clients and between members. Certificates come from cert-manager (issuer) or from your own
 # Secret with tls.crt, tls.key and ca.crt, which must cover the names listed in NOTES.txt. If you set
 # neither for peer TLS, the chart generates certificates. Tools that render the chart without querying

@@ -100,6 +100,8 @@ capabilities: {drop: [ALL]}
 {{- define "kvd.kvctlEnv" -}}
 - name: ETCDCTL_ENDPOINTS
   value: {{ include "kvd.clientScheme" . }}://{{ include "kvd.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
+# This also limits the login, for which the default of 2 seconds is too short on a busy node.
+- {name: ETCDCTL_DIAL_TIMEOUT, value: 30s}
 {{- if .Values.tls.client.enabled }}
 - name: ETCDCTL_CACERT
   value: /etc/kvd/client/ca.crt

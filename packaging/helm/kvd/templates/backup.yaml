@@ -42,6 +42,7 @@ spec:
               image: {{ include "kvd.image" . | quote }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               securityContext: {{- include "kvd.containerSecurityContext" . | nindent 16 }}
+              resources: {{- toYaml (.Values.jobResources | default dict) | nindent 16 }}
               command: [kvctl, snapshot, save, "--keep={{ .Values.backup.keep }}", /backup]
               env: {{- include "kvd.kvctlEnv" . | nindent 16 }}
               volumeMounts:
@@ -85,6 +86,7 @@ spec:
               image: {{ include "kvd.image" . | quote }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               securityContext: {{- include "kvd.containerSecurityContext" . | nindent 16 }}
+              resources: {{- toYaml (.Values.jobResources | default dict) | nindent 16 }}
               command:
                 - kvctl
                 - snapshot

@@ -38,6 +38,7 @@ spec:
           image: {{ include "kvd.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- include "kvd.containerSecurityContext" . | nindent 12 }}
+          resources: {{- toYaml (.Values.jobResources | default dict) | nindent 12 }}
           command: [kvctl, tenant, apply]
           args: [--file=/etc/kvd/tenants/tenants.yaml, "--prune={{ $tenants.prune | default false }}"]
           {{- $values := set (omit .Values "backup") "backup" (dict "userSecret" $tenants.userSecret) }}

@@ -60,7 +60,8 @@ spec:
           image: {{ include "kvd.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- include "kvd.containerSecurityContext" . | nindent 12 }}
-          command: [kvctl, auth, apply, --file=/etc/kvd/users/users.yaml]
+          resources: {{- toYaml (.Values.jobResources | default dict) | nindent 12 }}
+          command: [kvctl, auth, apply, --command-timeout=30s, --file=/etc/kvd/users/users.yaml]
           {{- $values := set (omit .Values "backup") "backup" dict }}
           env: {{- include "kvd.kvctlEnv" (dict "Values" $values "Chart" .Chart "Release" .Release) | nindent 12 }}
           volumeMounts:
