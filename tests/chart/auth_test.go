@@ -39,13 +39,14 @@ func TestAuthentication(t *testing.T) {
 	w.checkOutage("authentication is enabled") // a member may enable it before the job has created the user
 	put := func(pod int, user, key string) string {
 		// The output contains any error.
-		out, _ := exec.CommandContext(t.Context(), "kubectl", "exec", r.pod(pod), "--", "kvctl", "--user="+user, "put", key, "v").CombinedOutput()
+		out, _ := exec.CommandContext(t.Context(), "kubectl", "exec", r.pod(pod), "--", "kvctl",
+			"--dial-timeout=30s", "--user="+user, "put", key, "v").CombinedOutput()
 		return string(out)
 	}
 	require.Equal(t, "OK\n", put(0, "ops@example.com:first", "/old/k"))
 	require.Contains(t, put(1, "app:own", "/old/k"), "permission denied")
 	require.Contains(t, put(2, "", "/old/k"), "user name is empty")
-	r.kvctl(0, "tenant", "show", "a")
+	r.kvctl(0, "--dial-timeout=30s", "tenant", "show", "a")
 	r.job("save-guarded", "guarded-kvd-backup")
 
 	run(t, "kubectl", "patch", "secret", "guarded", "-p", `{"stringData": {"ops": "second"}}`)

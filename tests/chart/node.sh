@@ -77,8 +77,9 @@ make_groups() {
       cat "$dir/../cpuset.mems" >"$dir/cpuset.mems"
     fi
   done
-  # By default, the whole group would get only as much CPU time as one process outside it.
-  echo 6144 >"/sys/fs/cgroup/cpu/kvd-node-$$/cpu.shares"
+  # By default, the whole group would get only as much CPU time as one process outside it. Give it
+  # the weight of six, at this script's niceness, which otherwise has no effect outside the group.
+  awk -v nice="$(nice)" 'BEGIN { printf "%d\n", 6 * 1024 / 1.25 ^ nice }' >"/sys/fs/cgroup/cpu/kvd-node-$$/cpu.shares"
 }
 
 [ $# -gt 0 ] || fail "usage: tests/chart/node.sh COMMAND..."

@@ -18,8 +18,9 @@ import (
 
 const (
 	// stepTimeout limits one step. It is generous, because the machine may be busy.
-	stepTimeout  = 2 * time.Minute
-	pollInterval = 200 * time.Millisecond
+	stepTimeout = 2 * time.Minute
+	// pollInterval is long, because most polls start kubectl, which takes CPU time from the members.
+	pollInterval = time.Second
 )
 
 // release is an installation of the chart with small pods.
@@ -61,7 +62,7 @@ func newRelease(t *testing.T, name string, values ...string) *release {
 
 var smallPods = slices.Clip([]string{
 	"image.repository=docker.io/library/kvd", "image.tag=v0.0.1", "storage.size=1Gi", "resources.requests.cpu=10m",
-	"resources.requests.memory=64Mi",
+	"resources.requests.memory=64Mi", "config.bcrypt-cost=4",
 })
 
 // uninstall also waits for the pods, which helm does not. A StatefulSet that is created while a pod

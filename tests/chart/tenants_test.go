@@ -66,7 +66,7 @@ func startSecond(t *testing.T) *clientv3.Client {
 	background(t, log, "kube-apiserver", args...)
 	require.Eventually(t, func() bool {
 		return exec.CommandContext(t.Context(), "kubectl", secondServer, "get", "--raw=/readyz").Run() == nil
-	}, stepTimeout, 5*pollInterval)
+	}, stepTimeout, pollInterval)
 	return dialTenant(t, "team-a", dir+"/client")
 }
 

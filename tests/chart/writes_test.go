@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	writers       = 4
-	writeInterval = 50 * time.Millisecond
+	writers       = 2
+	writeInterval = 100 * time.Millisecond
 	// writeTimeout is how long a writer waits before it retries. During a planned step, no write
 	// takes this long, even on a busy machine.
 	writeTimeout = 20 * time.Second

@@ -14,6 +14,8 @@ done
 mkdir /sys/fs/cgroup/systemd
 mount -t cgroup -o none,name=systemd cgroup /sys/fs/cgroup/systemd
 for dir in /sys/fs/cgroup/*/; do mkdir "$dir"{node,spare}; done # one for each kubelet
+# Otherwise all pods of a node together would get as much CPU time as one kubectl process.
+echo 8192 | tee /sys/fs/cgroup/cpu/{node,spare}/cpu.shares >/dev/null
 mount -t tmpfs tmpfs /run
 # The configuration files in this directory expect all state under /run/node.
 mkdir -p /run/lock /run/node
