@@ -185,7 +185,7 @@ kubernetes-image:
 .PHONY: test-kubernetes-real
 test-kubernetes-real: build kubernetes-image ## Test the Helm chart in a local Kubernetes under steady writes. Needs root, containerd and podman.
 	go test -c -o .tools/kubernetes/chart.test ./tests/chart
-	KVD_TEST_CHART=$(CURDIR)/packaging/helm/kvd tests/chart/node.sh .tools/kubernetes/chart.test -test.v -test.parallel 5 -test.timeout 9m $(ARGS)
+	KVD_TEST_CHART=$(CURDIR)/packaging/helm/kvd tests/chart/node.sh .tools/kubernetes/chart.test -test.v -test.parallel 3 -test.timeout 9m $(ARGS)
 
 # The flags match those of make test RACE=1, so both use the same compiled packages.
 .PHONY: build-race
