@@ -27,7 +27,8 @@ const authBootstrapRetry = 100 * time.Millisecond
 // authentication is enabled.
 func (m *Member) bootstrapAuth(ctx context.Context) error {
 	c := m.cluster
-	// Once authentication is enabled, an unusable password file must not keep a member from starting.
+	// Once authentication is enabled, an unusable password file must not keep a member from
+	// starting.
 	if !c.Config.AuthBootstrap || c.Placement.Auth().Enabled() {
 		return nil
 	}

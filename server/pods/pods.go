@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// checkInterval is how often the sequencer's member looks for members whose pods will not be recreated.
+	// checkInterval is how often the sequencer's member looks for members whose pods will not be
+	// recreated.
 	checkInterval = 30 * time.Second
 	// removeTimeout limits the removal of one such member.
 	removeTimeout = time.Minute
@@ -38,7 +39,8 @@ type Config struct {
 	Pod string
 	// Joins reports whether the member can safely rejoin with an empty volume.
 	Joins bool
-	// Members returns the cluster's members. Absences returns since when each down member has been down.
+	// Members returns the cluster's members. Absences returns since when each down member has been
+	// down.
 	Members  func() []*kvdpb.Member
 	Absences func() map[uint64]time.Time
 	// Owner reports whether this member is responsible for removing others.
@@ -183,7 +185,8 @@ func (k *Keeper) depart(ctx context.Context) {
 	k.cfg.Logger.Info("the member has left the cluster; its volumes are deleted with its pod")
 }
 
-// leave retries this member's removal until it succeeds or ctx ends, and reports whether it succeeded.
+// leave retries this member's removal until it succeeds or ctx ends, and reports whether it
+// succeeded.
 func (k *Keeper) leave(ctx context.Context) bool {
 	refusal := ""
 	for {

@@ -48,7 +48,8 @@ func rendered(t *testing.T, values string) map[string]object {
 	}
 }
 
-// The test node has neither cert-manager nor the Prometheus operator, so their objects are only rendered.
+// The test node has neither cert-manager nor the Prometheus operator, so their objects are only
+// rendered.
 func TestOperatorObjects(t *testing.T) {
 	needsNode(t)
 	objects := rendered(t, `

@@ -19,7 +19,8 @@ import (
 const (
 	// stepTimeout limits one step. It is generous, because the machine may be busy.
 	stepTimeout = 2 * time.Minute
-	// pollInterval is long, because most polls start kubectl, which takes CPU time from the members.
+	// pollInterval is long, because most polls start kubectl, which takes CPU time from the
+	// members.
 	pollInterval = time.Second
 )
 

@@ -70,7 +70,8 @@ func startSecond(t *testing.T) *clientv3.Client {
 	return dialTenant(t, "team-a", dir+"/client")
 }
 
-// dialTenant returns a client of a tenant in the node's store. It uses the files NAME.crt and NAME.key.
+// dialTenant returns a client of a tenant in the node's store. It uses the files NAME.crt and
+// NAME.key.
 func dialTenant(t *testing.T, tenant, name string) *clientv3.Client {
 	t.Helper()
 	secure, err := transport.TLSInfo{TrustedCAFile: "/run/node/pki/etcd/ca.crt", CertFile: name + ".crt", KeyFile: name + ".key"}.ClientConfig()
@@ -112,7 +113,8 @@ func TestTwoControlPlanes(t *testing.T) {
 	second("create", "configmap", "mistake", "--from-literal=day=today")
 	require.Equal(t, "diary=today mistake=today", second("get", "configmaps", days))
 
-	// The first API server has an object with the same name. Its watch would end if it had to list again.
+	// The first API server has an object with the same name. Its watch would end if it had to list
+	// again.
 	run(t, "kubectl", "create", "configmap", "diary", "--from-literal=day=0")
 	watch := bufio.NewScanner(background(t, os.Stderr, "kubectl", "get", "configmap", "diary", "--watch", `-o=jsonpath={.data.day}{"\n"}`,
 		"--request-timeout="+stepTimeout.String()))

@@ -66,7 +66,8 @@ func runs(t *testing.T, name string) {
 	run(t, "kubectl", "-n", name, "wait", "pods", "-l", "app=web", "--for=condition=Ready", "--timeout="+stepTimeout.String())
 }
 
-// TestUndoNamespaceDeletion deletes a namespace and restores it with kvctl undo. Its pods must run again.
+// TestUndoNamespaceDeletion deletes a namespace and restores it with kvctl undo. Its pods must run
+// again.
 func TestUndoNamespaceDeletion(t *testing.T) {
 	needsNode(t)
 	deploy(t, "shop")
@@ -91,7 +92,8 @@ func TestUndoNamespaceDeletion(t *testing.T) {
 	// A pod without a controller is restored too, and starts again with a new address.
 	require.Eventually(t, func() bool { now := address(); return now != "" && now != old }, stepTimeout, pollInterval)
 
-	// Once the garbage collector has deleted a later namespace, it has also seen the restored objects.
+	// Once the garbage collector has deleted a later namespace, it has also seen the restored
+	// objects.
 	deploy(t, "marker")
 	run(t, "kubectl", "delete", "namespace", "marker", "--timeout="+stepTimeout.String())
 	runs(t, "shop")

@@ -147,8 +147,8 @@ func (w *writes) counts() [writers]int {
 	return w.acknowledged
 }
 
-// A planned step may delay a write by maxStepDelay, plus the delays that the machine's load causes. A write
-// passes through up to writeHops processes and disks, and load can delay each of them.
+// A planned step may delay a write by maxStepDelay, plus the delays that the machine's load causes.
+// A write passes through up to writeHops processes and disks, and load can delay each of them.
 const (
 	maxStepDelay = time.Second
 	writeHops    = 5

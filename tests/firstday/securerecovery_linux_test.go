@@ -188,7 +188,8 @@ func (p *prepared) replaceCAs(t *testing.T) {
 		require.ErrorContains(t, err, "requires a valid client certificate")
 	}
 
-	// The new directory's configuration files, which have another cluster token, can replace a member.
+	// The new directory's configuration files, which have another cluster token, can replace a
+	// member.
 	p.running["m3"].stop()
 	p.sh.retry(t, "kvctl member remove m3")
 	p.sh.run(t, "rm -r prod/members/m3/data; cp new/members/m3/* prod/members/m3/")
