@@ -28,6 +28,10 @@ resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}
 
+# For the chart's jobs. Without a request, a job gets almost no CPU time on a busy node.
+jobResources:
+  requests: {cpu: 50m}
+
 # TLS for clients and between members. Certificates come from cert-manager (issuer) or from your own
 # Secret with tls.crt, tls.key and ca.crt, which must cover the names listed in NOTES.txt. If you set
 # neither for peer TLS, the chart generates certificates. Tools that render the chart without querying
@@ -35,7 +39,9 @@ resources:
 tls:
   client:
     enabled: false
-    # Require client certificates.
+    # Accept clients without a certificate, such as those with a password. Otherwise each client needs one from ca.crt.
+    serverOnly: false
+    # Use the common name of a client's certificate as its user name. A certificate for "root" has full access.
     clientCertAuth: false
     secret: ""
     issuer: {}        # {name: my-issuer, kind: ClusterIssuer}
@@ -45,6 +51,17 @@ tls:
     alsoPlain: false
     secret: ""
     issuer: {}
+
+# Authentication, enabled before the first client is served. It requires tls.peer or networkPolicy, which
+# protect the peer port. If you set enabled back to false, also run kvctl --user root auth disable afterward.
+auth:
+  enabled: false
+  # The Secret with root's password. The chart's jobs and kvctl in the pods log in with it.
+  secret: ""
+  passwordKey: password
+  # A job applies these users after each installation and upgrade, and deletes no other user. A user
+  # without a secret logs in with a client certificate.
+  users: []           # [{name: app, secret: app, passwordKey: password, readwrite: [/app/], read: [/shared/]}]
 
 # Multi-tenancy (kvctl tenant create). Clients connect to a tenant at NAME.DOMAIN, so point *.DOMAIN at
 # the Service in your DNS. The members' own host names must be outside this domain.
@@ -57,7 +74,7 @@ tenants:
   list: []
   # Delete tenants that are not in the list. An empty list deletes nothing.
   prune: false
-  # If authentication is enabled: a secret with the username and password of a root user.
+  # A Secret with the username and password of a root user. The default is auth.secret.
   userSecret: ""
   # With tls.client.enabled, a tenant needs a clientCA unless authentication is enabled. Set this
   # to allow tenants without one. Their clients can then read and delete every tenant.
@@ -120,7 +137,7 @@ backup:
   keep: 7
   size: 20Gi
   className: ""
-  # If authentication is enabled: a Secret with the username and password of a user who can save snapshots.
+  # A Secret with the username and password of a user who can save snapshots. The default is auth.secret.
   userSecret: ""
   # The snapshot file that a job of the suspended CronJob NAME-restore restores; the newest if empty.
   restore: ""

@@ -42,15 +42,15 @@ values of an older chart has no tenants in them. */}}
 {{ .Values.tls.peer.secret | default (printf "%s-peer-tls" (include "kvd.name" .)) }}
 {{- end -}}
 
-{{/* The peer URLs of a host, each with something before it. With TLS there are two ports: while a
-release is changed to it, members that still speak without it have the first one. */}}
+{{/* The peer URLs of a host, each with the prefix "before". TLS adds a second port, so that the first
+one can stay plaintext while a running release switches to TLS. */}}
 {{- define "kvd.peerURLs" -}}
 {{- $tls := .root.Values.tls.peer -}}
 {{ .before }}{{ ternary "https" "http" (and $tls.enabled (not $tls.alsoPlain)) }}://{{ .host }}:2380
 {{- if $tls.enabled }},{{ .before }}https://{{ .host }}:2382{{ end -}}
 {{- end -}}
 
-{{/* name=url of the members that the cluster begins with. */}}
+{{/* name=url of each initial member. */}}
 {{- define "kvd.initialCluster" -}}
 {{- $root := . -}}
 {{- range $i := until (int .Values.initialMembers) -}}
@@ -60,8 +60,8 @@ release is changed to it, members that still speak without it have the first one
 {{- end -}}
 {{- end -}}
 
-{{/* Whoever is new asks the members that the cluster began with. The number of replicas does not
-stand here: a change of it restarts nobody. */}}
+{{/* New members join through the initial members. The list does not depend on replicas, so scaling
+restarts no pod. */}}
 {{- define "kvd.join" -}}
 {{- $root := . -}}
 {{- range $i := until (int .Values.initialMembers) -}}
@@ -70,7 +70,7 @@ stand here: a change of it restarts nobody. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* A setting as a flag takes it. Helm reads all numbers as fractions, and writes large ones as
+{{/* Formats a setting as a flag value. Helm reads all numbers as floats, and would write large ones as
 8.5e+09. */}}
 {{- define "kvd.setting" -}}
 {{- if kindIs "slice" . -}}
@@ -100,6 +100,8 @@ capabilities: {drop: [ALL]}
 {{- define "kvd.kvctlEnv" -}}
 - name: ETCDCTL_ENDPOINTS
   value: {{ include "kvd.clientScheme" . }}://{{ include "kvd.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
+# This also limits the login, for which the default of 2 seconds is too short on a busy node.
+- {name: ETCDCTL_DIAL_TIMEOUT, value: 30s}
 {{- if .Values.tls.client.enabled }}
 - name: ETCDCTL_CACERT
   value: /etc/kvd/client/ca.crt
@@ -113,5 +115,23 @@ capabilities: {drop: [ALL]}
   valueFrom: {secretKeyRef: {name: {{ .Values.backup.userSecret }}, key: username}}
 - name: ETCDCTL_PASSWORD
   valueFrom: {secretKeyRef: {name: {{ .Values.backup.userSecret }}, key: password}}
+{{- else if (.Values.auth).enabled }}
+{{ include "kvd.rootEnv" . }}
 {{- end }}
+{{- end -}}
+
+{{/* How kvctl logs in as root, and the volume that it needs for that. */}}
+{{- define "kvd.rootEnv" -}}
+- {name: ETCDCTL_USER, value: root}
+- {name: ETCDCTL_PASSWORD_FILE, value: /etc/kvd/root/password}
+{{- end -}}
+{{- define "kvd.rootMount" -}}
+- {name: root-password, mountPath: /etc/kvd/root, readOnly: true}
+{{- end -}}
+{{- define "kvd.rootVolume" -}}
+- name: root-password
+  secret:
+    secretName: {{ .Values.auth.secret | quote }}
+    items: [{key: {{ .Values.auth.passwordKey | default "password" | quote }}, path: password}]
+    defaultMode: 0440
 {{- end -}}

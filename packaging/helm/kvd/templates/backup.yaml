@@ -1,4 +1,5 @@
 {{- if .Values.backup.enabled }}
+{{- $asRoot := and (.Values.auth).enabled (not .Values.backup.userSecret) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -33,20 +34,26 @@ spec:
           restartPolicy: OnFailure
           automountServiceAccountToken: false
           securityContext: {{- include "kvd.securityContext" . | nindent 12 }}
+          {{- with .Values.image.pullSecrets }}
+          imagePullSecrets: {{- toYaml . | nindent 12 }}
+          {{- end }}
           containers:
             - name: backup
               image: {{ include "kvd.image" . | quote }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               securityContext: {{- include "kvd.containerSecurityContext" . | nindent 16 }}
+              resources: {{- toYaml (.Values.jobResources | default dict) | nindent 16 }}
               command: [kvctl, snapshot, save, "--keep={{ .Values.backup.keep }}", /backup]
               env: {{- include "kvd.kvctlEnv" . | nindent 16 }}
               volumeMounts:
                 - {name: backup, mountPath: /backup}
+                {{- if $asRoot }}{{ include "kvd.rootMount" . | nindent 16 }}{{ end }}
                 {{- if .Values.tls.client.enabled }}
                 - {name: client-tls, mountPath: /etc/kvd/client, readOnly: true}
                 {{- end }}
           volumes:
             - {name: backup, persistentVolumeClaim: {claimName: {{ include "kvd.name" . }}-backup}}
+            {{- if $asRoot }}{{ include "kvd.rootVolume" . | nindent 12 }}{{ end }}
             {{- if .Values.tls.client.enabled }}
             - {name: client-tls, secret: {secretName: {{ include "kvd.clientSecret" . }}, defaultMode: 0440}}
             {{- end }}
@@ -69,6 +76,9 @@ spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           securityContext: {{- include "kvd.securityContext" . | nindent 12 }}
+          {{- with .Values.image.pullSecrets }}
+          imagePullSecrets: {{- toYaml . | nindent 12 }}
+          {{- end }}
           {{- $first := printf "%s-0" (include "kvd.name" .) }}
           {{- $host := printf "%s.%s" $first (include "kvd.peers" .) }}
           containers:
@@ -76,6 +86,7 @@ spec:
               image: {{ include "kvd.image" . | quote }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               securityContext: {{- include "kvd.containerSecurityContext" . | nindent 16 }}
+              resources: {{- toYaml (.Values.jobResources | default dict) | nindent 16 }}
               command:
                 - kvctl
                 - snapshot
