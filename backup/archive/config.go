@@ -73,7 +73,8 @@ func IsTenantTarget(url string) bool {
 	return path.Base(path.Dir(url)) == tenantsDir
 }
 
-// ErrNoConfig means that a backup was written by a release that did not record the configuration.
+// ErrNoConfig means that a backup was written by a release that did not record the configuration,
+// or that could store a base before the first record.
 var ErrNoConfig = errors.New("the backup has no record of settings and tenants at that time")
 
 // ReadConfig returns the settings, rate limits and tenants that the cluster had at w.At. For a time

@@ -237,7 +237,7 @@ type job struct {
 	where  destination
 	cancel context.CancelFunc
 	done   chan struct{}
-	// flushes takes the requests of Flush.
+	// flushes takes the requests of storeLog.
 	flushes chan flushRequest
 	// baseNews is signaled when an operator asks for a base.
 	baseNews chan struct{}
@@ -269,7 +269,16 @@ func (a *Archiver) flush(ctx context.Context) (stored bool) {
 	if err != nil {
 		return false
 	}
-	request := flushRequest{current, make(chan struct{})}
+	if stored = j.storeLog(ctx, current); !stored && !j.ended() {
+		a.log.Warn("could not store the last changes in the continuous backup in time", zap.Int64("revision", current))
+	}
+	return stored
+}
+
+// storeLog has a log file stored that reaches a revision. It returns false if ctx or the job ends
+// first.
+func (j *job) storeLog(ctx context.Context, revision int64) bool {
+	request := flushRequest{revision, make(chan struct{})}
 	for send := j.flushes; ; send = nil {
 		select {
 		case send <- request:
@@ -278,7 +287,6 @@ func (a *Archiver) flush(ctx context.Context) (stored bool) {
 		case <-j.done:
 			return false
 		case <-ctx.Done():
-			a.log.Warn("could not store the last changes in the continuous backup in time", zap.Int64("revision", current))
 			return false
 		}
 	}

@@ -66,7 +66,14 @@ func (w *writer) baseDue() bool {
 }
 
 // makeBase stores a snapshot. The log was started earlier, so it continues from there.
+//
+// A stored base makes its time restorable, but only the log holds the configuration. So the
+// configuration is stored first, and again if it changes while the snapshot is taken.
 func (w *writer) makeBase(ctx context.Context) error {
+	config := w.a.configs.observe(w.a.cfg.Configuration)
+	if !w.job.storeLog(ctx, 0) {
+		return ctx.Err()
+	}
 	if w.a.cfg.AwaitBase != nil {
 		done, err := w.a.cfg.AwaitBase(ctx)
 		if err != nil {
@@ -86,6 +93,9 @@ func (w *writer) makeBase(ctx context.Context) error {
 	}()
 	if f.Alone {
 		return errAlone
+	}
+	if w.a.configs.observe(w.a.cfg.Configuration) != config && !w.job.storeLog(ctx, 0) {
+		return ctx.Err()
 	}
 	if err := w.checkHistory(); err != nil {
 		return err

@@ -36,18 +36,19 @@ type configEntry struct {
 	first bool
 }
 
-// observe records the current configuration. Changes within one second are combined.
-func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) {
+// observe records and returns the current configuration. Changes within one second are combined,
+// unless that would lose the only record of a tenant.
+func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 	if current == nil {
-		return
+		return nil
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	config, now, n := current(), nameTime(time.Now()), len(j.entries)
 	if n > 0 && j.entries[n-1].config == config {
-		return
+		return config
 	}
-	if n > 1 && now.Sub(j.entries[n-2].at).Abs() < time.Second {
+	if n > 1 && now.Sub(j.entries[n-2].at).Abs() < time.Second && !hasOtherTenant(j.entries[n-1].config, j.entries[n-2].config, config) {
 		j.entries = j.entries[:n-1]
 	}
 	j.number++
@@ -55,6 +56,20 @@ func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) {
 		j.entries = slices.Delete(j.entries, 0, 1)
 	}
 	j.entries[0].first = true
+	return config
+}
+
+// hasOtherTenant reports whether config has a tenant that neither before nor after has.
+func hasOtherTenant(config, before, after *kvdpb.ArchiveConfig) bool {
+	type key struct {
+		name string
+		id   uint64
+	}
+	known := map[key]bool{}
+	for _, t := range slices.Concat(before.GetTenants(), after.GetTenants()) {
+		known[key{t.Name, t.ClusterId}] = true
+	}
+	return slices.ContainsFunc(config.GetTenants(), func(t *kvdpb.ArchiveTenant) bool { return !known[key{t.Name, t.ClusterId}] })
 }
 
 func (j *configJournal) reset() {

@@ -47,6 +47,7 @@
 // # Invariants
 //
 // A revision is never reported as stored unless it is. No file is stored before the cluster has
-// noted its last revision, and a timeline with later revisions is never continued. The archiver
-// never blocks the member: it only reads, and waits for the storage in the background.
+// noted its last revision, and a timeline with later revisions is never continued. No base is
+// stored before the configuration of its time. The archiver never blocks the member: it only reads,
+// and waits for the storage in the background.
 package archiver

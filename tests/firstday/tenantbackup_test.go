@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,7 +18,8 @@ func tenantBackupGuide(t *testing.T, programs string) {
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 1, TenantPorts: 4})
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	m := c.Members[0]
-	sh := newShell(t, programs, "ETCDCTL_COMMAND_TIMEOUT=30s", "ETCDCTL_ENDPOINTS="+m.ClientURL)
+	sh := newShell(t, programs, "ETCDCTL_COMMAND_TIMEOUT=30s", "ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_ENDPOINTS="+m.ClientURL)
+	sh.retry(t, `[[ $(kvctl cluster versions) =~ 'at level '([0-9]+) ]] && ((BASH_REMATCH[1] >= 5))`)
 	sh.run(t, "kvctl tenant create gone && kvctl tenant delete gone && kvctl tenant purge gone")
 	sh.run(t, "kvctl tenant create team-a --writes 500 && kvctl --tenant team-a put k old")
 	definitions := sh.run(t, "kvctl tenant export")
@@ -30,18 +30,19 @@ func tenantBackupGuide(t *testing.T, programs string) {
 	follow(t, "backup-tenants.md", sh, []string{"s3://bucket/store", target, ` --at "2026-12-01 14:05"`, ""}, func(t *testing.T, g *guide) {
 		sh.run(t, "! kvctl backup start "+target+"/unmounted --tenants")
 		require.Contains(t, sh.run(t, "kvctl backup status"), "There is no continuous backup")
-		g.retry("backup start")
+		g.run("backup start")
 		sh.run(t, "kvctl --tenant team-a put k good")
 		require.Contains(t, sh.run(t, "kvctl --tenant team-a backup snapshot"), "of revision 3")
 		g.run("tenant restore")
 		requireRestored(t)
 
+		// A snapshot also stores the tenant's newest settings, and its record in the host cluster.
+		sh.run(t, "kvctl tenant set team-a --writes 400 && kvctl --tenant team-a cluster settings set history-seconds 86400")
+		definitions = sh.run(t, "kvctl tenant export")
+		require.Contains(t, definitions, "86400")
 		sh.run(t, "kvctl --tenant team-a backup snapshot && kvctl tenant delete team-a")
-		deleted := regexp.MustCompile(`"number": ?(\d+)`).FindAllStringSubmatch(sh.run(t, "kvctl tenant list --deleted -w json"), -1)
-		for _, number := range deleted {
-			sh.run(t, "kvctl tenant purge team-a --number "+number[1]+" || true") // a number is listed more than once
-		}
-		g.retry("--only") // until the host cluster has stored the record of the restored tenant
+		sh.run(t, "kvctl tenant purge team-a --number 2 && kvctl tenant purge team-a --number 3")
+		g.run("--only")
 		requireRestored(t)
 
 		require.NotContains(t, sh.run(t, "kvctl user add last --no-password && kvctl backup stop"), "Warning")

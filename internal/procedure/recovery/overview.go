@@ -58,6 +58,8 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	var last census
 	if len(history) > 0 {
 		last = history[len(history)-1]
+	} else {
+		o.Complete = []Period{} // a rebuild needs a record of the settings
 	}
 	restorable := map[tenantID][]Period{}
 	for _, t := range tenants {

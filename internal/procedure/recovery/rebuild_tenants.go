@@ -120,6 +120,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	} else if current, err = readConfig(ctx, r.Fleet, name); err != nil {
 		return err
 	}
+	config = cmp.Or(config, current, &kvdpb.ArchiveConfig{})
 	if p.backup, err = r.ownBackup(ctx, p, current, config); err != nil {
 		return err
 	}
@@ -147,8 +148,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 // storage has failed, and another attempt may succeed.
 func (p *tenantPlan) unrestorable(err error) bool {
 	var passing interface{ Transient() bool }
-	return p.wanted.Catalog == nil && !errors.As(err, &passing) ||
-		errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing) || errors.Is(err, archive.ErrNoConfig)
+	return p.wanted.Catalog == nil && !errors.As(err, &passing) || errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
 }
 
 // ownBackup returns the request that starts a tenant's own backup, or nil. current is nil if the
@@ -179,6 +179,9 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 			continue
 		}
 		later, err := r.newestConfig(ctx, &t.Backup, config)
+		if errors.Is(err, archive.ErrNoConfig) && !slices.ContainsFunc(t.Lines, func(c *archive.Catalog) bool { return len(c.Logs) > 0 }) {
+			continue // it ended before its first log file
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -189,7 +192,8 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 	return r.resumed(config, newest, ""), nil
 }
 
-// readTenant finds the point in time in a tenant's backup, and returns its configuration then.
+// readTenant finds the point in time in a tenant's backup, and returns its configuration then. That
+// is nil if the backup ends with a base that an older release stored before its first log file.
 func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.ArchiveConfig, err error) {
 	if p.from == nil {
 		return nil, errNotIncluded
@@ -203,6 +207,10 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	}
 	if config, err = archive.ReadConfig(ctx, p.wanted); config.GetUncertain() {
 		p.warn(uncertainConfig)
+	}
+	if errors.Is(err, archive.ErrNoConfig) {
+		p.warn("the backup has no record of its settings, rate limits and own backup, so they are not restored; check them")
+		return nil, nil
 	}
 	return config, err
 }

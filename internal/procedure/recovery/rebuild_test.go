@@ -90,3 +90,16 @@ func TestNamedFindsThePresentTenant(t *testing.T) {
 	f.add("kvd-tenants/a-0000000000000009/", 301, 303, []string{"restored"})
 	require.EqualValues(t, 9, present(), "the host has not stored this restore yet")
 }
+
+// Older releases could store a base before the first log file.
+func TestRebuildOfATenantThatHasOnlyABase(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	log := archive.Log{From: 2, To: 3, Time: at(250)}
+	require.NoError(t, f.Remove(t.Context(), "kvd-tenants/idle-0000000000000002/"+line.Prefix()+log.Name()))
+	w.clusters["idle"] = newCluster("idle")
+	w.clusters["idle"].settings["merge-small"] = "on"
+	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}), w.said)
+	require.Regexp(t, `restored from revision 1.*Warning: the backup has no record of its settings`, w.said[0])
+	require.Equal(t, "CA of idle", string(w.clusters["idle"].record.ClientCa))
+	require.Equal(t, map[string]string{"merge-small": "on"}, w.clusters["idle"].settings)
+}

@@ -51,6 +51,9 @@ type Host struct {
 	Tracing stats.Handler
 	// Snapshots limits the base snapshots of the tenants' backups.
 	Snapshots SnapshotSlots
+	// FlushBackup stores the last changes of the host cluster in its continuous backup. It is set
+	// before any tenant starts.
+	FlushBackup func(context.Context) error
 
 	residents residents
 	// tunnels is registered by Listen, before the mesh accepts calls.

@@ -25,9 +25,11 @@ const (
 	// memberTimeout limits a request to a member's archiver. pollEvery is the pause between two.
 	memberTimeout = 15 * time.Second
 	pollEvery     = 250 * time.Millisecond
-	// snapshotGrace is how long Snapshot tolerates a writer's error. A tenant's backup that has
-	// just started reports the error of its first attempt until it has stored a file.
+	// snapshotGrace is how long Snapshot tolerates a writer's error. A writer reports a past error
+	// until it has stored a file.
 	snapshotGrace = 15 * time.Second
+	// recordTimeout is how long a tenant waits for the host cluster's backup.
+	recordTimeout = time.Minute
 )
 
 // admin implements kvdpb.BackupAdminServer.
@@ -136,12 +138,28 @@ func (a admin) Flush(ctx context.Context, req *kvdpb.BackupFlushRequest) (*kvdpb
 	if err := a.begin(ctx); err != nil {
 		return nil, err
 	}
-	r, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Included: req.Included, Flush: true}, 0,
-		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
+	r, err := a.flush(ctx, req.Included, 0)
 	return &kvdpb.BackupFlushResponse{Revision: r.GetRevision()}, err
 }
 
-// Snapshot implements kvdpb.BackupAdminServer. In a tenant it applies to both of its backups.
+// flush returns once the present state can be restored.
+func (a admin) flush(ctx context.Context, included bool, grace time.Duration) (*kvdpb.ArchiverReport, error) {
+	return a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Included: included, Flush: true}, grace,
+		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
+}
+
+// flushForTenant implements host.Host.FlushBackup. A tenant does not need the host cluster's base.
+func (a admin) flushForTenant(ctx context.Context) error {
+	_, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
+	if status.Code(err) == codes.Unimplemented {
+		return nil // an older release stores the changes within seconds
+	}
+	return err
+}
+
+// Snapshot implements kvdpb.BackupAdminServer. In a tenant it applies to both of its backups. It
+// also stores what a base lacks: the log up to the base, the settings, and the host cluster's
+// record of a tenant.
 func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*kvdpb.BackupSnapshotResponse, error) {
 	if err := a.begin(ctx); err != nil {
 		return nil, err
@@ -159,12 +177,29 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 			req.Snapshot = !r.Understood && !r.SnapshotPending
 			return stored
 		})
+		if err == nil {
+			_, err = a.flush(ctx, backup.Included, snapshotGrace)
+		}
+		if err == nil && backup.Included {
+			err = a.storeRecord(ctx)
+		}
 		if err != nil {
 			return nil, err
 		}
 		resp.Revision = r.BaseRevision
 	}
 	return resp, nil
+}
+
+// storeRecord has the host cluster's backup store the tenant's port, client CA and limits.
+func (a admin) storeRecord(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if err := a.c.Host.FlushBackup(ctx); err != nil {
+		return refused("the snapshot is stored, but the host cluster's backup may lack the tenant's port, client CA and limits (%s): "+
+			"run `kvctl backup status` for the host cluster", status.Convert(err).Message())
+	}
+	return nil
 }
 
 var errNoBackup = status.Error(codes.NotFound, "kvd: there is no continuous backup, or it is paused because the cluster is a standby")

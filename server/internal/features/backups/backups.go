@@ -42,7 +42,9 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 	}
 	saver.Register(c.Mesh.Registrar())
 	b.Saver = saver
-	b.openArchiver()
+	if b.openArchiver(); c.Tenant == nil {
+		c.Host.FlushBackup = admin{Backups: b}.flushForTenant
+	}
 	return b, nil
 }
 

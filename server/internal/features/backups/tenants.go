@@ -106,12 +106,34 @@ func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int6
 
 // claimIncluded implements archiver.Included.Claim. The id is always that of the host cluster.
 func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	b.awaitInclusion(ctx)
 	id := b.c.HostCluster.View().BackupID()
 	if id == 0 {
 		return nil, errors.New("the host cluster's backup has not started yet")
 	}
 	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Lines: lines})
 	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
+}
+
+// inclusionTimeout bounds awaitInclusion.
+const inclusionTimeout = 10 * time.Second
+
+// awaitInclusion waits for the host cluster's backup id and the tenant's level. A new backup or
+// tenant lacks them for a moment, which must not be reported as a failure.
+func (b *Backups) awaitInclusion(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, inclusionTimeout)
+	defer cancel()
+	for ctx.Err() == nil && b.includedSettings().GetBackupTarget() != "" {
+		host, own := b.c.HostCluster.Changed(), b.c.Placement.Changed()
+		if b.c.HostCluster.View().BackupID() != 0 && b.c.Placement.View().Level() >= version.Level5 {
+			return
+		}
+		select {
+		case <-host:
+		case <-own:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // Report tells the host cluster whether this member writes a backup of the tenant, and what

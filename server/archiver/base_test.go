@@ -1,0 +1,87 @@
+package archiver
+
+import (
+	"context"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store/storetest"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// slowLog takes a second for each log file, and calls afterBase as soon as a base is stored.
+type slowLog struct {
+	*storetest.Memory
+	afterBase func()
+}
+
+func (s slowLog) Put(ctx context.Context, name string, content io.Reader, size int64) error {
+	isBase := strings.Contains(name, "/base/")
+	if !isBase {
+		time.Sleep(time.Second)
+	}
+	err := s.Memory.Put(ctx, name, content, size)
+	if isBase && err == nil {
+		s.afterBase()
+	}
+	return err
+}
+
+func withTenants(names ...string) *kvdpb.ArchiveConfig {
+	config := &kvdpb.ArchiveConfig{}
+	for _, name := range names {
+		config.Tenants = append(config.Tenants, &kvdpb.ArchiveTenant{Name: name})
+	}
+	return config
+}
+
+// The cluster may be lost right after any file, so a base must never be the first to arrive.
+func TestConfigurationIsStoredBeforeTheBase(t *testing.T) {
+	for _, want := range []string{"at the start", "while the base waits"} {
+		synctest.Test(t, func(t *testing.T) {
+			f, s := newFake(t), &storetest.Memory{}
+			var config atomic.Pointer[kvdpb.ArchiveConfig]
+			config.Store(withTenants("at the start"))
+			var bases atomic.Int32
+			cfg := f.config(slowLog{s, func() {
+				bases.Add(1)
+				wanted, err := archive.Resolve(t.Context(), archive.Place{Store: s}, catalogs(t, s), archive.Point{})
+				if !assert.NoError(t, err) {
+					return
+				}
+				if got, err := archive.ReadConfig(t.Context(), wanted); assert.NoError(t, err, want) {
+					assert.Equal(t, want, got.Tenants[0].Name)
+				}
+			}})
+			cfg.Configuration = config.Load
+			cfg.AwaitBase = func(context.Context) (func(), error) {
+				if config.Load().Tenants[0].Name != want {
+					config.Store(withTenants(want))
+				}
+				return func() {}, nil
+			}
+			runWith(t, cfg, func(*Archiver) { time.Sleep(time.Minute) })
+			require.EqualValues(t, 1, bases.Load())
+		})
+	}
+}
+
+func TestShortLivedTenantIsRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var j configJournal
+		all := []*kvdpb.ArchiveConfig{withTenants(), withTenants("a"), withTenants("a", "short"), withTenants("a")}
+		for _, config := range all {
+			j.observe(func() *kvdpb.ArchiveConfig { return config })
+		}
+		require.Len(t, j.entries, 3, "the second configuration is combined with the third")
+		require.Same(t, all[2], j.entries[1].config)
+	})
+}
