@@ -124,11 +124,15 @@ func stsEndpoint() string {
 }
 
 func openBucket(ctx context.Context, t target.Target, timing timing) (*bucket, error) {
-	c, err := connectionOf(t)
+	transport, err := newTransport()
 	if err != nil {
 		return nil, err
 	}
-	transport, err := newTransport()
+	return openBucketWith(ctx, t, timing, transport)
+}
+
+func openBucketWith(ctx context.Context, t target.Target, timing timing, transport http.RoundTripper) (*bucket, error) {
+	c, err := connectionOf(t)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +154,8 @@ func openBucket(ctx context.Context, t target.Target, timing timing) (*bucket, e
 	}
 	open := func() error {
 		b.core, err = minio.NewCore(c.endpoint.Host, &minio.Options{
-			Creds: creds, Secure: c.endpoint.Scheme == "https", Region: c.region, BucketLookup: c.lookup, Transport: transport, MaxRetries: 1,
+			Creds: creds, Secure: c.endpoint.Scheme == "https", Region: c.region, BucketLookup: c.lookup,
+			Transport: regionTransport{transport, creds}, MaxRetries: 1,
 		})
 		if err != nil {
 			return err
