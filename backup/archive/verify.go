@@ -2,9 +2,12 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -28,7 +31,8 @@ type Verified struct {
 // Verify reads a timeline as restores would, and replays it without a store. It checks that every
 // file is intact, that every change follows from the previous one, and that the state matches each
 // base and each hash that the cluster reported. Gaps are returned in the result, not as an error.
-// dir is for copies of remote or encrypted bases.
+// After a bad file, it checks the remaining files and resumes the replay at the next base. dir is
+// for copies of remote or encrypted bases.
 func Verify(ctx context.Context, from Place, c *Catalog, dir string) (Verified, error) {
 	v := &verifier{ctx: ctx, from: from, c: c, dir: dir, sums: map[int64]uint32{}, read: map[Log]bool{}}
 	if len(c.Bases) == 0 {
@@ -39,17 +43,21 @@ func Verify(ctx context.Context, from Place, c *Catalog, dir string) (Verified, 
 		if v.found.To < b.Revision {
 			v.state = nil // the log does not lead to this base
 		}
-		if err := v.base(b); err != nil {
-			return v.found, err
+		if !v.tolerate(v.base(b)) {
+			return v.found, errors.Join(v.failures...)
 		}
 		to, at := c.Reach(b.Revision+1), endOfTime
 		if i+1 < len(c.Bases) && to >= c.Bases[i+1].Revision {
 			to, at = c.Bases[i+1].Revision, c.Bases[i+1].Time
 		}
-		if err := v.follow(b, to, at); err != nil {
-			return v.found, err
+		if v.state != nil && !v.tolerate(v.follow(b, to, at)) {
+			return v.found, errors.Join(v.failures...)
 		}
 		v.found.To = to
+	}
+	if len(v.failures) > 0 {
+		v.readRemaining()
+		return v.found, errors.Join(v.failures...)
 	}
 	v.found.Files += len(v.read)
 	v.found.Keys, v.found.Sum = v.state.live.Len(), v.state.sum
@@ -61,12 +69,42 @@ type verifier struct {
 	from Place
 	c    *Catalog
 	dir  string
-	// state is the replayed state. It is nil after a gap.
+	// state is the replayed state. It is nil after a gap or a bad file.
 	state *state
 	// sums holds the state's hash, by revision, at each base and at the end of each log part.
 	sums  map[int64]uint32
 	read  map[Log]bool
 	found Verified
+
+	failures []error
+}
+
+// maxFailures is how many problems Verify reports for one timeline.
+const maxFailures = 100
+
+// tolerate records an error, and reports whether the other files are still worth reading.
+func (v *verifier) tolerate(err error) bool {
+	if err == nil {
+		return true
+	}
+	if !slices.ContainsFunc(v.failures, func(known error) bool { return known.Error() == err.Error() }) {
+		v.failures = append(v.failures, err)
+	}
+	if len(v.failures) >= maxFailures {
+		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Line, maxFailures))
+		return false
+	}
+	var outage interface{ Transient() bool }
+	return v.ctx.Err() == nil && !errors.As(err, &outage) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
+}
+
+// readRemaining checks the log files that the replay has not reached.
+func (v *verifier) readRemaining() {
+	for _, l := range v.c.inOrder() {
+		if !v.read[l] && !v.tolerate(readLog(v.ctx, v.from, v.c.Line, l, func(*kvdpb.ArchiveFrame) error { return nil })) {
+			return
+		}
+	}
 }
 
 // base compares a base with the replayed state. If there is no such state, the replay starts here.
@@ -94,12 +132,12 @@ func (v *verifier) base(b Base) error {
 	case v.state == nil:
 		v.found.From, v.found.To = b.Revision, b.Revision
 	case v.state.sum != s.sum || v.state.live.Len() != s.live.Len():
-		return fmt.Errorf("%w: at revision %d the log leads to another state than %s has", ErrDamaged, b.Revision, b.Name())
+		err = fmt.Errorf("%w: at revision %d the log leads to another state than %s has", ErrDamaged, b.Revision, b.Name())
 	default:
 		v.found.Hashes++
 	}
 	v.state, v.sums[b.Revision] = s, s.sum
-	return nil
+	return err
 }
 
 func (v *verifier) follow(b Base, to int64, at time.Time) error {
@@ -132,6 +170,7 @@ func (v *verifier) follow(b Base, to int64, at time.Time) error {
 		return nil
 	}, reached: func(revision int64) { v.sums[revision] = v.state.sum }})
 	if err != nil {
+		v.state = nil
 		return err
 	}
 	return observed.check()
