@@ -41,6 +41,11 @@ It needs no cluster. It reads the host cluster's log files, but no snapshots; us
 			if err != nil {
 				err = fmt.Errorf("the list may be incomplete: %w", err)
 			}
+			for _, p := range o.Parts {
+				for _, name := range p.Corrupt {
+					printer(cmd.ErrOrStderr())("Warning: %s in %s is corrupt. The times that need it are not listed.", name, p.URL)
+				}
+			}
 			if global.OutputFormat == "json" {
 				return errors.Join(err, json.NewEncoder(cmd.OutOrStdout()).Encode(o))
 			}

@@ -25,6 +25,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -438,7 +439,7 @@ func TestFilesAreMergedAndExpired(t *testing.T) {
 		}
 		rev := int64(1)
 		for range 10 {
-			put(archive.Base{Revision: rev, Time: time.Now()}.Name(), make([]byte, minBaseBytes+sha256.Size))
+			put(archive.Base{Revision: rev, Time: time.Now()}.Name(), make([]byte, damage.MinBaseBytes+sha256.Size))
 			for range 5 {
 				l, err := archive.NewWriter(&kvdpb.ArchiveHead{ClusterId: 7, From: rev + 1}, nil)
 				require.NoError(t, err)

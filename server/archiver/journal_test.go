@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
+	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -80,7 +81,7 @@ func TestConfigurationKeepsItsTimeInAStorageOutage(t *testing.T) {
 
 func TestDamageIsReportedAfterARestart(t *testing.T) {
 	// Only the first size is one that no snapshot has. The second must be remembered.
-	for size, noticed := range map[int]bool{0: false, minBaseBytes + 32: true} {
+	for size, noticed := range map[int]bool{0: false, damage.MinBaseBytes + 32: true} {
 		synctest.Test(t, func(t *testing.T) {
 			f, s := newFake(t), &storetest.Memory{}
 			run(t, f, s, func(*Archiver) {

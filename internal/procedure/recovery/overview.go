@@ -25,6 +25,8 @@ type Part struct {
 	Former  bool     `json:"former,omitempty"`
 	URL     string   `json:"url"`
 	Periods []Period `json:"restorable"`
+	// Corrupt names the files below URL that are known to be corrupt. Periods does not rely on them.
+	Corrupt []string `json:"corrupt,omitempty"`
 }
 
 // Overview is what a backup can restore.
@@ -46,15 +48,17 @@ type census struct {
 }
 
 // Overview reads the cluster's log, but no snapshot and none of the tenants' files. The periods
-// come from file names; only Verify checks the content. If some files cannot be read, it returns
-// both a result and an error.
+// come from the files' names, sizes and damage markers; only Verify checks the content. If some
+// files cannot be read, it returns both a result and an error.
 func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	tenants, err := b.Tenants(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	history, unread := b.censuses(ctx)
-	o := &Overview{Parts: []Part{{URL: b.Where.String(), Periods: periodsOf(b)}}, Complete: periodsOf(b)}
+	marked, unlisted := b.markedFiles(ctx)
+	host := b.part(marked)
+	o := &Overview{Parts: []Part{host}, Complete: host.Periods}
 	var last census
 	if len(history) > 0 {
 		last = history[len(history)-1]
@@ -63,8 +67,10 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	}
 	restorable := map[tenantID][]Period{}
 	for _, t := range tenants {
-		id, periods := tenantID{t.Name, t.ClusterID}, periodsOf(&t.Backup)
-		o.Parts = append(o.Parts, Part{t.Name, !slices.Contains(last.tenants, id), t.Where.String(), periodsOf(&t.Backup)})
+		id, part := tenantID{t.Name, t.ClusterID}, t.part(marked)
+		part.Tenant, part.Former = t.Name, !slices.Contains(last.tenants, id)
+		o.Parts = append(o.Parts, part)
+		periods := slices.Clone(part.Periods)
 		if n := len(periods); n > 0 && periods[n-1].To.Equal(t.End()) {
 			periods[n-1].To = t.End().Add(idleGrace)
 		}
@@ -87,15 +93,7 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 			o.Complete = without(o.Complete, without([]Period{span}, restorable[id]))
 		}
 	}
-	return o, unread
-}
-
-func periodsOf(b *Backup) []Period {
-	all := []Period{}
-	for _, w := range b.Windows() {
-		all = append(all, Period{w.From.Time, w.To.Time})
-	}
-	return all
+	return o, errors.Join(unread, unlisted)
 }
 
 // without returns the parts of periods that are in none of the holes.

@@ -22,6 +22,8 @@ const (
 	// can end: an idle cluster stores one file per minute.
 	idleGrace  = 75 * time.Second
 	timeFormat = "2006-01-02 15:04:05 MST"
+	// tenantsDir is the directory of archive.TenantTarget.
+	tenantsDir = "kvd-tenants/"
 )
 
 // Tenant is a tenant's part of its host cluster's backup. A restore or a rename begins another.

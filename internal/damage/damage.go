@@ -1,0 +1,45 @@
+package damage
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+	"time"
+)
+
+const (
+	// Dir is the directory of a timeline that holds its markers. Older releases ignore it.
+	Dir = "damaged/"
+	// MinBaseBytes is the size of the meta pages of a snapshot, and sectorBytes divides its size.
+	MinBaseBytes = 8 << 10
+	sectorBytes  = 512
+)
+
+// Truncated reports whether a base or a log file has a size that no complete file has.
+func Truncated(name string, size int64) bool {
+	if strings.HasSuffix(name, ".kvdlog") {
+		return size <= sha256.Size
+	}
+	return size < MinBaseBytes || strings.HasSuffix(name, ".db") && size%sectorBytes != sha256.Size
+}
+
+// Marker is an empty file that records that another file is corrupt.
+type Marker struct {
+	Found time.Time
+	// File is relative to the timeline. If it no longer has this Size, it was replaced.
+	File string
+	Size int64
+}
+
+// Name returns the marker's path relative to its timeline.
+func (m Marker) Name() string {
+	return fmt.Sprintf("%s%d-%d-%s", Dir, m.Found.UnixMilli(), m.Size, strings.Replace(m.File, "/", "_", 1))
+}
+
+// Parse is the inverse of Marker.Name.
+func Parse(name string) (m Marker, ok bool) {
+	var ms int64
+	_, err := fmt.Sscanf(name, Dir+"%d-%d-%s", &ms, &m.Size, &m.File)
+	m.Found, m.File = time.UnixMilli(ms), strings.Replace(m.File, "_", "/", 1)
+	return m, err == nil
+}

@@ -1,0 +1,87 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/damage"
+)
+
+// markedFile is a file that a writer has marked as corrupt. Its path is relative to the target.
+type markedFile struct {
+	path string
+	size int64
+}
+
+// markedFiles lists the markers of the cluster and of its tenants.
+func (b *Backup) markedFiles(ctx context.Context) (map[markedFile]bool, error) {
+	marked, prefixes := map[markedFile]bool{}, []string{tenantsDir}
+	for _, c := range b.Lines {
+		prefixes = append(prefixes, c.Line.Prefix()+damage.Dir)
+	}
+	for _, prefix := range prefixes {
+		err := b.List(ctx, prefix, func(f store.File) error {
+			if timeline, name, found := strings.Cut(f.Name, "/"+damage.Dir); found {
+				if m, ok := damage.Parse(damage.Dir + name); ok {
+					marked[markedFile{timeline + "/" + m.File, m.Size}] = true
+				}
+			}
+			return nil
+		})
+		// As in Tenants, an unreadable directory may belong to another cluster.
+		if _, foreign := errors.AsType[*store.UnreadableError](err); err != nil && (!foreign || prefix != tenantsDir) {
+			return marked, fmt.Errorf("list the files that are known to be corrupt: %w", err)
+		}
+	}
+	return marked, nil
+}
+
+// part describes a backup without the files that are known to be corrupt.
+func (b *Backup) part(marked map[markedFile]bool) Part {
+	part := Part{URL: b.Where.String(), Periods: []Period{}}
+	own, _ := b.Store.(view)
+	for _, c := range slices.Backward(b.Lines) {
+		corrupt := map[string]bool{}
+		check := func(name string, size int64) {
+			if damage.Truncated(name, size) || marked[markedFile{own.dir + c.Line.Prefix() + name, size}] {
+				corrupt[name], part.Corrupt = true, append(part.Corrupt, c.Line.Prefix()+name)
+			}
+		}
+		for _, base := range c.Bases {
+			check(base.Name(), base.Size)
+		}
+		for _, l := range c.Logs {
+			check(l.Name(), l.Size)
+		}
+		part.Periods = append(part.Periods, periodsAvoiding(c, corrupt)...)
+	}
+	return part
+}
+
+func periodsAvoiding(c *archive.Catalog, corrupt map[string]bool) (periods []Period) {
+	usable := c.Without(func(name string) bool { return corrupt[name] })
+	for _, w := range usable.Windows() {
+		periods = append(periods, Period{w.From.Time, w.To.Time})
+	}
+	// A file without revisions leaves no gap. Restores need it from the file before it until the
+	// next base, unless a merged file has its content.
+	for _, l := range c.Logs {
+		if !corrupt[l.Name()] || !l.Empty() || l.Run == archive.MergedRun ||
+			slices.Contains(usable.With([]archive.Log{l}, nil).Covered(), l) {
+			continue
+		}
+		before := archive.Catalog{Logs: slices.DeleteFunc(slices.Clone(c.Logs), func(other archive.Log) bool { return !other.Time.Before(l.Time) })}
+		hole := Period{before.Latest().Add(time.Millisecond), c.Latest()}
+		if i := slices.IndexFunc(usable.Bases, func(b archive.Base) bool { return b.Time.After(l.Time) }); i >= 0 {
+			hole.To = usable.Bases[i].Time.Add(-time.Millisecond)
+		}
+		periods = without(periods, []Period{hole})
+	}
+	return periods
+}
