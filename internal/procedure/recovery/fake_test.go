@@ -29,6 +29,8 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/tenantspec"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -42,6 +44,8 @@ type fakeCluster struct {
 	revision, compacted int64
 	// values are all versions in the snapshot that it was restored from.
 	values   []string
+	sum      uint32
+	authRev  uint64
 	restores int
 	flushed  bool
 }
@@ -155,6 +159,10 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 	case *kvdpb.BackupFlushRequest:
 		own.flushed = c.clusters[""].settings[targetSetting] != ""
 	case *pb.TxnRequest:
+	case *pb.HashKVRequest:
+		return &pb.HashKVResponse{Hash: own.sum}, nil
+	case *pb.AuthStatusRequest:
+		return &pb.AuthStatusResponse{AuthRevision: own.authRev}, nil
 	case *pb.RangeRequest:
 		if req.Revision != 0 && req.Revision < own.compacted {
 			return nil, rpctypes.ErrGRPCCompacted
@@ -245,9 +253,13 @@ func (w *world) restore(req *kvdpb.TenantRestoreRequest) error {
 	ctx := context.Background()
 	err = errors.Join(r.VerifySum(ctx), r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		t.values, t.revision = append(t.values, string(kv.Value)), rev.Main+int64(req.BumpRevision)
+		t.sum = mvcc.StateSum(&mvcc.Version{Key: keyspace.AppendUser(nil, kv.Key), Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version})
 		return nil
 	}))
 	t.compacted, t.restores, t.record.Restored, w.clusters[req.Name] = t.revision, t.restores+1, true, t
+	if w.down == req.Name {
+		w.down = ""
+	}
 	return err
 }
 

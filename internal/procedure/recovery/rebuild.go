@@ -100,7 +100,7 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 	if unread != nil && !r.NoBackup && r.Keys == nil {
 		return nil, fmt.Errorf("nothing was changed: %w. Add the newest --identity, choose the keys with --encrypt-to, or use --no-backup", unread)
 	}
-	p := &plan{config: missingConfig(current, config), retired: retiredPorts(config, newest), backup: r.resumed(config, newest, r.Target)}
+	p := &plan{config: missingConfig(current, config), backup: r.resumed(config, newest, r.Target)}
 	if p.backup != nil {
 		p.backup.EncryptTo = cmp.Or(r.Keys, p.backup.EncryptTo)
 	}
@@ -109,12 +109,12 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 			return nil, fmt.Errorf("nothing was changed: --except names %q, but the backup has no such tenant at that time", name)
 		}
 	}
-	if len(config.Tenants) == 0 {
-		return p, nil
-	}
 	stored, err := r.from.Tenants(ctx, "")
 	if err != nil {
 		return nil, err
+	}
+	if p.retired = r.retiredPorts(ctx, config, newest, stored); len(config.Tenants) == 0 {
+		return p, nil
 	}
 	for _, record := range config.Tenants {
 		if !slices.Contains(r.Except, record.Name) {
@@ -160,9 +160,21 @@ func (r *Rebuild) resumed(config, newest *kvdpb.ArchiveConfig, target string) *k
 }
 
 // retiredPorts includes the ports of tenants that were created later: their clients exist too.
-func retiredPorts(config, newest *kvdpb.ArchiveConfig) []uint32 {
-	all := slices.Concat(config.RetiredPorts, newest.RetiredPorts)
-	for _, t := range slices.Concat(config.Tenants, newest.Tenants) {
+// Older releases recorded no retired ports, so those are taken from the tenants that have files.
+func (r *Rebuild) retiredPorts(ctx context.Context, config, newest *kvdpb.ArchiveConfig, stored []*Tenant) []uint32 {
+	all, records := slices.Concat(config.RetiredPorts, newest.RetiredPorts), slices.Concat(config.Tenants, newest.Tenants)
+	for _, t := range stored {
+		// A tenant that began after the host cluster's last file has no record.
+		if len(newest.RetiredPorts) > 0 || slices.ContainsFunc(records, t.is) || t.begin().After(r.from.End()) {
+			continue
+		}
+		if record, err := t.record(ctx, time.Time{}); err == nil {
+			records = append(records, record)
+		} else {
+			r.Say("Warning: the port of the former tenant %s, if it had one, may be assigned to a new tenant: %v", t.Name, err)
+		}
+	}
+	for _, t := range records {
 		all = append(all, t.PortPosition)
 	}
 	slices.Sort(all)

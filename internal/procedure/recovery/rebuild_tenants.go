@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/archive"
@@ -115,9 +113,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	var current *kvdpb.ArchiveConfig
 	if p.existing == nil {
 		p.bump = provision.RestoreBump
-	} else if err := r.compareData(ctx, p); err != nil {
-		return err
-	} else if current, err = readConfig(ctx, r.Fleet, name); err != nil {
+	} else if current, err = r.compareTenant(ctx, p); err != nil {
 		return err
 	}
 	config = cmp.Or(config, current, &kvdpb.ArchiveConfig{})
@@ -213,51 +209,6 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 		return nil, nil
 	}
 	return config, err
-}
-
-var errOtherData = errors.New("it exists, and has other data than the backup: replace it with --replace, which keeps that data for seven days")
-
-// compareData decides whether an existing tenant's data is replaced. A restore compacts the tenant
-// at the backup's revision plus a multiple of provision.RestoreBump. That is no proof of the state:
-// `tenant restore` bumps from the revision that it replaces, and users change without a revision.
-// So a tenant that the operator has named is always replaced on request.
-func (r *Rebuild) compareData(ctx context.Context, p *tenantPlan) error {
-	return r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) error {
-		read := func(revision int64) (current int64, compacted bool, err error) {
-			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, Revision: revision, CountOnly: true})
-			if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
-				return 0, true, nil
-			}
-			return resp.GetHeader().GetRevision(), false, err
-		}
-		current, _, err := read(0)
-		if err != nil {
-			return err
-		}
-		restored, ahead := p.existing.Tenant.Restored, max(current-p.wanted.Revision, 0)
-		if start := current - ahead%provision.RestoreBump; restored && ahead >= provision.RestoreBump && (!p.named || !r.Replace) {
-			_, gone, err := read(start)
-			_, goneBefore, errBefore := read(start - 1)
-			if err := cmp.Or(err, errBefore); err != nil || !gone && goneBefore && (!r.Replace || current == start) {
-				if err == nil && current > start && p.named {
-					p.warn("it was written to after it was restored; use --replace to go back")
-				} else if err == nil && p.named {
-					p.warn("only its revision was compared with the backup; use --replace to restore its data")
-				}
-				return err
-			}
-		}
-		switch {
-		case r.Replace || !restored && current <= 1:
-			// Clients that have seen later revisions have to list their keys again.
-			p.bump = uint64((ahead+provision.RestoreBump/2)/provision.RestoreBump+1) * provision.RestoreBump
-		case restored && !p.named:
-			p.warn("it was restored from another state, or has been compacted since; its data was kept. To replace it, use --only with --replace")
-		default:
-			return errOtherData
-		}
-		return nil
-	})
 }
 
 func (r *Rebuild) restore(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {

@@ -16,8 +16,8 @@ func TestReplaceReversesAMistakenTenantRestore(t *testing.T) {
 	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
 	// `tenant restore` has replaced revision 3, the last one in the backup, with other data.
 	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
-	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
-	require.Contains(t, strings.Join(w.said, "\n"), "only its revision was compared")
+	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
+	require.Contains(t, strings.Join(w.said, "\n"), "has other data than the backup")
 	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}))
 	w.requireTenant(t, "idle", 2)
 	require.Greater(t, w.clusters["idle"].revision, c.revision)
@@ -102,4 +102,47 @@ func TestRebuildOfATenantThatHasOnlyABase(t *testing.T) {
 	require.Regexp(t, `restored from revision 1.*Warning: the backup has no record of its settings`, w.said[0])
 	require.Equal(t, "CA of idle", string(w.clusters["idle"].record.ClientCa))
 	require.Equal(t, map[string]string{"merge-small": "on"}, w.clusters["idle"].settings)
+}
+
+func TestOnlyComparesKeysAndUsers(t *testing.T) {
+	f, w, only := newFiles(t), newWorld(t), Rebuild{Only: []string{"idle"}}
+	for range 2 {
+		require.NoError(t, w.rebuild(f, only))
+	}
+	require.Equal(t, "Tenant idle: already exists, skipped", w.said[1])
+	w.clusters["idle"].authRev = 5
+	require.Error(t, w.rebuild(f, only), "a user was added")
+	w.clusters["idle"].revision++
+	require.NoError(t, w.rebuild(f, only), "clients may use a tenant before an interrupted command is repeated")
+	require.Contains(t, w.said[3], "written to after it was restored")
+	w.clusters["idle"].sum++
+	require.Error(t, w.rebuild(f, only), "it was restored from other keys")
+	w.requireTenant(t, "idle", 2)
+}
+
+func TestReplaceAnUnreachableTenant(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	dir := "kvd-tenants/idle-0000000000000008/"
+	f.add(dir, 260, 300, []string{"later"},
+		&kvdpb.ArchiveConfig{AtMs: at(260).UnixMilli(), Settings: map[string]string{targetSetting: "file:///present", keysSetting: "present"}})
+	f.put(dir+line.Prefix()+archive.Base{Revision: 2 * provision.RestoreBump, Time: at(300)}.Name(), nil)
+	w.clusters["idle"], w.down = newCluster("idle"), "idle"
+	w.clusters["idle"].record.ClusterId = 8
+	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, At: at(100)}))
+	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, At: at(100), Replace: true}), w.said)
+	w.requireTenant(t, "idle", 2)
+	require.Contains(t, w.said[1], "Warning: the existing tenant did not respond")
+	require.Greater(t, w.clusters["idle"].revision, int64(2*provision.RestoreBump+provision.RestoreBump/2))
+	require.Subset(t, w.clusters["idle"].settings, map[string]string{targetSetting: "file:///present", keysSetting: "present"})
+}
+
+// Older releases did not record retired ports.
+func TestPortsOfFormerTenantsAreRetiredWithoutAList(t *testing.T) {
+	f, w := &files{t: t}, newWorld(t)
+	f.add("kvd-tenants/gone-0000000000000003/", 0, 100, []string{"gone"})
+	f.add("", 0, 300, []string{"host"},
+		&kvdpb.ArchiveConfig{AtMs: at(0).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{{Name: "gone", ClusterId: 3, PortPosition: 5}}},
+		&kvdpb.ArchiveConfig{AtMs: at(100).UnixMilli()})
+	require.NoError(t, w.rebuild(f, Rebuild{}))
+	require.Equal(t, []uint32{5}, w.retired)
 }
