@@ -21,7 +21,7 @@ func testStorageAway(t *testing.T, w *seaweed) {
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m", "--unsafe-no-fsync"}})
 	place := w.place("store").String()
 	run := func(args ...string) (string, error) {
-		out, err := c.Kvctl(t.Context(), kvctl, args...)
+		out, err := c.Kvctl(t.Context(), kvctl, append(args, "--command-timeout=30s")...)
 		return string(out), err
 	}
 	require.EventuallyWithT(t, func(c *assert) {

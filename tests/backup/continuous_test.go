@@ -18,6 +18,7 @@ func TestEtcdStartsFromAContinuousBackup(t *testing.T) {
 	kvctl := testcluster.Kvctl.Path(t)
 	etcdutl := testcluster.Etcdutl.Path(t)
 	source := testcluster.Start(t, cluster.Options{Members: 1})
+	testcluster.AwaitNewestLevel(t, source)
 	target, file := "file://"+t.TempDir(), filepath.Join(t.TempDir(), "restored.db")
 	for _, args := range [][]string{{"backup", "start", target}, {"put", "last", "write"}, {"backup", "stop"}} {
 		run(t, kvctl, append([]string{"--endpoints", source.Members[0].ClientURL, "--command-timeout", "1m"}, args...)...)

@@ -33,17 +33,15 @@ func TestContinuousBackup(t *testing.T) {
 	must(t, "make a key", err)
 	must(t, "save the key", os.WriteFile(key, []byte("# mine\r\n"+pair.String()+"\r\n"), 0o600))
 	kvctl := func(ctx context.Context, args ...string) (string, error) {
-		out, err := c.Kvctl(ctx, binaries.kvctl, args...)
+		out, err := c.Kvctl(ctx, binaries.kvctl, append(args, "--command-timeout=30s")...)
 		if err != nil {
 			err = fmt.Errorf("kvctl %s: %w: %s", strings.Join(args, " "), err, out)
 		}
 		return string(out), err
 	}
-	// The command is rejected until the compatibility level has risen.
-	testcluster.Eventually(t, func(ctx context.Context) error {
-		_, err := kvctl(ctx, "backup", "start", place, "--encrypt-to", pair.Recipient().String())
-		return err
-	})
+	testcluster.AwaitNewestLevel(t, c)
+	_, err = kvctl(testcluster.Context(t), "backup", "start", place, "--encrypt-to", pair.Recipient().String())
+	must(t, "start", err)
 	rng := rand.New(rand.NewPCG(1, 1))
 	var written []int64
 	writeSome := func(n int) (last int64) {

@@ -19,7 +19,7 @@ func tenantBackupGuide(t *testing.T, programs string) {
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	m := c.Members[0]
 	sh := newShell(t, programs, "ETCDCTL_COMMAND_TIMEOUT=30s", "ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_ENDPOINTS="+m.ClientURL)
-	sh.retry(t, `[[ $(kvctl cluster versions) =~ 'at level '([0-9]+) ]] && ((BASH_REMATCH[1] >= 5))`)
+	testcluster.AwaitNewestLevel(t, c)
 	sh.run(t, "kvctl tenant create gone && kvctl tenant delete gone && kvctl tenant purge gone")
 	sh.run(t, "kvctl tenant create team-a --writes 500 && kvctl --tenant team-a put k old")
 	definitions := sh.run(t, "kvctl tenant export")
@@ -44,6 +44,7 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		sh.run(t, "kvctl tenant purge team-a --number 2 && kvctl tenant purge team-a --number 3")
 		g.run("--only")
 		requireRestored(t)
+		require.Contains(t, sh.run(t, "kvctl --tenant team-a backup snapshot && kvctl backup rebuild "+target+" --only team-a"), "skipped\n")
 
 		require.NotContains(t, sh.run(t, "kvctl user add last --no-password && kvctl backup stop"), "Warning")
 		require.Contains(t, g.run("backup list"), "team-a (former)")
@@ -53,7 +54,8 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		sh.run(t, fmt.Sprintf("kvctl snapshot restore host.db --name %s --data-dir %s --initial-cluster %[1]s=%[3]s --initial-advertise-peer-urls %[3]s",
 			m.Name, m.DataDir, m.PeerURL))
 		require.NoError(t, m.Restart(testcluster.Context(t)))
-		g.retry(`rebuild s3://bucket/store --at`)
+		testcluster.AwaitNewestLevel(t, c)
+		g.run(`rebuild s3://bucket/store --at`)
 		requireRestored(t)
 		require.Equal(t, "last\n", sh.run(t, "kvctl user list"))
 		// Of the four ports, one is retired and one is taken.

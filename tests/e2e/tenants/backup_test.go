@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestRebuildFromOneBackup backs up a cluster with its tenants, of which one has a backup of its
@@ -19,6 +20,7 @@ func TestRebuildFromOneBackup(t *testing.T) {
 	// These directories are removed after the member has stopped.
 	target, own := "file://"+t.TempDir(), "file://"+t.TempDir()
 	h := start(t, cluster.Options{TenantPorts: 3})
+	testcluster.AwaitNewestLevel(t, h.Cluster)
 	m, file := h.Members[0], filepath.Join(t.TempDir(), "snapshot.db")
 	port := m.TenantURL(2)[strings.LastIndexByte(m.TenantURL(2), ':')+1:]
 	h.run("tenant create a --writes 1000 --port=" + port)
@@ -55,6 +57,7 @@ func TestRebuildFromOneBackup(t *testing.T) {
 	require.NoError(t, os.RemoveAll(m.DataDir))
 	h.run(restore)
 	require.NoError(t, m.Restart(h.ctx))
+	testcluster.AwaitNewestLevel(t, h.Cluster)
 	h.run("backup rebuild " + target)
 
 	require.Equal(t, definitions, h.run("tenant export"))
