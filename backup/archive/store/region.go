@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	// fallbackHost matches the hosts that minio-go uses for any Amazon region that it does not know.
+	// fallbackHost matches the hosts that minio-go uses for Amazon regions that it does not know.
 	fallbackHost = regexp.MustCompile(`^((?:.+\.)?s3\.(?:dualstack\.)?)us-east-1\.amazonaws\.com$`)
 	// signedRegion finds the name of an Amazon region in an Authorization header.
 	signedRegion = regexp.MustCompile(`/\d{8}/([a-z]{2}(?:-[a-z]+)+-\d+)/s3/aws4_request`)

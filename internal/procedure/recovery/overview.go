@@ -25,7 +25,7 @@ type Part struct {
 	Former  bool     `json:"former,omitempty"`
 	URL     string   `json:"url"`
 	Periods []Period `json:"restorable"`
-	// Corrupt names the files below URL that are known to be corrupt. Periods does not rely on them.
+	// Corrupt names the files below URL that are known to be corrupt. Periods needs none of them.
 	Corrupt []string `json:"corrupt,omitempty"`
 }
 
