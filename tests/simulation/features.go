@@ -132,11 +132,15 @@ func moveIntoTenant(r *round) {
 }
 
 func startBackup(r *round) {
+	r.createBackupDirectory()
+	r.changeSetting("backup-target", backupTarget)
+}
+
+func (r *round) createBackupDirectory() {
 	at, _ := r.Shared.Resolve(r.Shared.Root, "backup", false)
 	if _, errno := r.Shared.Create(at, true, ""); errno != 0 {
 		r.Fail("creating the backup's directory: %v", errno)
 	}
-	r.changeSetting("backup-target", backupTarget)
 }
 
 func (r *round) changeSetting(name, value string) {

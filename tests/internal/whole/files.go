@@ -49,7 +49,9 @@ func (p *process) resolve(dirfd uintptr, path string, follow bool) (*disk.Disk, 
 	if f := p.files.open[dirfd]; f != nil && !strings.HasPrefix(path, "/") {
 		d, from = f.disk, f.node
 	} else if rest, ok := strings.CutPrefix(path, SharedDir); ok {
-		d, path = p.machine.w.Shared, "/"+rest
+		if d, path = p.machine.w.Shared, "/"+rest; p.machine.w.SharedFails {
+			return d, disk.Place{}, unix.EIO
+		}
 	} else {
 		path = strings.TrimPrefix(path, p.root())
 	}

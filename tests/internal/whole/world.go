@@ -57,6 +57,8 @@ type World struct {
 	Machines []*Machine
 	// Shared is mounted at SharedDir on every machine and never loses power.
 	Shared *disk.Disk
+	// SharedFails makes every path below SharedDir fail with an I/O error.
+	SharedFails bool
 	// OnExit is called when a member exits by itself or fails to start. The default fails the run.
 	OnExit func(*Machine, error)
 	// Counts are reported with the result.

@@ -1,0 +1,229 @@
+package simulation
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+const (
+	// rebuildSteps is the number of steps between the start of the backup and the disaster.
+	rebuildSteps = 40
+	rebuildPorts = "--tenant-ports=23800-23839"
+	// backupLag is the documented lag of a healthy backup. storageBackoff is the longest pause
+	// between a writer's attempts to reach the storage.
+	backupLag      = 10 * time.Second
+	storageBackoff = 30 * time.Second
+	// observerDelay is how long a new writer may take to list the leases for the first time.
+	observerDelay = 7 * time.Second
+)
+
+// rebuildRound changes a cluster and its tenants under a continuous backup, loses the cluster, and
+// rebuilds it on other machines. It makes one change at a time, so that a model can follow.
+type rebuildRound struct {
+	*round
+	operator *whole.Machine
+	// identities are the files of all private keys.
+	identities []string
+	// warned is set if the last procedure has printed a warning.
+	warned bool
+
+	host *storeModel
+	// tenants are in service, and deleted can be undeleted. byID also has the purged ones.
+	tenants, deleted []*storeModel
+	byID             map[uint64]*storeModel
+	// serial makes names and values unique.
+	serial int
+	saved  *tenantSnapshot
+
+	// crashedAt is set while members are down, and stoppedAt while the backup is stopped.
+	crashedAt, stoppedAt time.Time
+	storageDown          bool
+	// outage is the last storage outage.
+	outage period
+	// unobserved has the periods in which changes without a revision may lose their time, because
+	// the backup was stopped, or because a member crashed before it had stored them.
+	unobserved []period
+	// paused is set once the backup of the cluster or of a tenant has resumed after a pause.
+	paused, compacted bool
+}
+
+// rebuildStep is something that happens to the cluster. weight is its relative frequency.
+type rebuildStep struct {
+	weight int
+	run    func(*rebuildRound)
+}
+
+var rebuildMix = []rebuildStep{
+	{24, (*rebuildRound).writeKeys},
+	{8, (*rebuildRound).changeLeases},
+	{8, (*rebuildRound).changeUsers},
+	{8, (*rebuildRound).changeConfig},
+	{4, (*rebuildRound).compactStore},
+	{3, (*rebuildRound).createTenant},
+	{3, (*rebuildRound).changeTenant},
+	{2, (*rebuildRound).deleteTenant},
+	{1, (*rebuildRound).undeleteTenant},
+	{4, (*rebuildRound).restoreTenant},
+	{2, (*rebuildRound).idle},
+	{3, (*rebuildRound).toggleStorage},
+	{3, (*rebuildRound).toggleCrash},
+	{2, (*rebuildRound).controlBackup},
+	{1, (*rebuildRound).verifyLive},
+}
+
+func rebuildFromBackup(s *spread) {
+	r := &rebuildRound{round: s.round, operator: s.AddMachine(), byID: map[uint64]*storeModel{}}
+	r.host = &storeModel{changes: map[string][]change{}}
+	r.createBackupDirectory()
+	for range 1 + r.rng.IntN(2) {
+		r.createTenant()
+		r.writeKeys()
+	}
+	r.start()
+	var mix []rebuildStep
+	for _, step := range rebuildMix {
+		mix = append(mix, slices.Repeat([]rebuildStep{step}, step.weight)...)
+	}
+	for range rebuildSteps {
+		pick(r.rng, mix).run(r)
+		time.Sleep(between(r.rng, 5*time.Millisecond, 2*time.Second))
+	}
+	complete := r.loseCluster()
+	if complete && !r.mayHaveGaps() {
+		r.verifyFiles()
+	}
+	r.rebuildCluster(complete)
+}
+
+func (r *rebuildRound) must(what string, err error) {
+	if err != nil {
+		r.Fail("%s: %v", what, err)
+	}
+}
+
+// fleet connects through a running member.
+func (r *rebuildRound) fleet() provision.Fleet {
+	via := r.members[0]
+	if running := slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return !m.Running() }); len(running) > 0 {
+		via = pick(r.rng, running)
+	}
+	return provision.New(via.cli.ActiveConnection(), recoveryTimeout)
+}
+
+func (r *rebuildRound) stores() []*storeModel { return append([]*storeModel{r.host}, r.tenants...) }
+
+// mayHaveGaps reports whether history may have been discarded while no backup needed it.
+func (r *rebuildRound) mayHaveGaps() bool { return r.paused && r.compacted }
+
+// idle sometimes lasts longer than the minute after which an idle cluster stores a file.
+func (r *rebuildRound) idle() {
+	d := between(r.rng, 2*time.Second, 12*time.Second)
+	if r.rng.IntN(12) == 0 {
+		d += time.Minute
+	}
+	r.Note("OPERATION idle for %v", d)
+	time.Sleep(d)
+}
+
+func (r *rebuildRound) controlBackup() {
+	if r.stoppedAt.IsZero() && r.rng.IntN(3) == 0 {
+		r.stopBackup()
+	} else {
+		r.start()
+	}
+}
+
+// toggleStorage begins or ends an outage, in which the storage is full or fails every access.
+func (r *rebuildRound) toggleStorage() {
+	if r.storageDown {
+		r.repairStorage()
+		return
+	}
+	r.storageDown, r.outage.from = true, r.unstoredSince(time.Now())
+	if r.SharedFails = r.rng.IntN(2) == 0; !r.SharedFails {
+		r.Shared.Fill()
+	}
+	r.Note("FAULT storage outage; reads fail too: %t", r.SharedFails)
+	r.Counts["storage outages"]++
+}
+
+func (r *rebuildRound) repairStorage() {
+	if r.storageDown {
+		r.Note("HEAL the storage")
+		r.Shared.Unfill()
+		r.SharedFails, r.storageDown, r.outage.to = false, false, time.Now()
+	}
+}
+
+// unstoredSince returns the time of the oldest change that the backup may not have stored yet.
+func (r *rebuildRound) unstoredSince(now time.Time) time.Time {
+	since := now.Add(-backupLag)
+	if r.storageDown || now.Before(r.outage.to.Add(storageBackoff)) {
+		since = r.outage.from
+	}
+	for _, p := range slices.Backward(r.unobserved) {
+		if p.contains(since) {
+			since = p.from
+		}
+	}
+	return since
+}
+
+// toggleCrash crashes one member or all, or restarts them. A minority stays down for some steps.
+func (r *rebuildRound) toggleCrash() {
+	if !r.crashedAt.IsZero() {
+		r.revive()
+		return
+	}
+	f, victim := pick(r.rng, faultsNamed("kill", "stop", "power-loss", "blackout")), pick(r.rng, r.members)
+	r.Note("FAULT %s: %s", f, victim.Name)
+	r.Counts["crashes"]++
+	r.crashedAt = r.unstoredSince(time.Now())
+	if f.inject(r.round, victim, nil); f.spares == nil || len(r.members) == 1 {
+		time.Sleep(between(r.rng, 100*time.Millisecond, 20*time.Second))
+		r.revive()
+	}
+}
+
+// revive restarts the members that are down, and waits until the cluster and all tenants serve.
+func (r *rebuildRound) revive() {
+	if r.crashedAt.IsZero() {
+		return
+	}
+	r.heal()
+	r.awaitReady("after a crash")
+	for _, m := range r.members {
+		r.until(recoveryTimeout, "the tenants serve after a crash", func(ctx context.Context) error { return tenantsServe(ctx, m) })
+	}
+	r.unobserved = append(r.unobserved, period{r.crashedAt, time.Now().Add(observerDelay)})
+	r.crashedAt = time.Time{}
+}
+
+// loseCluster switches all members off for good. It reports whether the backup must have every
+// change, because kvd has said so.
+func (r *rebuildRound) loseCluster() (complete bool) {
+	switch n := r.rng.IntN(4); {
+	case !r.stoppedAt.IsZero():
+	case n == 0:
+		complete = r.stopBackup()
+	case n == 1:
+		r.awaitBackup()
+		complete = true
+	}
+	r.Note("FAULT the cluster is lost")
+	for _, m := range r.members {
+		m.PowerOff()
+		_ = m.cli.Close()
+	}
+	for _, since := range []time.Time{r.crashedAt, r.stoppedAt} {
+		if !since.IsZero() {
+			r.unobserved = append(r.unobserved, period{since, time.Now()})
+		}
+	}
+	r.repairStorage()
+	return complete
+}

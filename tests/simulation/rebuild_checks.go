@@ -1,0 +1,284 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+const (
+	// timeAccuracy is the manual's "about one second".
+	timeAccuracy = 1500 * time.Millisecond
+	// substituteTTL is the TTL of a restored lease that ended before it could be recorded.
+	substituteTTL = 5
+	hostFile      = whole.SharedDir + "/host.db"
+)
+
+// claim is what kvd says about the restore of the host cluster or of one tenant.
+type claim struct {
+	// period has the times whose state the restore may have.
+	period
+	// id is the cluster ID of the tenant in the backup.
+	id uint64
+	// uncertain is set if kvd warns that users, leases or the configuration may be older.
+	uncertain bool
+	// expiring has the leases with substituteTTL. They and their keys may be gone at any time.
+	expiring []int64
+}
+
+// rebuildCluster restores the backup on new machines, and compares the result with the model.
+// complete says that the backup must have every change.
+func (r *rebuildRound) rebuildCluster(complete bool) {
+	var at time.Time
+	var newest period
+	var claims map[string]*claim
+	lost := time.Now()
+	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
+		b, err := v.open(ctx, recovery.Selection{})
+		if err != nil {
+			return err
+		}
+		overview, err := b.Overview(ctx)
+		if err != nil {
+			return err
+		}
+		r.Note("the catalog has %+v", *overview)
+		if len(overview.Complete) == 0 && !complete {
+			return nil // for example, the storage failed before a tenant had a snapshot
+		}
+		if !complete || r.rng.IntN(3) > 0 {
+			at = r.chooseTime(overview)
+		}
+		newest = period{b.End().Add(-timeAccuracy), lost}
+		claims, err = v.restoreFiles(ctx, b, at, lost)
+		return err
+	}))
+	if claims == nil {
+		r.Counts["backups without a restorable time"]++
+		return
+	}
+	r.startRestoredCluster()
+	r.must("backup rebuild", r.persist("backup rebuild", 6+4*len(claims), 15*len(claims), rebuildAt(at)))
+	if r.rng.IntN(3) == 0 {
+		time.Sleep(between(r.rng, time.Millisecond, 3*time.Second))
+		r.must("a second backup rebuild", r.invoke(&interruption{}, rebuildAt(at)))
+	}
+	r.compareCluster(claims)
+	r.checkResumedBackup(claims[""], newest)
+	r.checkRetiredPorts(claims[""])
+}
+
+// chooseTime returns a time that the catalog calls restorable, often the edge of a period.
+func (r *rebuildRound) chooseTime(overview *recovery.Overview) time.Time {
+	if len(overview.Complete) == 0 {
+		r.Fail("the backup has every change, but its catalog has no restorable time")
+	}
+	var times []time.Time
+	for _, p := range overview.Complete {
+		times = append(times, p.From, p.To)
+		for at := p.From; at.Before(p.To); at = at.Add(between(r.rng, 500*time.Millisecond, 2*time.Second)) {
+			times = append(times, at.Truncate(time.Millisecond))
+		}
+	}
+	at := times[max(r.rng.IntN(len(times)), r.rng.IntN(len(times)))] // later times have more data
+	r.Note("the cluster is rebuilt as of %.3f", r.seconds(at))
+	return at
+}
+
+// seconds converts a time to the format of the log.
+func (r *rebuildRound) seconds(t time.Time) float64 { return (r.Now() - time.Since(t)).Seconds() }
+
+// restoreFiles is "kvctl backup restore" for the host cluster and each of its tenants. Only the host
+// cluster's file is kept. The zero time selects the newest state, which must be that of the end.
+func (v invocation) restoreFiles(ctx context.Context, b *recovery.Backup, at, end time.Time) (map[string]*claim, error) {
+	around := func(t time.Time) period {
+		if t.IsZero() {
+			return period{end, end}
+		}
+		return period{t.Add(-timeAccuracy), t.Add(timeAccuracy)}
+	}
+	wanted, err := b.Resolve(ctx, archive.Point{Time: at})
+	if err != nil {
+		return nil, err
+	}
+	claims := map[string]*claim{"": {period: around(at)}}
+	config, err := claims[""].restore(ctx, wanted, hostFile)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := b.Tenants(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, record := range config.Tenants {
+		i := slices.IndexFunc(stored, func(t *recovery.Tenant) bool { return t.Name == record.Name && t.ClusterID == record.ClusterId })
+		if i < 0 {
+			return nil, fmt.Errorf("the backup has no files of tenant %s", record.Name)
+		}
+		c := &claim{period: around(at), id: record.ClusterId}
+		wanted, endsEarlier, err := stored[i].Resolve(ctx, archive.Point{Time: at})
+		if err == nil {
+			_, err = c.restore(ctx, wanted, v.tempDir+"/tenant.db")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("tenant %s: %w", record.Name, err)
+		}
+		if claims[record.Name] = c; endsEarlier != "" {
+			c.from = around(stored[i].End()).from
+			v.Counts["tenants whose backup ends earlier"]++
+		}
+	}
+	return claims, nil
+}
+
+func (c *claim) restore(ctx context.Context, wanted archive.Wanted, file string) (*kvdpb.ArchiveConfig, error) {
+	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: file})
+	if err != nil {
+		return nil, err
+	}
+	config, err := archive.ReadConfig(ctx, wanted)
+	if err != nil {
+		return nil, err
+	}
+	c.uncertain = config.Uncertain || done.Warnings != ""
+	reader, err := etcdfile.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	return config, errors.Join(reader.Leases(ctx, func(l etcdfile.Lease) error {
+		if l.TTL == substituteTTL {
+			c.expiring = append(c.expiring, l.ID)
+		}
+		return nil
+	}), reader.Close())
+}
+
+// startRestoredCluster replaces the members with new ones that start from hostFile.
+func (r *rebuildRound) startRestoredCluster() {
+	r.members, r.crashedAt = nil, time.Time{}
+	for range pick(r.rng, []int{1, r.founders}) {
+		r.members = append(r.members, r.newMember())
+	}
+	for _, m := range r.members {
+		m.Flags = append(m.Flags, rebuildPorts)
+		r.must("snapshot restore", m.Exec(func(root string) error {
+			return errorOf(backup.Restore(context.Background(), backup.RestoreConfig{
+				File: hostFile, Name: m.Name, DataDir: root + "/data", PeerURLs: []string{m.PeerURL()},
+				InitialCluster: strings.TrimPrefix(r.initialCluster(), "--initial-cluster="), InitialClusterToken: "rebuilt",
+			}))
+		}))
+	}
+	r.awaitReady("in the second cluster")
+	r.reconnect((*member).ClientURL, "")
+}
+
+func (r *rebuildRound) readState(name string) (s state) {
+	r.until(recoveryTimeout, fmt.Sprintf("reading %q in the second cluster", name), func(ctx context.Context) error {
+		s = state{}
+		return r.fleet().In(ctx, name, func(ctx context.Context, conn provision.Conn) error {
+			return errors.Join(s.readData(ctx, conn), s.readUsers(ctx, conn), s.readConfig(ctx, conn))
+		})
+	})
+	return s
+}
+
+func (r *rebuildRound) compareCluster(claims map[string]*claim) {
+	tenants, _, err := r.fleet().List(context.Background())
+	r.must("listing the tenants", err)
+	host := r.readState("")
+	for _, t := range tenants {
+		c := claims[t.Tenant.Name]
+		if c == nil || r.byID[c.id] == nil {
+			r.Fail("the rebuilt cluster has the unknown tenant %s", t.Tenant.Name)
+		}
+		host[tenantPrefix+t.Tenant.Name] = describeTenant(c.id, t.PortNumber, t.Tenant.Limits.GetWatches())
+		r.compareStore("tenant "+t.Tenant.Name, r.byID[c.id], r.readState(t.Tenant.Name), c)
+		r.Counts["tenants compared"]++
+	}
+	r.compareStore("the host cluster", r.host, host, claims[""])
+}
+
+func (r *rebuildRound) compareStore(what string, model *storeModel, got state, c *claim) {
+	skip := []string{targetEntry, encryptionEntry}
+	for _, id := range c.expiring {
+		entry := fmt.Sprint(leasePrefix, id)
+		if skip = append(skip, entry); model.current()[entry] != "" {
+			r.Fail("the rebuilt cluster differs: %s of %s was never revoked, but has a TTL of %d seconds", entry, what, substituteTTL)
+		}
+	}
+	for _, entry := range slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(got)), maps.Keys(model.changes))))) {
+		if !slices.Contains(skip, entry) {
+			r.compareEntry(what, model, entry, got[entry], c)
+		}
+	}
+}
+
+// compareEntry fails unless an entry had a value at the claimed time. Keys always must. Other
+// entries may be older if the change was not observed, but then kvd must warn, unless the change
+// was reversed before kvd could notice.
+func (r *rebuildRound) compareEntry(what string, model *storeModel, entry, got string, c *claim) {
+	had := func(p period) bool {
+		return slices.ContainsFunc(model.during(entry, p), func(value string) bool { return c.lasting(value) == c.lasting(got) })
+	}
+	if had(c.period) {
+		return
+	}
+	for _, p := range r.unobserved {
+		overlaps := !p.from.After(c.to) && !p.to.Before(c.from)
+		if entry != keysEntry && overlaps && had(period{p.from, c.to}) && (c.uncertain || had(period{c.from, time.Now()})) {
+			r.Counts["unobserved changes"]++
+			return
+		}
+	}
+	r.Fail("the rebuilt cluster differs: %s has %s %q, and from %.3f to %.3f the model has %q (kvd warns: %t)",
+		what, entry, got, r.seconds(c.from), r.seconds(c.to), model.during(entry, c.period), c.uncertain)
+}
+
+// lasting leaves out the keys of expiring leases.
+func (c *claim) lasting(value string) string {
+	for _, id := range c.expiring {
+		value = editList(value, describeLease(id))
+	}
+	return value
+}
+
+// checkResumedBackup checks that the backup continues, and with its newest keys.
+func (r *rebuildRound) checkResumedBackup(host *claim, newest period) {
+	s := r.backupState()
+	if s.Target == "" {
+		r.compareEntry("the host cluster", r.host, targetEntry, "", host)
+		return
+	}
+	r.compareEntry("the host cluster", r.host, targetEntry, s.Target, &claim{period: period{to: newest.to}})
+	r.compareEntry("the host cluster", r.host, encryptionEntry, describeEncryption(s.Settings), &claim{period: newest})
+}
+
+// checkRetiredPorts checks that a new tenant does not get the port of a former one.
+func (r *rebuildRound) checkRetiredPorts(host *claim) {
+	var port uint32
+	r.administer("create a tenant in the second cluster", func(ctx context.Context, admin kvdpb.TenantAdminClient) error {
+		resp, err := admin.Create(ctx, &kvdpb.TenantCreateRequest{Name: "new"})
+		port = resp.GetTenant().GetPortNumber()
+		return err
+	})
+	for _, name := range tenantNames {
+		for _, c := range r.host.changes[tenantPrefix+name] {
+			observed := c.to.Before(host.from) && !slices.ContainsFunc(r.unobserved, func(p period) bool { return p.contains(c.to) })
+			if observed && strings.Contains(c.value, fmt.Sprintf("port %d,", port)) {
+				r.Fail("a new tenant has port %d, which belonged to tenant %s", port, name)
+			}
+		}
+	}
+}

@@ -1,0 +1,228 @@
+package simulation
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/seal"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
+	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// invocation is one run of a procedure on the operator's machine. It stands in for kvctl.
+type invocation struct {
+	*rebuildRound
+	fault   *interruption
+	fleet   provision.Fleet
+	tempDir string
+}
+
+func (v invocation) say(format string, args ...any) {
+	line := fmt.Sprintf(format, args...)
+	v.Note("kvctl: %s", line)
+	v.warned = v.warned || strings.Contains(line, "Warning")
+}
+
+func (v invocation) open(ctx context.Context, s recovery.Selection) (*recovery.Backup, error) {
+	where, err := target.Parse(backupTarget)
+	if err != nil {
+		return nil, err
+	}
+	if s.Keys, err = seal.ReadIdentities(v.identities, nil); err != nil {
+		return nil, err
+	}
+	s.Note = v.say
+	b, err := recovery.Open(ctx, where, s)
+	if err == nil {
+		b.Store = interruptedStore{b.Store, v.fault}
+	}
+	return b, err
+}
+
+// procedure is the work of one kvctl command.
+type procedure func(context.Context, invocation) error
+
+// invoke runs a procedure once.
+func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
+	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
+	defer cancel()
+	fatal := r.rng.IntN(2) == 0
+	fault.strike = func(what string) {
+		r.Note("FAULT interruption %s; kvctl exits: %t", what, fatal)
+		if r.Counts["interruptions"]++; fatal {
+			cancel()
+		}
+	}
+	fleet := fault.fleet(r.fleet())
+	return r.operator.Exec(func(root string) error { return p(ctx, invocation{r, fault, fleet, root}) })
+}
+
+// persist repeats a procedure until it reports success or has run without an interruption. calls
+// and reads are about how many requests it sends and how many files it reads.
+func (r *rebuildRound) persist(name string, calls, reads int, p procedure) error {
+	r.Counts[name]++
+	r.warned = false
+	for interrupted := true; ; interrupted = r.rng.IntN(2) == 0 {
+		r.Note("OPERATION %s", name)
+		fault := &interruption{timing: pick(r.rng, []timing{beforeCall, duringCall, afterCall, afterCall})}
+		fault.delay = between(r.rng, 100*time.Microsecond, 500*time.Millisecond)
+		switch {
+		case !interrupted:
+		case reads > 0 && (calls == 0 || r.rng.IntN(4) == 0):
+			fault.reads = 1 + r.rng.IntN(reads)
+		default:
+			fault.calls = 1 + r.rng.IntN(calls)
+		}
+		err := r.invoke(fault, p)
+		if err == nil || !interrupted {
+			return err
+		}
+		r.Note("kvctl fails: %v", err)
+		time.Sleep(between(r.rng, 200*time.Millisecond, 2*time.Second))
+	}
+}
+
+// newKey returns a public key. The operator keeps all private keys.
+func (r *rebuildRound) newKey() string {
+	public, private, err := ed25519.GenerateKey(nil)
+	r.must("generating a key", err)
+	block, err := ssh.MarshalPrivateKey(private, "")
+	r.must("encoding a private key", err)
+	file := fmt.Sprint("/key-", len(r.identities))
+	r.must("saving a private key", r.operator.Exec(func(string) error { return os.WriteFile(file, pem.EncodeToMemory(block), 0o600) }))
+	r.identities = append(r.identities, file)
+	encoded, err := ssh.NewPublicKey(public)
+	r.must("encoding a public key", err)
+	recipients, err := seal.ParseRecipients(string(ssh.MarshalAuthorizedKey(encoded)))
+	r.must("parsing a public key", err)
+	return recipients.String()
+}
+
+func (r *rebuildRound) backupState() (s *recovery.State) {
+	r.until(recoveryTimeout, "reading the backup's state", func(ctx context.Context) (err error) {
+		s, err = recovery.ReadState(ctx, r.fleet().Host)
+		return err
+	})
+	return s
+}
+
+func describeEncryption(s recovery.Settings) string {
+	return fmt.Sprintf("%d days, tenants %t, keys %q", s.Days, s.Tenants, s.Keys)
+}
+
+// start starts the backup, or changes its keys and retention period. Every attempt must leave the
+// old settings or all the new ones.
+func (r *rebuildRound) start() {
+	r.revive()
+	wanted := recovery.Settings{Target: backupTarget, Days: 1 + r.rng.IntN(100), Tenants: true}
+	if r.rng.IntN(4) > 0 {
+		wanted.Keys = r.newKey()
+	}
+	old, began := r.backupState().Settings, time.Now()
+	if old.Target == "" {
+		r.repairStorage() // a new target is checked
+	}
+	req := &kvdpb.BackupChangeRequest{Target: wanted.Target, EncryptTo: &wanted.Keys, KeepDays: new(uint32(wanted.Days)), Tenants: new(true)}
+	err := r.persist("backup start", 6, 0, func(ctx context.Context, v invocation) error {
+		err := recovery.Start(ctx, v.fleet, suggest.Host, req, v.say)
+		if now := r.backupState().Settings; now != wanted && (now != old || err == nil) {
+			r.Fail("backup start has left the settings %+v; they were %+v, and should become %+v", now, old, wanted)
+		}
+		return err
+	})
+	if !r.storageDown || r.backupState().Settings != wanted {
+		r.must("backup start", err)
+	}
+	r.host.set(began, state{targetEntry: wanted.Target, encryptionEntry: describeEncryption(wanted)})
+	if r.stoppedAt.IsZero() {
+		return
+	}
+	r.unobserved = append(r.unobserved, period{r.stoppedAt, time.Now().Add(observerDelay)})
+	r.stoppedAt, r.paused = time.Time{}, true
+}
+
+// stopBackup stops the backup, and reports whether kvctl has claimed that everything is stored.
+func (r *rebuildRound) stopBackup() (complete bool) {
+	r.revive()
+	began := time.Now()
+	r.must("backup stop", r.persist("backup stop", 8+2*len(r.tenants), 0, func(ctx context.Context, v invocation) error {
+		return recovery.Stop(ctx, v.fleet, v.say)
+	}))
+	if s := r.backupState(); s.Target != "" {
+		r.Fail("backup stop has succeeded, but the backup to %s continues", s.Target)
+	}
+	r.host.set(began, state{targetEntry: ""})
+	if r.stoppedAt = began; r.warned {
+		r.stoppedAt = r.unstoredSince(began)
+	}
+	return !r.warned
+}
+
+// awaitBackup repairs all faults, and waits until the backups of the cluster and all tenants have
+// stored a file.
+func (r *rebuildRound) awaitBackup() {
+	r.revive()
+	r.repairStorage()
+	r.until(completionTimeout, "the backup works", func(ctx context.Context) error {
+		tenants, _, err := r.fleet().List(ctx)
+		for _, t := range tenants {
+			if problem := recovery.TenantProblem(t); problem != "" && !r.mayHaveGaps() {
+				return fmt.Errorf("tenant %s: %s", t.Tenant.Name, problem)
+			}
+		}
+		for _, s := range r.stores() {
+			err = errors.Join(err, r.fleet().In(ctx, s.name, func(ctx context.Context, conn provision.Conn) error {
+				_, err := kvdpb.NewBackupAdminClient(conn).Flush(ctx, &kvdpb.BackupFlushRequest{Included: s != r.host})
+				return err
+			}))
+		}
+		return err
+	})
+}
+
+func (v invocation) verifier() recovery.Verifier {
+	return recovery.Verifier{TempDir: v.tempDir, Say: v.say, Verified: func(*archive.Verified) {}}
+}
+
+// verifyLive verifies the backup and compares it with the running cluster.
+func (r *rebuildRound) verifyLive() {
+	if !r.stoppedAt.IsZero() || r.mayHaveGaps() {
+		return
+	}
+	r.awaitBackup()
+	r.must("backup verify", r.persist("backup verify", 4+len(r.tenants), 20, func(ctx context.Context, v invocation) error {
+		return v.verifier().Live(ctx, v.fleet, func(_ string, id uint64) (*recovery.Backup, error) {
+			return v.open(ctx, recovery.Selection{Cluster: id})
+		})
+	}))
+}
+
+// verifyFiles verifies the backup without a cluster.
+func (r *rebuildRound) verifyFiles() {
+	r.must("backup verify with a URL", r.persist("backup verify", 0, 20, func(ctx context.Context, v invocation) error {
+		b, err := v.open(ctx, recovery.Selection{})
+		if err != nil {
+			return err
+		}
+		return v.verifier().Backup(ctx, b)
+	}))
+}
+
+func rebuildAt(at time.Time) procedure {
+	return func(ctx context.Context, v invocation) error {
+		open := func(own uint64) (*recovery.Backup, error) { return v.open(ctx, recovery.Selection{Own: own}) }
+		return (&recovery.Rebuild{Fleet: v.fleet, Open: open, At: at, TempDir: v.tempDir, Say: v.say}).Run(ctx)
+	}
+}
