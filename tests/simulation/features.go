@@ -132,14 +132,15 @@ func moveIntoTenant(r *round) {
 }
 
 func startBackup(r *round) {
-	r.createBackupDirectory()
+	r.shareDirectory("backup")
 	r.changeSetting("backup-target", backupTarget)
 }
 
-func (r *round) createBackupDirectory() {
-	at, _ := r.Shared.Resolve(r.Shared.Root, "backup", false)
+// shareDirectory creates a directory that all machines can use.
+func (r *round) shareDirectory(name string) {
+	at, _ := r.Shared.Resolve(r.Shared.Root, name, false)
 	if _, errno := r.Shared.Create(at, true, ""); errno != 0 {
-		r.Fail("creating the backup's directory: %v", errno)
+		r.Fail("creating the directory %s: %v", name, errno)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
@@ -49,6 +50,11 @@ type rebuildRound struct {
 	unobserved []period
 	// paused is set once the backup of the cluster or of a tenant has resumed after a pause.
 	paused, compacted bool
+
+	// lostAt is the time of the disaster. The other fields are from the catalog after it.
+	lostAt, backupEnd time.Time
+	backupID          uint64
+	restorable        []recovery.Period
 }
 
 // rebuildStep is something that happens to the cluster. weight is its relative frequency.
@@ -78,7 +84,8 @@ var rebuildMix = []rebuildStep{
 func rebuildFromBackup(s *spread) {
 	r := &rebuildRound{round: s.round, operator: s.AddMachine(), byID: map[uint64]*storeModel{}}
 	r.host = &storeModel{changes: map[string][]change{}}
-	r.createBackupDirectory()
+	r.shareDirectory("backup")
+	r.shareDirectory("own")
 	for range 1 + r.rng.IntN(2) {
 		r.createTenant()
 		r.writeKeys()

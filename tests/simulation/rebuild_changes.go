@@ -18,9 +18,14 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-const maxTenants = 3
+const (
+	maxTenants = 3
+	// ownTarget is where tenants have backups of their own.
+	ownTarget = "file://" + whole.SharedDir + "/own"
+)
 
 var tenantNames = []string{"a", "b", "c", "d"}
 
@@ -128,7 +133,7 @@ func (r *rebuildRound) changeUsers() {
 	}
 }
 
-// changeConfig changes a setting or a rate limit.
+// changeConfig changes a setting or a rate limit, or gives a tenant a backup of its own.
 func (r *rebuildRound) changeConfig() {
 	s := pick(r.rng, r.stores())
 	if r.rng.IntN(2) == 0 {
@@ -144,6 +149,9 @@ func (r *rebuildRound) changeConfig() {
 		{Name: "history-seconds", Value: fmt.Sprint(r.next())},
 		{Name: "history-seconds", Reset_: true},
 	})
+	if s != r.host && r.rng.IntN(3) == 0 {
+		req = &kvdpb.ChangeSettingRequest{Name: "backup-target", Value: ownTarget}
+	}
 	r.apply(s, state{settingPrefix + req.Name: req.Value}, func(ctx context.Context, conn provision.Conn) error {
 		return errorOf(kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, req))
 	})
@@ -167,9 +175,12 @@ func tenantsServe(ctx context.Context, via *member) error {
 	fleet := provision.New(via.cli.ActiveConnection(), callTimeout)
 	tenants, _, err := fleet.List(ctx)
 	for _, t := range tenants {
-		if t.Trouble != "" {
+		if slices.ContainsFunc(t.Seats, func(s *kvdpb.SeatStatus) bool { return !s.Report.GetServing() }) {
 			return fmt.Errorf("tenant %s: %s", t.Tenant.Name, t.Trouble)
 		}
+		err = errors.Join(err, fleet.In(ctx, t.Tenant.Name, func(ctx context.Context, conn provision.Conn) error {
+			return errorOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("a")}))
+		}))
 	}
 	return errors.Join(err, errorOf(via.cli.Get(ctx, "a")))
 }

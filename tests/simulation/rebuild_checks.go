@@ -36,16 +36,46 @@ type claim struct {
 	uncertain bool
 	// expiring has the leases with substituteTTL. They and their keys may be gone at any time.
 	expiring []int64
+	// skip has the entries that are not compared.
+	skip []string
 }
 
 // rebuildCluster restores the backup on new machines, and compares the result with the model.
 // complete says that the backup must have every change.
 func (r *rebuildRound) rebuildCluster(complete bool) {
+	r.lostAt = time.Now()
+	r.readCatalog()
+	if len(r.restorable) == 0 {
+		if complete {
+			r.Fail("the backup has every change, but its catalog has no restorable time")
+		}
+		r.Counts["backups without a restorable time"]++ // for example, a tenant had no snapshot yet
+		return
+	}
 	var at time.Time
-	var newest period
-	var claims map[string]*claim
-	lost := time.Now()
-	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
+	if !complete || r.rng.IntN(3) > 0 {
+		at = r.chooseTime()
+	}
+	claims := r.restoreFiles(at)
+	r.startRestoredCluster()
+	rebuild := rebuildWith(recovery.Rebuild{At: at}, 0)
+	r.must("backup rebuild", r.persist("backup rebuild", 6+4*len(claims), 15*len(claims), rebuild))
+	if r.rng.IntN(3) == 0 {
+		time.Sleep(between(r.rng, time.Millisecond, 3*time.Second))
+		r.must("a second backup rebuild", r.invoke(&interruption{}, rebuild))
+	}
+	r.compareCluster(claims)
+	r.checkResumedBackup(claims[""])
+	if r.rng.IntN(3) == 0 {
+		r.replaceOneTenant()
+	} else {
+		r.checkRetiredPorts(claims[""])
+	}
+}
+
+// readCatalog is "kvctl backup list".
+func (r *rebuildRound) readCatalog() {
+	r.must("backup list", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
 		b, err := v.open(ctx, recovery.Selection{})
 		if err != nil {
 			return err
@@ -54,46 +84,52 @@ func (r *rebuildRound) rebuildCluster(complete bool) {
 		if err != nil {
 			return err
 		}
-		r.Note("the catalog has %+v", *overview)
-		if len(overview.Complete) == 0 && !complete {
-			return nil // for example, the storage failed before a tenant had a snapshot
+		for _, part := range append(overview.Parts, recovery.Part{URL: "everything", Periods: overview.Complete}) {
+			for _, p := range part.Periods {
+				r.Note("restorable from %.3f to %.3f: %s", r.seconds(p.From), r.seconds(p.To), part.URL)
+			}
 		}
-		if !complete || r.rng.IntN(3) > 0 {
-			at = r.chooseTime(overview)
-		}
-		newest = period{b.End().Add(-timeAccuracy), lost}
-		claims, err = v.restoreFiles(ctx, b, at, lost)
-		return err
+		r.backupID, r.backupEnd, r.restorable = b.ID(), b.End(), overview.Complete
+		return nil
 	}))
-	if claims == nil {
-		r.Counts["backups without a restorable time"]++
-		return
+}
+
+// replaceOneTenant takes one tenant of the rebuilt cluster to another time.
+func (r *rebuildRound) replaceOneTenant() {
+	at := r.chooseTime()
+	claims := r.restoreFiles(at)
+	name := pick(r.rng, slices.Sorted(maps.Keys(claims))[1:])
+	c := claims[name]
+	model := r.byID[c.id]
+	if slices.ContainsFunc(r.listTenants(), func(t *kvdpb.TenantStatus) bool { return t.PortNumber == model.port && t.Tenant.Name != name }) {
+		return // the tenant was renamed between the two times, so its port is taken
 	}
-	r.startRestoredCluster()
-	r.must("backup rebuild", r.persist("backup rebuild", 6+4*len(claims), 15*len(claims), rebuildAt(at)))
-	if r.rng.IntN(3) == 0 {
-		time.Sleep(between(r.rng, time.Millisecond, 3*time.Second))
-		r.must("a second backup rebuild", r.invoke(&interruption{}, rebuildAt(at)))
+	options := recovery.Rebuild{At: at, Only: []string{name}, Replace: true}
+	r.must("backup rebuild --only", r.persist("backup rebuild --only", 8, 15, rebuildWith(options, r.backupID)))
+	record, got := "", r.readState(name)
+	for _, t := range r.listTenants() {
+		if t.Tenant.Name == name {
+			record = describeTenant(c.id, t.PortNumber, t.Tenant.Limits.GetWatches())
+		}
 	}
-	r.compareCluster(claims)
-	r.checkResumedBackup(claims[""], newest)
-	r.checkRetiredPorts(claims[""])
+	r.compareEntry("the host cluster", r.host, tenantPrefix+name, record, claims[""])
+	if own := settingPrefix + "backup-target"; got[own] != "" {
+		c.skip = append(c.skip, own) // the backup of the replaced tenant continues
+	}
+	r.compareStore("the replaced tenant "+name, model, got, c)
 }
 
 // chooseTime returns a time that the catalog calls restorable, often the edge of a period.
-func (r *rebuildRound) chooseTime(overview *recovery.Overview) time.Time {
-	if len(overview.Complete) == 0 {
-		r.Fail("the backup has every change, but its catalog has no restorable time")
-	}
+func (r *rebuildRound) chooseTime() time.Time {
 	var times []time.Time
-	for _, p := range overview.Complete {
+	for _, p := range r.restorable {
 		times = append(times, p.From, p.To)
 		for at := p.From; at.Before(p.To); at = at.Add(between(r.rng, 500*time.Millisecond, 2*time.Second)) {
 			times = append(times, at.Truncate(time.Millisecond))
 		}
 	}
 	at := times[max(r.rng.IntN(len(times)), r.rng.IntN(len(times)))] // later times have more data
-	r.Note("the cluster is rebuilt as of %.3f", r.seconds(at))
+	r.Note("the chosen time is %.3f", r.seconds(at))
 	return at
 }
 
@@ -102,10 +138,21 @@ func (r *rebuildRound) seconds(t time.Time) float64 { return (r.Now() - time.Sin
 
 // restoreFiles is "kvctl backup restore" for the host cluster and each of its tenants. Only the host
 // cluster's file is kept. The zero time selects the newest state, which must be that of the end.
-func (v invocation) restoreFiles(ctx context.Context, b *recovery.Backup, at, end time.Time) (map[string]*claim, error) {
+func (r *rebuildRound) restoreFiles(at time.Time) (claims map[string]*claim) {
+	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
+		b, err := v.open(ctx, recovery.Selection{Cluster: r.backupID})
+		if err == nil {
+			claims, err = v.restoreEach(ctx, b, at)
+		}
+		return err
+	}))
+	return claims
+}
+
+func (v invocation) restoreEach(ctx context.Context, b *recovery.Backup, at time.Time) (map[string]*claim, error) {
 	around := func(t time.Time) period {
 		if t.IsZero() {
-			return period{end, end}
+			return period{v.lostAt, v.lostAt}
 		}
 		return period{t.Add(-timeAccuracy), t.Add(timeAccuracy)}
 	}
@@ -194,11 +241,15 @@ func (r *rebuildRound) readState(name string) (s state) {
 	return s
 }
 
-func (r *rebuildRound) compareCluster(claims map[string]*claim) {
+func (r *rebuildRound) listTenants() []*kvdpb.TenantStatus {
 	tenants, _, err := r.fleet().List(context.Background())
 	r.must("listing the tenants", err)
+	return tenants
+}
+
+func (r *rebuildRound) compareCluster(claims map[string]*claim) {
 	host := r.readState("")
-	for _, t := range tenants {
+	for _, t := range r.listTenants() {
 		c := claims[t.Tenant.Name]
 		if c == nil || r.byID[c.id] == nil {
 			r.Fail("the rebuilt cluster has the unknown tenant %s", t.Tenant.Name)
@@ -211,7 +262,7 @@ func (r *rebuildRound) compareCluster(claims map[string]*claim) {
 }
 
 func (r *rebuildRound) compareStore(what string, model *storeModel, got state, c *claim) {
-	skip := []string{targetEntry, encryptionEntry}
+	skip := append([]string{targetEntry, encryptionEntry}, c.skip...)
 	for _, id := range c.expiring {
 		entry := fmt.Sprint(leasePrefix, id)
 		if skip = append(skip, entry); model.current()[entry] != "" {
@@ -255,13 +306,15 @@ func (c *claim) lasting(value string) string {
 }
 
 // checkResumedBackup checks that the backup continues, and with its newest keys.
-func (r *rebuildRound) checkResumedBackup(host *claim, newest period) {
-	s := r.backupState()
+func (r *rebuildRound) checkResumedBackup(host *claim) {
+	s, newest := r.backupState(), period{r.backupEnd.Add(-timeAccuracy), r.lostAt}
 	if s.Target == "" {
 		r.compareEntry("the host cluster", r.host, targetEntry, "", host)
 		return
 	}
-	r.compareEntry("the host cluster", r.host, targetEntry, s.Target, &claim{period: period{to: newest.to}})
+	if s.Target != backupTarget {
+		r.Fail("the rebuilt cluster differs: its backup goes to %s", s.Target)
+	}
 	r.compareEntry("the host cluster", r.host, encryptionEntry, describeEncryption(s.Settings), &claim{period: newest})
 }
 

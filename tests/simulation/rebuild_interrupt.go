@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"io/fs"
 	"syscall"
 	"time"
 
@@ -114,5 +115,5 @@ func (s interruptedStore) Get(ctx context.Context, name string) (io.ReadCloser, 
 		return s.Store.Get(ctx, name)
 	}
 	s.strike("before reading " + name)
-	return nil, fmt.Errorf("open %s: %w", name, syscall.EIO)
+	return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
 }

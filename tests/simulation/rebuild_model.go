@@ -181,7 +181,7 @@ func (s state) readUsers(ctx context.Context, conn provision.Conn) error {
 	return err
 }
 
-// readConfig adds the settings and rate limits.
+// readConfig adds the rate limits and the settings, except those of the host cluster's backup.
 func (s state) readConfig(ctx context.Context, conn provision.Conn) error {
 	admin := kvdpb.NewShardAdminClient(conn)
 	settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
@@ -189,7 +189,7 @@ func (s state) readConfig(ctx context.Context, conn provision.Conn) error {
 		return err
 	}
 	for _, one := range settings.Settings {
-		if one.Set && !strings.HasPrefix(one.Name, "backup-") {
+		if one.Set && (!strings.HasPrefix(one.Name, "backup-") || one.Value == ownTarget) {
 			s[settingPrefix+one.Name] = one.Value
 		}
 	}

@@ -220,9 +220,14 @@ func (r *rebuildRound) verifyFiles() {
 	}))
 }
 
-func rebuildAt(at time.Time) procedure {
+// rebuildWith returns a rebuild with options. id selects the backup, unless it is 0.
+func rebuildWith(options recovery.Rebuild, id uint64) procedure {
 	return func(ctx context.Context, v invocation) error {
-		open := func(own uint64) (*recovery.Backup, error) { return v.open(ctx, recovery.Selection{Own: own}) }
-		return (&recovery.Rebuild{Fleet: v.fleet, Open: open, At: at, TempDir: v.tempDir, Say: v.say}).Run(ctx)
+		rebuild := options
+		rebuild.Fleet, rebuild.TempDir, rebuild.Say = v.fleet, v.tempDir, v.say
+		rebuild.Open = func(own uint64) (*recovery.Backup, error) {
+			return v.open(ctx, recovery.Selection{Cluster: id, Own: own})
+		}
+		return rebuild.Run(ctx)
 	}
 }
