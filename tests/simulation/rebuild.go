@@ -46,7 +46,7 @@ type rebuildRound struct {
 	// outage is the last storage outage.
 	outage period
 	// unobserved has the periods in which changes without a revision may lose their time, because
-	// the backup was stopped, or because a member crashed before it had stored them.
+	// the backup was stopped, or because a writer ended before it had stored them.
 	unobserved []period
 	// paused is set once the backup of the cluster or of a tenant has resumed after a pause.
 	paused, compacted bool

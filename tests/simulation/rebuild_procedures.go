@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/pem"
@@ -146,11 +147,11 @@ func (r *rebuildRound) start() {
 		r.must("backup start", err)
 	}
 	r.host.set(began, state{targetEntry: wanted.Target, encryptionEntry: describeEncryption(wanted)})
-	if r.stoppedAt.IsZero() {
-		return
+	// New keys restart the writer, which forgets the lease changes that it has not stored.
+	if since := cmp.Or(r.stoppedAt, r.unstoredSince(began)); old.Target != "" || !r.stoppedAt.IsZero() {
+		r.unobserved = append(r.unobserved, period{since, time.Now().Add(observerDelay)})
 	}
-	r.unobserved = append(r.unobserved, period{r.stoppedAt, time.Now().Add(observerDelay)})
-	r.stoppedAt, r.paused = time.Time{}, true
+	r.stoppedAt, r.paused = time.Time{}, r.paused || !r.stoppedAt.IsZero()
 }
 
 // stopBackup stops the backup, and reports whether kvctl has claimed that everything is stored.
