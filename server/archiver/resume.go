@@ -200,4 +200,10 @@ func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
 	default:
 		w.from = stored + 1
 	}
+	// Readers order the files of one revision by time, so new files must follow the stored ones.
+	for _, l := range c.Logs {
+		if l.To == w.from-1 && l.Time.After(w.last.Time) {
+			w.last = l
+		}
+	}
 }

@@ -2,10 +2,12 @@ package archiver
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
 // Members that start together each store a base, and may all stop before they have stored a log.
@@ -16,4 +18,21 @@ func TestResumeConnectsAllBasesThatHaveHistory(t *testing.T) {
 		w.resumeAfter(c, oldest)
 		require.Equal(t, want, w.from, "with history from revision %d", oldest)
 	}
+}
+
+// Two sessions that are behind date their first files with the same revision. With equal times, a
+// reader could take the older configuration, and its keys, for the newest.
+func TestFirstFileFollowsThoseOfThePreviousSession(t *testing.T) {
+	next := archive.Moment{Revision: 3, Time: time.UnixMilli(5000).UTC()}
+	previous := archive.Log{From: 3, To: 2, Time: next.Time.Add(time.Millisecond), Run: 1}
+	a := New(Config{
+		View:    func() *clusterstate.View { return &clusterstate.View{} },
+		Newest:  func() archive.Moment { return next },
+		Moments: func(first, last int64) []archive.Moment { return []archive.Moment{next}[:min(last-first+1, 1)] },
+	})
+	w := &writer{a: a, job: &job{}, token: 2, upto: 2}
+	w.resumeAfter(&archive.Catalog{Logs: []archive.Log{previous, {From: 3, To: 2, Time: next.Time, Run: 1}}}, 0)
+	require.NoError(t, w.open())
+	require.NoError(t, w.finish(t.Context(), w.file))
+	require.Equal(t, previous.Time.Add(time.Millisecond), w.file.log.Time)
 }
