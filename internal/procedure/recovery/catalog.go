@@ -86,8 +86,17 @@ type view struct {
 
 // Get implements store.Store.
 func (v view) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	return v.Store.Get(ctx, v.dir+name)
+	content, err := v.Store.Get(ctx, v.dir+name)
+	if err != nil {
+		return nil, readError{err}
+	}
+	return content, nil
 }
+
+// readError means that the storage did not return a file.
+type readError struct{ error }
+
+func (e readError) Unwrap() error { return e.error }
 
 // LostState is called by package archive.
 func (v view) LostState(err error) error {

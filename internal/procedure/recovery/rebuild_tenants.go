@@ -148,7 +148,9 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 // storage has failed, and another attempt may succeed.
 func (p *tenantPlan) unrestorable(err error) bool {
 	var passing interface{ Transient() bool }
-	return p.wanted.Catalog == nil && !errors.As(err, &passing) || errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
+	unreadable := errors.As(err, &readError{}) || errors.As(err, new(*os.PathError))
+	return p.wanted.Catalog == nil && !unreadable && !errors.As(err, &passing) ||
+		errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
 }
 
 // ownBackup returns the request that starts a tenant's own backup, or nil. current is nil if the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -39,7 +40,13 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 		_, err := kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: targetSetting, Reset_: true})
 		return err
 	}); err != nil {
-		return err
+		// A second attempt may find no backup, and then cannot report what is missing.
+		for _, result := range results {
+			if strings.HasPrefix(result, "Warning") {
+				say("%s", result)
+			}
+		}
+		return fmt.Errorf("the backup may have ended, but the cluster did not confirm it: %w\nRun this command again", err)
 	}
 	say("The continuous backup has ended. Stored files are kept.")
 	for _, result := range results {

@@ -1,0 +1,34 @@
+package recovery
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Finding the revision of a time reads files, unlike finding the newest one.
+func TestRepeatedRebuildToATimeFailsIfTheStorageDoes(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	rebuild := Rebuild{At: at(100), NoBackup: true}
+	require.NoError(t, w.rebuild(f, rebuild))
+	clear(w.clusters["a"].limits) // as after an interruption
+	f.unavailable = "kvd-tenants/a-"
+	require.ErrorContains(t, w.rebuild(f, rebuild), "1 of 3 tenants failed")
+}
+
+// A second attempt finds no backup, so only the first one can warn.
+func TestStopWarnsAlthoughItsLastResponseIsLost(t *testing.T) {
+	stop := func(failAt int) (*world, error) {
+		w := newWorld(t)
+		w.clusters[""].settings = map[string]string{targetSetting: "file:///a", tenantsSetting: "on"}
+		w.clusters["a"], w.down, w.failAt, w.loseResponse = newCluster("a"), "a", failAt, true
+		return w, Stop(t.Context(), w.fleet(), w.say)
+	}
+	complete, err := stop(0)
+	require.NoError(t, err)
+	w, err := stop(complete.calls)
+	require.ErrorContains(t, err, "may have ended")
+	require.Empty(t, w.clusters[""].settings[targetSetting])
+	require.Contains(t, strings.Join(w.said, "\n"), "Warning: tenant a: the last changes may be missing")
+}
