@@ -166,10 +166,15 @@ func (r *rebuildRound) repairStorage() {
 	}
 }
 
+// writerMayFail reports whether the storage is down, or a writer may not have stored a file since.
+func (r *rebuildRound) writerMayFail(now time.Time) bool {
+	return r.storageDown || now.Before(r.outage.to.Add(storageBackoff+backupLag))
+}
+
 // unstoredSince returns the time of the oldest change that the backup may not have stored yet.
 func (r *rebuildRound) unstoredSince(now time.Time) time.Time {
 	since := now.Add(-backupLag)
-	if r.storageDown || now.Before(r.outage.to.Add(storageBackoff)) {
+	if r.writerMayFail(now) {
 		since = r.outage.from
 	}
 	for _, p := range slices.Backward(r.unobserved) {

@@ -192,7 +192,7 @@ func (r *rebuildRound) freeName() string {
 	}))
 }
 
-// administer sends one request about a tenant to the complete cluster, and returns when it was sent.
+// administer restarts crashed members and sends one request. It returns the time of the request.
 func (r *rebuildRound) administer(what string, request func(context.Context, kvdpb.TenantAdminClient) error) time.Time {
 	r.revive()
 	r.Note("OPERATION %s", what)
@@ -294,8 +294,8 @@ func (r *rebuildRound) saveTenant(t *storeModel) {
 	}))
 }
 
-// restoreTenant saves a snapshot of a tenant, or replaces a tenant's data with the saved snapshot as
-// "kvctl tenant restore" does.
+// restoreTenant saves a snapshot of a tenant, or replaces a tenant's data with the saved snapshot
+// as "kvctl tenant restore" does.
 func (r *rebuildRound) restoreTenant() {
 	r.revive()
 	old := pick(r.rng, r.tenants)

@@ -136,8 +136,8 @@ func (r *rebuildRound) chooseTime() time.Time {
 // seconds converts a time to the format of the log.
 func (r *rebuildRound) seconds(t time.Time) float64 { return (r.Now() - time.Since(t)).Seconds() }
 
-// restoreFiles is "kvctl backup restore" for the host cluster and each of its tenants. Only the host
-// cluster's file is kept. The zero time selects the newest state, which must be that of the end.
+// restoreFiles is "kvctl backup restore" for the host cluster and each tenant. Only the host
+// cluster's file is kept. The zero time selects the newest state, which must have every change.
 func (r *rebuildRound) restoreFiles(at time.Time) (claims map[string]*claim) {
 	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
 		b, err := v.open(ctx, recovery.Selection{Cluster: r.backupID})

@@ -143,7 +143,7 @@ func (r *rebuildRound) start() {
 		}
 		return err
 	})
-	if !r.storageDown || r.backupState().Settings != wanted {
+	if !r.writerMayFail(began) || r.backupState().Settings != wanted {
 		r.must("backup start", err)
 	}
 	r.host.set(began, state{targetEntry: wanted.Target, encryptionEntry: describeEncryption(wanted)})
