@@ -179,6 +179,7 @@ func TestFindRevisionByTime(t *testing.T) {
 		wrong string
 	}{
 		{at: 0, want: 10}, {at: 50, want: 10}, {at: 51, want: 20},
+		{at: 52, want: 30}, // the last time of a window
 		{at: 100, wrong: "between revision 30 at 2026-12-01 14:00:52 UTC and revision 40 at 2026-12-01 14:05:00 UTC"}, // a gap
 		{at: 300, wrong: "and also between"}, // the clock was set back
 		{at: -5, wrong: "begins at 2026-12-01 14:00:00 UTC"},

@@ -109,7 +109,7 @@ func findRevision(moments []Moment, at time.Time, whole func(after, to int64) bo
 		if len(found) == 0 || found[len(found)-1] != a.Revision {
 			found = append(found, a.Revision)
 		}
-		if !whole(a.Revision, b.Revision) { // the revisions in between are missing
+		if at.After(a.Time) && !whole(a.Revision, b.Revision) { // the revisions in between are missing
 			return 0, unclear
 		}
 	}
