@@ -107,13 +107,15 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 }
 
 // mayPrecede reports whether a change that was observed after the wanted time may have been made
-// before it. Times are accurate to a second anyway.
+// before it. Times are accurate to a second anyway, but the first list of a writer can find
+// changes of any age.
 func (o *observations) mayPrecede(seen *kvdpb.ArchiveObserved) bool {
 	at := o.point.Time
-	if at.IsZero() || time.UnixMilli(seen.GetAtMs()).Sub(at) <= time.Second {
+	if at.IsZero() || seen == nil {
 		return false
 	}
-	return seen.First && o.reaches(o.head.From-1) || seen.SinceMs != 0 && seen.SinceMs < at.UnixMilli()
+	precise := time.UnixMilli(seen.AtMs).Sub(at) <= time.Second && at.Sub(time.UnixMilli(seen.SinceMs)) <= time.Second
+	return seen.First && o.reaches(o.head.From-1) || seen.SinceMs != 0 && seen.SinceMs < at.UnixMilli() && !precise
 }
 
 // reaches reports whether a change that was made while a revision was current can precede the

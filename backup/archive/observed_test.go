@@ -75,3 +75,12 @@ func TestResolveRefusesWhatIsMissingOrAmbiguous(t *testing.T) {
 		require.ErrorContains(t, err, want, "%v", p)
 	}
 }
+
+// A change that is observed just after the wanted time may be much older.
+func TestOldLeaseChangeObservedWithinASecondIsUncertain(t *testing.T) {
+	o := newObservations(Base{Revision: 1}, 5, time.UnixMilli(20_000))
+	o.head = &kvdpb.ArchiveHead{From: 6}
+	require.True(t, o.mayPrecede(&kvdpb.ArchiveObserved{AtMs: 20_500, First: true}))
+	require.True(t, o.mayPrecede(&kvdpb.ArchiveObserved{AtMs: 20_500, SinceMs: 13_000}))
+	require.False(t, o.mayPrecede(&kvdpb.ArchiveObserved{AtMs: 20_500, SinceMs: 19_400}))
+}
