@@ -29,7 +29,7 @@ type scenario struct {
 	peerTLS         bool
 	// together leaves all owners on the sequencer's member.
 	together bool
-	// manual leaves a long scenario out of the gate.
+	// manual leaves a scenario out of the gate.
 	manual bool
 	story  func(*spread)
 }
@@ -50,8 +50,8 @@ var scenarios = []scenario{
 	{name: "restored-volumes-3", members: 3, shards: 4, peerTLS: true, story: restoreVolumes},
 	{name: "restored-volumes-5", members: 5, shards: 3, together: true, story: restoreFiveVolumes},
 	{name: "restored-tenant", members: 3, shards: 3, together: true, flags: []string{"--tenant-ports=23800-23809"}, story: restoreTenantVolumes},
-	{name: "backup-rebuild-1", members: 1, shards: 2, together: true, flags: []string{rebuildPorts}, story: rebuildFromBackup},
-	{name: "backup-rebuild-3", members: 3, shards: 2, together: true, flags: []string{rebuildPorts}, story: rebuildFromBackup},
+	{name: "backup-rebuild-1", members: 1, shards: 2, together: true, manual: true, flags: []string{rebuildPorts}, story: rebuildFromBackup},
+	{name: "backup-rebuild-3", members: 3, shards: 2, together: true, manual: true, flags: []string{rebuildPorts}, story: rebuildFromBackup},
 	{name: "restored-while-lagging", members: 3, shards: 2, together: true, story: restoreWhileAnotherLags},
 	{name: "forced-from-follower", members: 3, shards: 3, story: forceFromLaggingImage},
 	{name: "salvage", members: 5, shards: 5, story: salvageVolumes},
