@@ -132,11 +132,16 @@ func moveIntoTenant(r *round) {
 }
 
 func startBackup(r *round) {
-	at, _ := r.Shared.Resolve(r.Shared.Root, "backup", false)
-	if _, errno := r.Shared.Create(at, true, ""); errno != 0 {
-		r.Fail("creating the backup's directory: %v", errno)
-	}
+	r.shareDirectory("backup")
 	r.changeSetting("backup-target", backupTarget)
+}
+
+// shareDirectory creates a directory that all machines can use.
+func (r *round) shareDirectory(name string) {
+	at, _ := r.Shared.Resolve(r.Shared.Root, name, false)
+	if _, errno := r.Shared.Create(at, true, ""); errno != 0 {
+		r.Fail("creating the directory %s: %v", name, errno)
+	}
 }
 
 func (r *round) changeSetting(name, value string) {
