@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
 )
 
 // openDestination logs in as the source's user by default, because the destination gets the
@@ -33,11 +35,7 @@ func warnIfAuthEnds(cmd *cobra.Command, timeout time.Duration, from, to clientv3
 	if now, err := to.AuthStatus(ctx); err != nil || !now.Enabled {
 		return
 	}
-	next, err := from.AuthStatus(ctx)
-	if err != nil { // etcd 3.4 lacks that call
-		_, err = from.Authenticate(ctx, "", "")
-	}
-	if err == nil && next != nil && !next.Enabled || errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+	if enabled, err := preflight.AuthEnabled(ctx, from); err == nil && !enabled {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: the source has no authentication, so the copy disables it in the new cluster "+
 			"and replaces the users. Create them again after the cutover, and run kvctl auth enable.")
 	}

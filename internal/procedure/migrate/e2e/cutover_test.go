@@ -24,7 +24,12 @@ import (
 
 // intercepted connects a client whose calls go through around. For a stream, call only opens it.
 func intercepted(t *testing.T, c *cluster.Cluster, around func(method string, call func() error) error) *clientv3.Client {
-	client, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{
+	return interceptedAs(t, clientv3.Config{Endpoints: c.Endpoints()}, around)
+}
+
+// interceptedAs is like intercepted, with the endpoints and the user of a configuration.
+func interceptedAs(t *testing.T, config clientv3.Config, around func(method string, call func() error) error) *clientv3.Client {
+	config.Logger, config.DialOptions = zap.NewNop(), []grpc.DialOption{
 		grpc.WithChainUnaryInterceptor(func(
 			ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 		) error {
@@ -39,7 +44,8 @@ func intercepted(t *testing.T, c *cluster.Cluster, around func(method string, ca
 			})
 			return stream, err
 		}),
-	}})
+	}
+	client, err := clientv3.New(config)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client

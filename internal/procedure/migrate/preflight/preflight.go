@@ -121,12 +121,14 @@ func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 	if s.Beginning, err = from.Beginning(ctx); err != nil {
 		return err
 	}
-	users, err := from.AuthVersion(ctx)
+	_, err = from.AuthVersion(ctx)
 	s.OldAuth = errors.Is(err, source.ErrNoAuthRevision)
 	if err != nil && !s.OldAuth {
 		return err
 	}
-	s.Auth = users.Enabled
+	if s.Auth, err = AuthEnabled(ctx, client); err != nil {
+		return err
+	}
 	alarms, err := client.AlarmList(ctx)
 	if err != nil {
 		return err
