@@ -37,16 +37,13 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer m.close()
-			if m.now.Standby == nil && m.now.Origin != nil {
-				return m.advise(&standby.NoStandbyError{Origin: m.now.Origin})
-			}
-			if m.now.Standby == nil {
-				warnIfAuthEnds(cmd, global.CommandTimeOut, m.source, m.to)
-			}
 			reporter := newMoveTeller(cmd, global)
 			replicator, err := m.replicator(reporter)
 			if err != nil {
-				return err
+				return m.advise(err)
+			}
+			if m.now.Standby == nil {
+				warnIfAuthEnds(cmd, global.CommandTimeOut, m.source, m.to)
 			}
 			err = replicator.Run(cmd.Context())
 			reporter.end()
@@ -76,12 +73,8 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 
 // replicator returns the replicator from the source to the standby.
 func (m *move) replicator(reporter *moveReporter) (*standby.Replicator, error) {
-	from, err := m.reader()
-	if err != nil {
-		return nil, err
-	}
-	return standby.New(standby.Config{
-		Source: from, Name: m.name(), Standby: m.to, Dir: m.dir, Place: place(), OnProgress: reporter.progress, OnTrouble: reporter.trouble,
+	return standby.Attach(m.source, m.now, standby.Config{
+		Standby: m.to, Dir: m.dir, Place: place(), OnProgress: reporter.progress, OnTrouble: reporter.trouble,
 	})
 }
 

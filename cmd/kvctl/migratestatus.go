@@ -148,7 +148,7 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 	ago := func(at int64) float64 { return max(time.Duration(now.NowMs-at)*time.Millisecond, 0).Seconds() }
 	s := &moveStatus{Phase: phaseNone, SourceRevision: -1, Behind: -1, FedAgo: -1, cluster: cluster}
 	s.Next = cluster.Command("migrate check --from <URLs>")
-	if o := now.Origin; now.Standby == nil && o != nil {
+	if o := standby.Replaced(now); o != nil {
 		s.Phase, s.Source, s.SourceCluster, s.Revision = phaseSwitched, o.Name, fmt.Sprintf("%x", o.Source), o.Revision
 		return s
 	}

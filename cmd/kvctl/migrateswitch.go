@@ -43,7 +43,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			}
 			reporter := newMoveTeller(cmd, global)
 			err := m.connectStandby(cmd)
-			if o := m.now.GetOrigin(); m.now != nil && m.now.Standby == nil && o != nil {
+			if o := standby.Replaced(m.now); o != nil {
 				reporter.write(map[string]any{"step": "switched", "revision": o.Revision})
 				reporter.say("The cluster took the source's place after revision %d, %s ago.",
 					o.Revision, showSpan((m.now.NowMs-o.AtMs)/1000))
