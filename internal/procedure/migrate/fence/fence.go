@@ -51,10 +51,13 @@ func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	if err := f.raise(ctx); err != nil {
 		return nil, err
 	}
+	if err := f.prove(ctx); err != nil {
+		return nil, err
+	}
 	return f.last(ctx)
 }
 
-// raise activates the alarm, unless the source has one of its own, and checks whether it works.
+// raise activates the alarm, unless the source has one of its own.
 func (f *fence) raise(ctx context.Context) error {
 	var others []uint64
 	alarms, err := f.alarms(ctx)
@@ -69,10 +72,7 @@ func (f *fence) raise(ctx context.Context) error {
 	if len(others) > 0 {
 		return &CorruptError{Members: others}
 	}
-	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Fence); err != nil {
-		return err
-	}
-	return f.prove(ctx)
+	return f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Fence)
 }
 
 // last reads the last revision of a source whose writes are stopped.

@@ -27,6 +27,10 @@ func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	if !pause.For(ctx, Settling) {
 		return nil, context.Cause(ctx)
 	}
+	// An earlier test could reach a member that has not applied the alarm yet.
+	if err := f.prove(ctx); err != nil {
+		return nil, err
+	}
 	return f.last(ctx)
 }
 
