@@ -78,14 +78,18 @@ func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb
 	}
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
-	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(cmd))
+	result, err := s.cfg.Placement.Update(ctx, clusterstate.Command(cmd))
 	if err == nil {
 		err = s.cfg.Placement.Barrier(ctx)
 	}
 	if err != nil {
 		return nil, refusal(err)
 	}
-	return s.now(), nil
+	now := s.now()
+	if cmd.GetFollow() != nil {
+		now.Standby = result.GetStandby() // the caller's session, even if another one has begun since
+	}
+	return now, nil
 }
 
 // refusal converts the error of a change to a client error.
@@ -180,7 +184,7 @@ func (s *Service) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*k
 // Keys implements kvdpb.StandbyAdminServer. It also works during a copy, so that the migration tool
 // can compare the keys with the source's.
 func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvdpb.StandbyKeysResponse, error) {
-	if err := s.checkSession(req.Session); err != nil {
+	if err := s.checkSession(ctx, req.Session); err != nil {
 		return nil, err
 	}
 	from := []byte{0}
@@ -198,8 +202,14 @@ func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvd
 	return resp, nil
 }
 
-// checkSession rejects a session that is not the current one, as applied by this member.
-func (s *Service) checkSession(session uint64) error {
+// checkSession rejects a session that is not the current one, as applied by this member. A session
+// that this member does not know yet may have just begun through another member.
+func (s *Service) checkSession(ctx context.Context, session uint64) error {
+	if session > s.cfg.Placement.View().Standby().GetSession() {
+		if _, err := s.Status(ctx, nil); err != nil {
+			return err
+		}
+	}
 	switch b := s.cfg.Placement.View().Standby(); {
 	case b == nil:
 		return status.Error(codes.FailedPrecondition, "kvd: the cluster is not a standby")
@@ -221,17 +231,21 @@ func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int
 
 // Open implements kvdpb.StandbyAdminServer.
 func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvdpb.StandbyStatus, error) {
-	v := s.cfg.Placement.View()
-	if err := s.checkSession(req.Session); err != nil {
+	if err := s.checkSession(ctx, req.Session); err != nil {
 		return nil, err
 	}
-	b := v.Standby()
+	b := s.cfg.Placement.View().Standby()
 	// With Again, a session that another client began meanwhile, perhaps to abort, stays in force.
 	fenced, err := s.Follow(ctx, &kvdpb.StandbyFollow{Source: b.GetSource(), Name: b.GetName(), Feeder: b.GetFeeder(), Again: true})
 	if err != nil {
 		return nil, err
 	}
+	// The caller may have given up on this request, begun a session and reopened the source. If it
+	// has not, it retries.
 	session := fenced.GetStandby().GetSession()
+	if session != req.Session+1 {
+		return nil, status.Errorf(codes.Unavailable, "kvd: cannot open the standby: another session has begun since session %d", req.Session)
+	}
 	newest, err := s.drainSessions(ctx, session)
 	if err != nil {
 		return nil, err

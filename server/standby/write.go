@@ -110,7 +110,7 @@ func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkSession(m.Session); err != nil {
+	if err := s.checkSession(ctx, m.Session); err != nil {
 		return nil, err
 	}
 	if m.After > now.Reached {
@@ -159,7 +159,7 @@ func (r *feed) compact(ctx context.Context, revision int64) {
 		return
 	}
 	v := r.s.cfg.Placement.View()
-	if revision <= max(v.CompactRevision, v.Standby().GetExact()) || r.s.checkSession(r.session) != nil {
+	if revision <= max(v.CompactRevision, v.Standby().GetExact()) || r.s.checkSession(ctx, r.session) != nil {
 		return
 	}
 	if _, err := r.s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision})); err != nil {
@@ -234,7 +234,7 @@ func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 // retry retries an idempotent step of a session until it succeeds or fails permanently.
 func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
 	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
-		if err := s.checkSession(session); err != nil {
+		if err := s.checkSession(ctx, session); err != nil {
 			return err
 		}
 		try, cancel := context.WithTimeout(ctx, roundTimeout)
