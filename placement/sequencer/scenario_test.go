@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -465,6 +466,13 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			s.say("session %d, exact from %d on, auth version %x", b.Session, b.Exact, m.view.Auth.Version())
 		} else {
 			s.say("an ordinary cluster, auth version %x", m.view.Auth.Version())
+		}
+	case "cutover":
+		alarm := &kvdpb.Alarm{Member: alarmid.Cutover, Type: kvdpb.Alarm_CORRUPT}
+		if d.HasArg("aborted") {
+			s.append(id, &kvdpb.ClearAlarm{Alarm: alarm, AnyCause: true})
+		} else {
+			s.append(id, &kvdpb.RaiseAlarm{Alarm: alarm})
 		}
 	case "level":
 		var level uint32

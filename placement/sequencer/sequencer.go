@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -53,6 +54,9 @@ type Identity struct{ Member, Replica, Incarnation uint64 }
 // On a standby (package clusterstate), nothing is assigned. The window is empty, and the next
 // revision is its end, which the placement group moves. A request for revisions is rejected as if
 // its auth version were outdated, and the gateway's recheck then reports the standby.
+//
+// After the cutover to another cluster, clients' requests are rejected in the same way. Gateways
+// reject them first, except for one that was paused or cut off and has not applied the alarm yet.
 //
 // Reading the clock once per batch of waiting requests is enough, because all of them arrived
 // before. Reading it before taking the lock would be wrong: a pause between the two would pair a
@@ -103,6 +107,8 @@ type Sequencer struct {
 		shrinkEnd int64
 		// standby is true while the cluster is the standby of a migration.
 		standby bool
+		// cutOver is true while the alarm alarmid.Cutover is active.
+		cutOver bool
 		seq     uint64
 		applied int64
 
@@ -171,6 +177,7 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 		s.claimedLocked(v, now)
 	}
 	s.mu.standby = v.Standby() != nil
+	s.mu.cutOver = slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Cutover })
 	if mine {
 		s.mu.applied = v.WindowEnd
 		if s.mu.standby {
@@ -273,7 +280,7 @@ func (s *Sequencer) Inherited() int64 {
 
 // refusesLocked reports whether requests with an auth version get no revisions.
 func (s *Sequencer) refusesLocked(auth uint64) bool {
-	return s.mu.standby || (auth != s.mu.authVersion && auth != ownership.AuthExempt)
+	return s.mu.standby || ((s.mu.cutOver || auth != s.mu.authVersion) && auth != ownership.AuthExempt)
 }
 
 // advanceLocked assigns n revisions.

@@ -20,7 +20,7 @@ func (c *Server) openAPI(r role) (err error) {
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
 		Storage: c.storage.Report, Defragment: c.storage.Defragment, Guard: c.Space,
-		Leases:    migration.Leases{Manager: c.Leases, Placement: c.Placement},
+		Leases:    &migration.Leases{Manager: c.Leases, Placement: c.Placement},
 		Snapshots: migration.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
 
 		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,

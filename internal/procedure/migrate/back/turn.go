@@ -85,7 +85,7 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 		}
 	}
 	if stopsRenewals {
-		if err := fence.StopRenewals(ctx, kvd); err != nil {
+		if err := fence.StopRenewals(ctx, kvd, last); err != nil {
 			return 0, err
 		}
 	}

@@ -44,4 +44,7 @@
 // Raise therefore rejects a kvd source. Hold instead waits for Settling, after which no request can
 // still be in flight. kvd releases that support standbys do not expire leases while the alarm is
 // active. Older releases do.
+//
+// A member that is paused or cut off may miss the alarm and accept a write later. The second alarm
+// prevents that, because the sequencer enforces it, and StopRenewals detects an earlier write.
 package fence

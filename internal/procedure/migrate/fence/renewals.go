@@ -2,6 +2,7 @@ package fence
 
 import (
 	"context"
+	"fmt"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -25,8 +26,18 @@ func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, er
 	return can, err
 }
 
-// StopRenewals makes a fenced kvd cluster reject keep-alives until Lift. Call it right before
-// another cluster takes over, so that leases survive the rest of the pause.
-func StopRenewals(ctx context.Context, client *clientv3.Client) error {
-	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover)
+// StopRenewals makes a fenced kvd cluster reject keep-alives until Lift, as well as writes through
+// a member that has missed the fence. It fails if the cluster is no longer at the given revision.
+// Call it right before another cluster takes over, so that leases survive the rest of the pause.
+func StopRenewals(ctx context.Context, client *clientv3.Client, revision int64) error {
+	f := fence{client: client}
+	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover); err != nil {
+		return err
+	}
+	held, err := f.last(ctx)
+	if err == nil && held.Revision != revision {
+		return fmt.Errorf("the fenced cluster advanced from revision %d to %d, for example because a member failed or recovered: "+
+			"retry when all its members are healthy", revision, held.Revision)
+	}
+	return err
 }

@@ -43,7 +43,7 @@ func (c *Replicator) finishOnce(ctx context.Context, turn *Turn, revision int64,
 		return errors.Join(err, errors.New("writes were enabled at the source during the cutover"))
 	}
 	if turn.stopsRenewals {
-		if err := fence.StopRenewals(ctx, turn.Client); err != nil {
+		if err := fence.StopRenewals(ctx, turn.Client, revision); err != nil {
 			return err
 		}
 	}
