@@ -56,6 +56,8 @@ var scenarios = []scenario{
 	{name: "paused-sequencer", members: 3, shards: 4, story: pauseSequencer},
 	{name: "clock-set-back", members: 3, shards: 3, story: setClocksBack},
 	{name: "snapshot-and-clock", members: 3, shards: 1, together: true, story: failSnapshotThenSetClocksBack},
+	{name: "migration", members: 3, shards: 3, story: migrateWithInterruptions},
+	{name: "missed-cutover", members: 3, shards: 3, story: missCutover},
 	{name: "lost-quorum", members: 3, shards: 1, together: true, story: loseQuorum},
 	{name: "shard-lost-quorum", members: 5, shards: 4, together: true, story: loseShardQuorum},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},

@@ -1,0 +1,266 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+// migration moves the scenario's cluster, the source, to a second cluster. It plays an operator who
+// follows docs/migration.md, and whose commands are interrupted at random calls.
+type migration struct {
+	*spread
+	dest *round
+	// avoided, if set, is a member that is not among the commands' endpoints.
+	avoided *member
+	// commands has every run of kvctl, oldest first.
+	commands []*migrateCommand
+	// aftermath waits for the faults and delayed requests that interruptions leave behind.
+	aftermath sync.WaitGroup
+	// began is set once the destination is a standby. switchedAt is when the operator learned of
+	// the cutover, or 0.
+	began      bool
+	switchedAt time.Duration
+	// compacted is the highest revision at which the source may have been compacted.
+	compacted int64
+	writes    []acknowledgedWrite
+}
+
+// newMigration starts the destination and the clients.
+func newMigration(s *spread) *migration {
+	x := &migration{spread: s}
+	x.dest = &round{World: s.World, rng: s.newRand(), plan: &plan{
+		founders: pick(s.rng, []int{1, 3}), splitKeys: pick(s.rng, [][]string{nil, {"k01/1", "lock/1"}}),
+	}}
+	s.OnExit = x.exited
+	x.dest.startCluster()
+	x.dest.until(recoveryTimeout, "the destination is healthy", x.dest.healthy)
+	x.startClients()
+	time.Sleep(upTo(s.rng, 2*time.Second))
+	return x
+}
+
+func migrateWithInterruptions(s *spread) {
+	x := newMigration(s)
+	x.replicate(s.rng.IntN(3))
+	for interruptions := 1 + s.rng.IntN(2); !x.cutOver(interruptions > 0); interruptions-- {
+		if standby.Replaced(x.standbyStatus()) != nil {
+			continue
+		}
+		choice := s.rng.IntN(3)
+		if choice == 0 {
+			x.abort(s.rng.IntN(2))
+		}
+		if choice <= 1 {
+			x.replicate(s.rng.IntN(2))
+		}
+	}
+	x.moveClientsAndCheck()
+}
+
+// missCutover pauses a member of the source for the whole cutover. When it resumes, it finds a
+// write and a keep-alive before it has applied the fence, and must acknowledge neither.
+func missCutover(s *spread) {
+	x := newMigration(s)
+	paused := s.members[2]
+	x.avoided = paused
+	x.replicate(0)
+	var lease *clientv3.LeaseGrantResponse
+	s.must("renewing a lease", func(ctx context.Context) (err error) {
+		if lease, err = paused.cli.Grant(ctx, 60); err == nil {
+			_, err = paused.cli.KeepAliveOnce(ctx, lease.ID)
+		}
+		return err
+	})
+	paused.Pause()
+	time.Sleep(3 * time.Second) // until the other members own its shards
+	x.cutOver(false)
+	for _, key := range s.keys {
+		s.working.Go(func() {
+			if within(stragglerDelay, func(ctx context.Context) error { _, err := paused.cli.Put(ctx, key, "late"); return err }) == nil {
+				s.Fail("an acknowledged write is lost: %s accepted it after the cutover", paused.Name)
+			}
+		})
+	}
+	s.working.Go(func() {
+		if within(stragglerDelay, func(ctx context.Context) error { _, err := paused.cli.KeepAliveOnce(ctx, lease.ID); return err }) == nil {
+			s.Fail("%s renewed a lease after the cutover", paused.Name)
+		}
+	})
+	time.Sleep(100 * time.Millisecond)
+	// The network delivers the requests before the Raft messages.
+	s.setLinks(paused, s.others(paused), whole.Link{}, stalled(whole.RaftConns))
+	paused.Resume()
+	time.Sleep(upTo(s.rng, 2*time.Second))
+	s.heal()
+	x.moveClientsAndCheck()
+}
+
+// moveClientsAndCheck ends a scenario after the cutover.
+func (x *migration) moveClientsAndCheck() {
+	x.switchedAt = x.Now()
+	x.recoverClusters()
+	time.Sleep(stragglerDelay + time.Second)
+	close(x.stop)
+	x.working.Wait()
+	x.checkMigrated()
+}
+
+// replicate runs migrate start until the standby follows, and leaves the last command running.
+func (x *migration) replicate(interruptions int) {
+	for ; ; interruptions-- {
+		x.changeSource()
+		following := make(chan struct{})
+		reached := sync.OnceFunc(func() { close(following) })
+		c := x.run("start", x.newInterruption(interruptions > 0, "", 30), func(ctx context.Context, c *migrateCommand) error {
+			replicator, err := c.attach(func(p standby.Progress) {
+				if p.Phase == standby.Following {
+					reached()
+				}
+			})
+			if err != nil {
+				return err
+			}
+			return replicator.Run(ctx)
+		})
+		x.await(c, following)
+		time.Sleep(upTo(x.rng, 1500*time.Millisecond))
+		if x.recoverClusters(); !c.ended {
+			x.began = true
+			return
+		}
+	}
+}
+
+// changeSource sometimes makes the changes that a standby cannot follow with a watch: a compaction
+// of revisions that it may still need, and a new role.
+func (x *migration) changeSource() {
+	time.Sleep(upTo(x.rng, time.Second))
+	cli := x.anyClient(x.rng)
+	err := within(callTimeout, func(ctx context.Context) error {
+		if x.rng.IntN(4) == 0 {
+			if _, err := cli.RoleAdd(ctx, fmt.Sprint("role-", len(x.commands))); err != nil {
+				return err
+			}
+		}
+		now, err := cli.Get(ctx, "k")
+		if err == nil && x.rng.IntN(3) == 0 {
+			x.compacted = now.Header.Revision
+			_, err = cli.Compact(ctx, x.compacted)
+		}
+		return err
+	})
+	if err != nil {
+		x.Note("changing the source: %v", err) // it may be fenced
+	}
+}
+
+// cutOver runs migrate switch once, and reports whether the command succeeded.
+func (x *migration) cutOver(interrupt bool) bool {
+	if x.rng.IntN(2) == 0 {
+		x.changeSource()
+	}
+	aim := pick(x.rng, []struct {
+		step  standby.Step
+		calls int
+	}{{"", 45}, {standby.Stopping, 3}, {standby.Stopping, 7}, {standby.Finishing, 30}, {standby.Finishing, 30}, {standby.Opening, 1}})
+	c := x.run("switch", x.newInterruption(interrupt, aim.step, aim.calls), func(ctx context.Context, c *migrateCommand) error {
+		if standby.Replaced(c.status) != nil {
+			return nil
+		}
+		replicator, err := c.attach(nil)
+		if err == nil {
+			_, err = replicator.Switch(ctx, standby.Turn{Client: c.from, MaxPause: 10 * time.Second, OnStep: c.enterStep})
+		}
+		return err
+	})
+	x.await(c, nil)
+	if c.err != nil {
+		x.recoverClusters()
+	}
+	if errors.Is(c.err, standby.ErrNotSwitched) {
+		x.checkSourceReopened(c)
+	}
+	return c.err == nil
+}
+
+// abort runs migrate abort until it succeeds.
+func (x *migration) abort(interruptions int) {
+	for ; ; interruptions-- {
+		c := x.run("abort", x.newInterruption(interruptions > 0, "", 6), func(ctx context.Context, c *migrateCommand) error {
+			ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+			defer cancel()
+			return standby.Abort(ctx, c.from, c.to)
+		})
+		x.await(c, nil)
+		if x.recoverClusters(); c.err == nil {
+			x.checkSourceReopened(c)
+			return
+		}
+	}
+}
+
+// await waits until the command ends or event is closed.
+func (x *migration) await(c *migrateCommand, event <-chan struct{}) {
+	select {
+	case <-c.done:
+	case <-event:
+	case <-time.After(completionTimeout):
+		x.Fail("migrate %s hangs", c.name)
+	}
+}
+
+// recoverClusters waits until the effects of all interruptions are over.
+func (x *migration) recoverClusters() {
+	x.aftermath.Wait()
+	time.Sleep(100 * time.Millisecond)
+}
+
+// exited handles the end of a member or a command. A command may fail only if it was disturbed, or
+// if a later command has taken over. No disturbance makes the clusters differ.
+func (x *migration) exited(machine *whole.Machine, err error) {
+	x.spread.exited(machine, err)
+	x.dest.exited(machine, err)
+	for i, c := range x.commands {
+		if c.machine != machine {
+			continue
+		}
+		takenOver := errors.Is(err, standby.ErrTakenOver) && i < len(x.commands)-1
+		if standby.Diverged(err) || err != nil && !c.disturbed && !takenOver {
+			x.Fail("migrate %s failed without a reason: %v", c.name, err)
+		}
+		c.err, c.ended = err, true
+		close(c.done)
+	}
+}
+
+func (x *migration) standbyStatus() (now *kvdpb.StandbyStatus) {
+	x.until(recoveryTimeout, "the destination reports its status", func(ctx context.Context) (err error) {
+		now, err = kvdpb.NewStandbyAdminClient(x.dest.members[0].cli.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+		return err
+	})
+	return now
+}
+
+// checkSourceReopened checks a command's report that the source accepts writes again.
+func (x *migration) checkSourceReopened(c *migrateCommand) {
+	if origin := standby.Replaced(x.standbyStatus()); origin != nil {
+		x.Fail("both clusters accept writes: migrate %s reopened the source, but the standby was opened at revision %d", c.name, origin.Revision)
+	}
+	if c.interruption != nil && c.interruption.effect == callDelayed {
+		return // the delayed request may have raised the fence again
+	}
+	x.until(recoveryTimeout, "the source accepts writes after migrate "+c.name, func(ctx context.Context) error {
+		_, err := fence.Writable(ctx, x.anyClient(x.rng))
+		return err
+	})
+}

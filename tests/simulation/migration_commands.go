@@ -1,0 +1,306 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"path"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+// migrateCommand is one run of kvctl migrate, on a machine of its own.
+type migrateCommand struct {
+	x       *migration
+	name    string
+	machine *whole.Machine
+	// from and to are its clients, and status is the destination's at its start.
+	from, to *clientv3.Client
+	status   *kvdpb.StandbyStatus
+	dir      string
+	ctrlC    context.CancelFunc
+
+	// interruption may be nil. calls counts the calls of the current step by method.
+	interruption *callInterruption
+	calls        map[string]int
+	// killIn is the number of calls until the command is killed while it cleans up, or 0.
+	killIn int
+	// outside runs a function that outlives the command.
+	outside chan func()
+
+	// disturbed is set if the command was interrupted, or ran during a member's fault.
+	disturbed, ended bool
+	err              error
+	done             chan struct{}
+}
+
+// callEffect is what becomes of the call at which a command is interrupted.
+type callEffect string
+
+const (
+	callNotSent   callEffect = "before the call"
+	callReplyLost callEffect = "after the call, whose reply is lost"
+	callDelayed   callEffect = "during the call, which arrives late"
+)
+
+// interruptionCause is what happens to the command.
+type interruptionCause string
+
+const (
+	causeKill        interruptionCause = "kill"
+	causeCtrlC       interruptionCause = "Ctrl-C"
+	causeConnection  interruptionCause = "connection error"
+	causeMemberFault interruptionCause = "member fault"
+)
+
+// callInterruption strikes at a call that is counted from the start of a step.
+type callInterruption struct {
+	step standby.Step
+	// left is the number of calls until it strikes, or 0 afterward.
+	left     int
+	counting bool
+	cause    interruptionCause
+	effect   callEffect
+}
+
+// maxCountedCalls is how many calls of one method count in a step. Otherwise nearly all
+// interruptions would hit polls and reads of keys.
+const maxCountedCalls = 4
+
+var errCommandKilled = errors.New("killed")
+
+// newInterruption returns an interruption at one of the next calls from a step on, if it is wanted.
+func (x *migration) newInterruption(wanted bool, step standby.Step, calls int) *callInterruption {
+	if !wanted {
+		return nil
+	}
+	return &callInterruption{
+		step: step, counting: step == "", left: 1 + x.rng.IntN(calls),
+		cause:  pick(x.rng, []interruptionCause{causeKill, causeKill, causeCtrlC, causeCtrlC, causeConnection, causeMemberFault, causeMemberFault}),
+		effect: pick(x.rng, []callEffect{callNotSent, callReplyLost, callDelayed}),
+	}
+}
+
+// run starts a command, which connects and reads the destination's status as kvctl does.
+func (x *migration) run(name string, at *callInterruption, do func(context.Context, *migrateCommand) error) *migrateCommand {
+	c := &migrateCommand{
+		x: x, name: name, machine: x.AddMachine(), interruption: at,
+		calls: map[string]int{}, outside: make(chan func(), 1), done: make(chan struct{}),
+	}
+	x.commands = append(x.commands, c)
+	x.Counts["migrate "+name]++
+	x.Note("OPERATION migrate %s on %s", name, c.machine.Name)
+	go func() { (<-c.outside)() }()
+	c.machine.Spawn(func(root string) (err error) {
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		c.dir, c.ctrlC, c.from, c.to = root, cancel, c.connect(x.round), c.connect(x.dest)
+		short, end := context.WithTimeout(ctx, callTimeout)
+		defer end()
+		if c.status, err = kvdpb.NewStandbyAdminClient(c.to.ActiveConnection()).Status(short, &kvdpb.StandbyStatusRequest{}); err != nil {
+			return err
+		}
+		return do(ctx, c)
+	})
+	return c
+}
+
+func (c *migrateCommand) attach(progress func(standby.Progress)) (*standby.Replicator, error) {
+	return standby.Attach(c.from, c.status, standby.Config{
+		Standby: c.to, Dir: c.dir, Place: c.machine.Name, OnProgress: progress,
+		OnTrouble: func(err error) { c.x.Note("retrying: %v", err) },
+	})
+}
+
+func (c *migrateCommand) enterStep(step standby.Step) {
+	c.x.Note("step %s", step)
+	c.calls = map[string]int{}
+	if at := c.interruption; at != nil && at.step == step {
+		at.counting = true
+	}
+}
+
+// connect returns a client of one or all members of a cluster, whose calls can be interrupted.
+func (c *migrateCommand) connect(cluster *round) *clientv3.Client {
+	unary := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		return c.intercept(path.Base(method),
+			func() error { return invoke(ctx, method, req, reply, conn, opts...) },
+			func() { c.deliverLate(cluster, method, req, reply) })
+	}
+	streams := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+		opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		s := &migrateStream{c: c, method: path.Base(method)}
+		ctx, s.cancel = context.WithCancel(ctx)
+		var err error
+		s.ClientStream, err = open(ctx, desc, conn, method, opts...)
+		return s, err
+	}
+	config := clientv3.Config{Logger: zap.NewNop(), DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 6 * time.Second,
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(streams)}}
+	for _, m := range cluster.members {
+		if m != c.x.avoided {
+			config.Endpoints = append(config.Endpoints, m.ClientURL())
+		}
+	}
+	if c.x.rng.IntN(2) == 0 {
+		config.Endpoints = []string{pick(c.x.rng, config.Endpoints)}
+	}
+	client, err := clientv3.New(config)
+	if err != nil {
+		c.x.Fail("connecting to %v: %v", config.Endpoints, err)
+	}
+	return client
+}
+
+// migrateStream treats each message as a call.
+type migrateStream struct {
+	grpc.ClientStream
+	c      *migrateCommand
+	method string
+	cancel context.CancelFunc
+}
+
+// SendMsg implements grpc.ClientStream.
+func (s *migrateStream) SendMsg(m any) error { return s.pass(" send", s.ClientStream.SendMsg, m) }
+
+// RecvMsg implements grpc.ClientStream.
+func (s *migrateStream) RecvMsg(m any) error { return s.pass(" receive", s.ClientStream.RecvMsg, m) }
+
+func (s *migrateStream) pass(direction string, transfer func(any) error, m any) error {
+	call := func() error { return transfer(m) }
+	err := s.c.intercept(s.method+direction, call, func() { _ = call() })
+	if errors.Is(err, errConnectionLost) {
+		s.cancel()
+	}
+	return err
+}
+
+var errConnectionLost = status.Error(codes.Unavailable, "the connection was lost")
+
+// intercept makes a call, unless the command's interruption is due. delay makes it take effect
+// without waiting for the reply.
+func (c *migrateCommand) intercept(method string, call func() error, delay func()) error {
+	x, at := c.x, c.interruption
+	if c.killIn > 0 {
+		if c.killIn--; c.killIn == 0 {
+			x.ExitProgram(errCommandKilled)
+		}
+	}
+	if !c.due(method) {
+		return call()
+	}
+	c.disturbed = true
+	if at.cause == causeMemberFault {
+		x.Note("FAULT at %s", method)
+		c.runOutside(func() { x.failMember(c) })
+		return call()
+	}
+	switch at.effect {
+	case callReplyLost:
+		_ = call()
+		time.Sleep(upTo(x.rng, 20*time.Millisecond)) // a sent message is still on its way
+	case callDelayed:
+		delay()
+	}
+	x.Note("FAULT %s of migrate %s at %s, %s", at.cause, c.name, method, at.effect)
+	x.Counts[string(at.cause)]++
+	switch at.cause {
+	case causeKill:
+		x.ExitProgram(errCommandKilled)
+	case causeCtrlC:
+		c.ctrlC()
+		c.killIn = max(x.rng.IntN(12)-7, 0)
+	}
+	return errConnectionLost
+}
+
+// due counts a call, and reports whether the interruption strikes at it. Only the newest command is
+// interrupted, and a cutover at its last call at the latest.
+func (c *migrateCommand) due(method string) bool {
+	at := c.interruption
+	if at == nil || !at.counting || at.left == 0 || c != c.x.commands[len(c.x.commands)-1] {
+		return false
+	}
+	if c.calls[method]++; method == "Open" {
+		at.left = 0
+	} else if c.calls[method] <= maxCountedCalls {
+		at.left--
+	}
+	return at.left == 0
+}
+
+func (c *migrateCommand) runOutside(do func()) {
+	c.x.aftermath.Add(1)
+	c.outside <- func() {
+		defer c.x.aftermath.Done()
+		do()
+	}
+}
+
+// deliverLate sends a copy of a request over another connection. It stands for a request that the
+// network delays, and whose cancellation does not arrive in time.
+func (c *migrateCommand) deliverLate(cluster *round, method string, req, reply any) {
+	req, reply = proto.Clone(req.(proto.Message)), proto.Clone(reply.(proto.Message))
+	c.runOutside(func() {
+		time.Sleep(upTo(c.x.rng, time.Millisecond<<c.x.rng.IntN(6)))
+		err := within(callTimeout, func(ctx context.Context) error {
+			return cluster.anyClient(c.x.rng).ActiveConnection().Invoke(ctx, method, req, reply)
+		})
+		c.x.Note("the delayed %s returned: %v", path.Base(method), err)
+	})
+}
+
+// failMember injects a fault into one member of either cluster. The fault often outlasts a cutover,
+// so that the member misses it.
+func (x *migration) failMember(during *migrateCommand) {
+	cluster := pick(x.rng, []*round{x.round, x.round, x.dest})
+	m := pick(x.rng, cluster.members)
+	f := pick(x.rng, []struct {
+		name   string
+		strike func()
+	}{
+		{"kill", m.Kill}, {"power-loss", m.PowerOff}, {"pause", m.Pause}, {"pause", m.Pause},
+		{"isolate", func() { cluster.setLinks(m, cluster.others(m), cut, cut) }},
+		{"stall-raft", func() { cluster.setLinks(m, cluster.others(m), stalled(whole.RaftConns), stalled(whole.RaftConns)) }},
+	})
+	for _, c := range x.commands {
+		c.disturbed = true
+	}
+	x.Note("FAULT %s of %s", f.name, m.Name)
+	x.Counts[string(causeMemberFault)]++
+	f.strike()
+	if during.name == "switch" && x.rng.IntN(3) > 0 {
+		select {
+		case <-during.done:
+		case <-time.After(14 * time.Second):
+		}
+		time.Sleep(upTo(x.rng, time.Second))
+	} else {
+		time.Sleep(upTo(x.rng, 8*time.Second))
+	}
+	cluster.heal()
+	cluster.awaitReady("after a fault")
+	x.until(recoveryTimeout, "all members respond after a fault", func(ctx context.Context) error {
+		for _, m := range cluster.members {
+			if _, err := m.cli.AlarmList(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// upTo returns a uniformly distributed duration below a limit.
+func upTo(rng *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(rng.Int64N(int64(limit)))
+}
