@@ -23,12 +23,12 @@ import (
 // Scratch is the key that is written for revisions that kvd skipped.
 const Scratch = "\x00kvd/skipped"
 
-// Config names the two clusters.
+// Config configures the replication from kvd to an etcd.
 type Config struct {
 	// From is the kvd cluster, and must cover all keys. Open it with Retained, so that replication
 	// survives compactions.
 	From *source.Source
-	// To is connected to the etcd. Where auth is on there, its user needs the role root.
+	// To is connected to the etcd. If authentication is enabled, its user needs the root role.
 	To *clientv3.Client
 	// MaxTxnOps is the etcd's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
@@ -39,14 +39,14 @@ type Config struct {
 
 // Progress reports how far the etcd has caught up.
 type Progress struct {
-	// Reached is its revision, Current that of kvd.
+	// Reached is the etcd's revision, and Current is kvd's.
 	Reached int64 `json:"reached"`
 	Current int64 `json:"current"`
-	// Skipped counts the revisions that this run has filled.
+	// Skipped counts the revisions that kvd skipped, and for which this run has written Scratch.
 	Skipped int64 `json:"skipped"`
 }
 
-// DivergedError means that the etcd is no copy of kvd's history.
+// DivergedError means that the etcd's history differs from kvd's.
 type DivergedError struct {
 	Revision int64
 	Reason   string
@@ -93,7 +93,7 @@ func Run(ctx context.Context, cfg Config) error {
 		if !errors.Is(err, errAhead) {
 			return err
 		}
-		skipped = c.skipped // and read its position again
+		skipped = c.skipped // the next run reads the etcd's revision again
 	}
 }
 
@@ -113,7 +113,7 @@ func (c *replicator) run(ctx context.Context) error {
 	return running.Wait()
 }
 
-// begin reads where the etcd is, and checks whether it can be a copy.
+// begin reads the etcd's revision, and checks samples of its data against kvd's.
 func (c *replicator) begin(ctx context.Context) error {
 	there, err := source.Open(source.Config{Client: c.To})
 	if err != nil {
@@ -138,8 +138,8 @@ func (c *replicator) begin(ctx context.Context) error {
 	return c.compare(ctx, there)
 }
 
-// compareLast checks whether the last change is the same on both sides. It is not where the etcd
-// has ended leases by itself.
+// compareLast checks that the etcd's last revision has the same changes as kvd's. They differ if
+// the etcd has expired leases on its own.
 func (c *replicator) compareLast(ctx context.Context, there *source.Source) error {
 	if c.reached <= 1 {
 		return nil // there is no change, and an old etcd would not report that
@@ -158,7 +158,7 @@ func (c *replicator) compareLast(ctx context.Context, there *source.Source) erro
 			return nil
 		})
 		if _, ok := errors.AsType[*source.CompactedError](err); ok && i == 1 {
-			return nil // the samples have to do
+			return nil // only the sample of keys can be compared
 		}
 		if !errors.Is(err, errEnough) {
 			return err
@@ -183,8 +183,7 @@ func (c *replicator) compareLast(ctx context.Context, there *source.Source) erro
 // errEnough ends the comparison of samples.
 var errEnough = errors.New("enough")
 
-// compare checks whether the first keys are the same on both sides at the revision that the etcd is
-// at.
+// compare checks that the first page of keys is equal in both clusters at the etcd's revision.
 func (c *replicator) compare(ctx context.Context, there *source.Source) error {
 	var sides [2][]*mvccpb.KeyValue
 	for i, side := range []*source.Source{c.From, there} {
@@ -266,8 +265,8 @@ func (c *replicator) fill(ctx context.Context, to int64) error {
 // limit.
 const many = 1000
 
-// ops are the operations of a revision. Where there are many, a run of deletions becomes one of a
-// range, if the etcd has no other keys there.
+// ops converts a revision's events to operations. In a large revision, consecutive deletions become
+// one range deletion if the etcd has no other keys in that range.
 func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) < many {
 		return replay.Ops(events, nil), nil
@@ -295,7 +294,8 @@ func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdse
 	return ops, nil
 }
 
-// deletions deletes keys that are in order, by ranges where that is the same.
+// deletions returns operations that delete sorted keys. It uses ranges that cover neither other
+// keys of the etcd nor the keys in puts.
 func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) == 1 {
 		return replay.Ops(events, nil), nil

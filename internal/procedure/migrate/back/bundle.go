@@ -15,12 +15,12 @@ const (
 	joinedEvents = 16
 )
 
-// step is one revision that the etcd is to get.
+// step is one revision to be written to the etcd.
 type step struct {
 	number int64
 	events []*mvccpb.Event
 	bytes  int
-	// skipped: kvd has no such revision.
+	// skipped marks a revision that kvd has skipped.
 	skipped bool
 }
 
@@ -32,7 +32,7 @@ func (s *step) joins(maxOps int) bool { return len(s.events) <= min(joinedEvents
 // they may be reordered or repeated.
 type bundle struct {
 	steps []*step
-	// touches are the changes of each key, in order; nil where there is one step.
+	// touches lists the changes of each key, in order. It is nil for a single step.
 	touches map[string][]touch
 	root    *fork
 }
@@ -115,7 +115,7 @@ func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 			case t.step > at:
 				clear = clear && t.deletes == deletes
 			case deletes:
-				// The key has to be there all the time before.
+				// Absence proves this deletion only if the key exists at all earlier steps.
 				clear = clear && !t.deletes && !t.creates
 			}
 		}
@@ -130,7 +130,7 @@ func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 	return nil
 }
 
-// reached holds once a key was written at a revision, or later.
+// reached returns a compare that is true if a key was last written at or after a revision.
 func reached(key []byte, revision int64) *etcdserverpb.Compare {
 	return &etcdserverpb.Compare{
 		Key: key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_GREATER,
@@ -138,7 +138,7 @@ func reached(key []byte, revision int64) *etcdserverpb.Compare {
 	}
 }
 
-// absent holds as long as there is no such key.
+// absent returns a compare that is true if a key does not exist.
 func absent(key []byte) *etcdserverpb.Compare {
 	return &etcdserverpb.Compare{
 		Key: key, Target: etcdserverpb.Compare_VERSION, Result: etcdserverpb.Compare_EQUAL,
@@ -146,7 +146,7 @@ func absent(key []byte) *etcdserverpb.Compare {
 	}
 }
 
-// request is the transaction. ops are the operations of each step.
+// request returns the bundle's transaction. ops holds the operations of each step.
 func (b *bundle) request(ops [][]*etcdserverpb.RequestOp) *etcdserverpb.TxnRequest {
 	return b.root.request(ops)
 }
@@ -165,7 +165,7 @@ func (f *fork) ops(ops [][]*etcdserverpb.RequestOp) []*etcdserverpb.RequestOp {
 	return ops[f.has]
 }
 
-// had is how many steps the etcd had when it carried the request out.
+// had returns how many steps the etcd already had when it executed a request.
 func (b *bundle) had(resp *etcdserverpb.TxnResponse) int {
 	for at := b.root; ; resp = resp.Responses[0].GetResponseTxn() {
 		if resp.Succeeded {
@@ -179,7 +179,7 @@ func (b *bundle) had(resp *etcdserverpb.TxnResponse) int {
 	}
 }
 
-// scratch is a step for a revision that kvd skipped.
+// scratch returns the step for a revision that kvd skipped.
 func scratch(number int64) *step {
 	kv := &mvccpb.KeyValue{Key: []byte(Scratch), Value: fmt.Append(nil, number), ModRevision: number}
 	return &step{number: number, events: []*mvccpb.Event{{Type: mvccpb.Event_PUT, Kv: kv}}, bytes: len(Scratch) + 64, skipped: true}

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/replay"
 )
 
-// twin is an etcd that knows of each key when it was written.
+// twin is a fake etcd that tracks the mod revision of each key.
 type twin struct {
 	revision int64
 	mod      map[string]int64
@@ -27,7 +27,7 @@ func (e *twin) holds(c *etcdserverpb.Compare) bool {
 	return mod > c.GetModRevision()
 }
 
-// choose takes the branches by the state before, as etcd does.
+// choose evaluates all compares against the state before the transaction, as etcd does.
 func (e *twin) choose(txn *etcdserverpb.TxnRequest) (ops []*etcdserverpb.RequestOp, resp *etcdserverpb.TxnResponse) {
 	resp = &etcdserverpb.TxnResponse{Succeeded: e.holds(txn.Compare[0])}
 	branch := txn.Failure
@@ -67,7 +67,7 @@ func (e *twin) txn(txn *etcdserverpb.TxnRequest) *etcdserverpb.TxnResponse {
 	return resp
 }
 
-// story is a random history of a few keys, which come and go.
+// story returns a random history in which a few keys are put and deleted.
 func story(random *rand.Rand, keys, length int) (steps []*step, history []string) {
 	created := map[string]int64{}
 	for number := int64(2); len(steps) < length; number++ {
@@ -98,8 +98,8 @@ func story(random *rand.Rand, keys, length int) (steps []*step, history []string
 	return steps, history
 }
 
-// TestBundles carries histories over by requests of which some are repeated.
-func TestBundles(t *testing.T) {
+// Bundles reproduce random histories, even if some requests are repeated.
+func TestBundlesReproduceHistory(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		steps, history := story(random, 2+random.IntN(8), 200)
@@ -122,7 +122,7 @@ func TestBundles(t *testing.T) {
 	}
 }
 
-// TestBundleSizes says where a bundle has to end.
+// A bundle ends before the first step that no compare can detect.
 func TestBundleSizes(t *testing.T) {
 	put := func(number int64, key string) *step {
 		return &step{number: number, events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: number, CreateRevision: number}}}}

@@ -12,12 +12,12 @@ const (
 	queueBytes = 16 << 20
 )
 
-// sendQueue holds the revisions that wait to be sent, in order. A nil entry marks a point at which
-// kvd had no more.
+// sendQueue holds the revisions that wait to be sent, in order. A nil entry marks the end of a
+// batch, so that progress is reported even without changes.
 type sendQueue struct {
 	steps    chan *step
 	capacity *semaphore.Weighted
-	// first was taken out already, and begins the next bundle.
+	// first was already received from steps, and begins the next bundle.
 	first *step
 }
 
@@ -25,7 +25,7 @@ func newSendQueue() *sendQueue {
 	return &sendQueue{steps: make(chan *step, queueSteps), capacity: semaphore.NewWeighted(queueBytes)}
 }
 
-// weight is what a step takes of queueBytes.
+// weight returns how much of queueBytes a step uses.
 func weight(s *step) int64 { return int64(min(s.bytes, queueBytes)) }
 
 // put adds a step, and waits while the queue is full.

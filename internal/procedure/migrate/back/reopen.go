@@ -57,7 +57,8 @@ func (c *replicator) reopen(ctx context.Context) error {
 var errAlone = errors.New("leases expired while the etcd was fenced, and renewing them takes a leader change, " +
 	"which a single-member etcd cannot do: restart it, then run this command again immediately")
 
-// changeLeader has another member lead.
+// changeLeader transfers the etcd's leadership, which resets all lease TTLs. With a single member,
+// it only checks that no lease has expired.
 func (c *replicator) changeLeader(ctx context.Context) error {
 	members, err := c.To.MemberList(ctx)
 	if err != nil {

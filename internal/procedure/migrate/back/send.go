@@ -38,7 +38,7 @@ func (c *replicator) send(ctx context.Context) error {
 	}
 }
 
-// commit has the etcd carry out a bundle: each of its steps becomes a revision.
+// commit applies a bundle to the etcd, where each step becomes one revision.
 func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 	for i, s := range b.steps {
@@ -73,8 +73,7 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	return nil
 }
 
-// request sends a bundle once more, until there is an answer, and compares the revision that came
-// of it.
+// request sends one of a bundle's requests, with retries, and checks the resulting revision.
 func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
@@ -87,7 +86,7 @@ func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.F
 	had, got := b.had(resp), resp.Header.Revision
 	switch {
 	case had == len(b.steps) && got == last:
-		return nil // all was carried out before, by a request whose answer was lost
+		return nil // requests whose responses were lost have completed the bundle
 	case had == len(b.steps) && got > last:
 		return errAhead
 	case had < len(b.steps) && got == b.steps[had].number:

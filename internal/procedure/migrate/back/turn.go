@@ -20,7 +20,7 @@ import (
 // client requests sooner.
 const quietPeriod = 8 * time.Second
 
-// errTurned ends the feeding once clients may go to the etcd.
+// errTurned stops the replication when the etcd is ready to take over.
 var errTurned = errors.New("the etcd has taken over")
 
 // Turn replicates like Run and cuts over to the etcd once it has caught up. It fences kvd, waits
@@ -93,7 +93,7 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	if err := <-ended; !errors.Is(err, errTurned) {
 		return 0, err
 	}
-	// From here on clients may write to the etcd, so kvd must stay closed whatever the answer is.
+	// From here on clients may write to the etcd, so kvd stays fenced even if Release fails.
 	closed = true
 	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 	defer end()

@@ -20,9 +20,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestBack feeds an etcd from a kvd that loses its members one at a time, so that it skips
-// revisions. The etcd and the feeding are interrupted as well. Both must tell the same history.
-func TestBack(t *testing.T) {
+// kvd's members are killed one at a time, so that it skips revisions. The etcd and the replication
+// are interrupted too. Both clusters must end up with the same history.
+func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.kvd, Members: 3})
@@ -119,8 +119,8 @@ func TestBack(t *testing.T) {
 	require.ErrorAs(t, back.Run(bounded, back.Config{From: src, To: copied}), &diverged)
 }
 
-// TestBackAfterCompaction resumes from the history that kvd retains, until that is discarded too.
-func TestBackAfterCompaction(t *testing.T) {
+// TestRollbackReplicationAfterCompaction resumes from the history that kvd retains, until that is discarded too.
+func TestRollbackReplicationAfterCompaction(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.kvd})
@@ -151,7 +151,7 @@ func TestBackAfterCompaction(t *testing.T) {
 	require.ErrorContains(t, err, "restore a new etcd")
 }
 
-// BenchmarkBack reports how many revisions a second an etcd is fed with, if there are always more.
+// BenchmarkBack reports how many revisions per second are replicated to an etcd with a backlog.
 func BenchmarkBack(b *testing.B) {
 	const revisions = 30_000
 	ctx, cancel := context.WithTimeout(b.Context(), patience)

@@ -15,9 +15,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestFence stops the writes of clients that know nothing of it, also over the loss of the leader,
-// and lets them go on.
-func TestFence(t *testing.T) {
+// The fence blocks the writes of ordinary clients, also after a leader failure, until it is lifted.
+func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
@@ -30,7 +29,7 @@ func TestFence(t *testing.T) {
 	_, err = client.Put(ctx, "short", "1", clientv3.WithLease(short.ID))
 	require.NoError(t, err)
 
-	// Each writer remembers the last revision that it was answered.
+	// Each writer records its last acknowledged revision.
 	var writers sync.WaitGroup
 	var mu sync.Mutex
 	answered := int64(0)
@@ -73,7 +72,7 @@ func TestFence(t *testing.T) {
 	_, err = client.KeepAliveOnce(ctx, long.ID)
 	require.NoError(t, err)
 
-	// The lease that has expired stays with its key, and a lost leader changes nothing.
+	// An expired lease keeps its key, even after the leader is killed.
 	waitFor(ctx, t, "the short lease has no time left", func() bool {
 		ttl, err := client.TimeToLive(ctx, short.ID)
 		return err == nil && ttl.TTL <= 0
@@ -120,7 +119,7 @@ func TestFence(t *testing.T) {
 		return err == nil && len(got.Kvs) == 0
 	})
 
-	// A member that is corrupt is nothing to lift later on.
+	// Raise rejects a source that has a real CORRUPT alarm.
 	_, err = etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Alarm(ctx,
 		&etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, MemberID: status.Leader, Alarm: etcdserverpb.AlarmType_CORRUPT})
 	require.NoError(t, err)
@@ -130,8 +129,8 @@ func TestFence(t *testing.T) {
 	require.Equal(t, []uint64{status.Leader}, corrupt.Members)
 }
 
-// TestFenceRefuses leaves alone what it cannot hold, and what is broken already.
-func TestFenceRefuses(t *testing.T) {
+// Raise does not fence a cluster whose writes it cannot block.
+func TestRaiseRejectsKvd(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.kvd})

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// link is a line to a server that can be cut.
+// link is a TCP proxy in front of a server. It can be cut.
 type link struct {
 	// URL is where clients connect to.
 	URL    string
@@ -24,7 +24,7 @@ type link struct {
 	}
 }
 
-// newLink lays a line to a server, by its URL.
+// newLink starts a link to the server at a URL.
 func newLink(t *testing.T, to string) *link {
 	t.Helper()
 	address, err := url.Parse(to)
@@ -82,7 +82,7 @@ func (l *link) drop(conns ...net.Conn) {
 	}
 }
 
-// Cut breaks all connections, and each further one until Mend.
+// Cut closes all connections, and rejects new ones until Mend.
 func (l *link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// patience bounds a whole test; only a failing one takes so long.
+// patience is the timeout of a whole test.
 const patience = 2 * time.Minute
 
 // kill9 ends a process as a crash does.
@@ -51,7 +51,7 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// etcd builds etcd in the module that pins it, unless it is given.
+// etcd returns KVD_TEST_ETCD, or builds the version that tests/backup pins.
 func etcd(dir string) (string, error) {
 	if path := os.Getenv("KVD_TEST_ETCD"); path != "" {
 		return path, nil
@@ -99,7 +99,7 @@ func connect(t testing.TB, endpoints ...string) *clientv3.Client {
 	return client
 }
 
-// waitFor waits until a condition holds, and says what did not happen if it never does.
+// waitFor waits until a condition holds, and fails the test if ctx ends first.
 func waitFor(ctx context.Context, t testing.TB, what string, holds func() bool) {
 	t.Helper()
 	for range tick.Every(ctx, 20*time.Millisecond) {

@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// mover runs the commands that move a store.
+// mover runs the commands of kvctl migrate.
 type mover struct {
 	t    *testing.T
 	ctx  context.Context
@@ -52,7 +52,7 @@ func (m *mover) refused(args ...string) string {
 	return string(out)
 }
 
-// moveNow is what the tests look at of `migrate status`.
+// moveNow holds the fields of `migrate status` that the tests check.
 type moveNow struct {
 	Phase    string `json:"phase"`
 	Closed   bool   `json:"source_closed"`
@@ -73,7 +73,7 @@ func (m *mover) status() (now moveNow) {
 	return now
 }
 
-// until runs a command with output for programs, and kills it as soon as that contains a text.
+// until runs a command with JSON output, and kills it as soon as the output contains a text.
 func (m *mover) until(text string, args ...string) {
 	m.t.Helper()
 	cmd := m.command(append(args, "-w", "json")...)
@@ -92,7 +92,7 @@ func (m *mover) until(text string, args ...string) {
 	require.True(m.t, found, "%s never said %q: %s", args, text, errs.String())
 }
 
-// as connects a user.
+// as returns a client that is logged in as a user.
 func as(t *testing.T, c *cluster.Cluster, user string) *clientv3.Client {
 	t.Helper()
 	name, password, _ := strings.Cut(user, ":")
@@ -102,9 +102,8 @@ func as(t *testing.T, c *cluster.Cluster, user string) *clientv3.Client {
 	return client
 }
 
-// TestMove moves an etcd with users by the commands, each of which is lost on the way or taken back
-// once.
-func TestMove(t *testing.T) {
+// kvctl migrates an etcd with users. Each command is killed or aborted once.
+func TestMigrationCommandsResume(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
@@ -134,7 +133,7 @@ func TestMove(t *testing.T) {
 	m.until(`"following"`, "start")
 	require.Equal(t, "following", m.status().Phase)
 
-	// What changes while nobody feeds the standby, and what is compacted, comes once somebody does.
+	// Changes and compactions while no replicator runs are caught up by the next one.
 	_, err = from.UserAdd(ctx, "alice", "wonder")
 	require.NoError(t, err)
 	_, err = from.UserGrantRole(ctx, "alice", "reader")
@@ -169,7 +168,7 @@ func TestMove(t *testing.T) {
 	require.NoError(t, err, "%s", well)
 	require.Contains(t, string(well), "Standby  of "+old.Endpoints()[0])
 
-	// A switch that is lost in the pause leaves the source closed, and is taken back.
+	// A cutover that is killed during the pause leaves the source fenced, until it is aborted.
 	m.until(`"stopping"`, "switch")
 	require.NoError(t, <-fed, "another command has fed the standby, which is no failure")
 	m.run("abort")
@@ -203,11 +202,11 @@ func TestMove(t *testing.T) {
 	}
 }
 
-// last is the error of an answer.
+// last returns the error of a call and drops its result.
 func last[T any](_ T, err error) error { return err }
 
-// TestMoveFromKvd: kvd gives up its place to another one as etcd does, and ends no lease meanwhile.
-func TestMoveFromKvd(t *testing.T) {
+// A kvd source is migrated like an etcd, and expires no leases while it is fenced.
+func TestMigrationFromKvd(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.kvd})
@@ -223,7 +222,7 @@ func TestMoveFromKvd(t *testing.T) {
 	require.NoError(t, err)
 	go func() {
 		for range alive {
-			continue // whoever keeps a lease alive has to listen
+			continue // the keep-alive responses must be drained
 		}
 	}()
 	stop := writer(ctx, from, "steady")
@@ -271,9 +270,9 @@ func TestMoveFromKvd(t *testing.T) {
 	require.Empty(t, must(from.AlarmList(ctx)).Alarms)
 }
 
-// TestMoveUnnoticed: clients behind a proxy work on while the store is moved. None of them gets an
-// error, a lock stays held, and what they were told is the history of one store.
-func TestMoveUnnoticed(t *testing.T) {
+// Clients behind a proxy keep working during a migration. They get no errors, keep their locks, and
+// see the history of a single store.
+func TestMigrationBehindProxy(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})

@@ -36,7 +36,7 @@ func copying(t *testing.T, from, to *cluster.Cluster, args ...string) (kill func
 	}
 }
 
-// values are what each key below a prefix was put to, in order, with "-" for its deletions.
+// values returns the successive values of each key under a prefix, with "-" for a deletion.
 func values(all []*mvccpb.Event, prefix string) map[string][]string {
 	out := map[string][]string{}
 	for _, event := range all {
@@ -53,9 +53,9 @@ func values(all []*mvccpb.Event, prefix string) map[string][]string {
 	return out
 }
 
-// TestCopy copies a prefix from etcd to kvd by a process that is killed again and again. Each
-// change arrives once.
-func TestCopy(t *testing.T) {
+// A prefix is copied from etcd to kvd by a process that is killed repeatedly. Each change arrives
+// once.
+func TestPrefixCopySurvivesKills(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.etcd})
@@ -115,7 +115,7 @@ func TestCopy(t *testing.T) {
 	}
 	require.Len(t, got, len(want)+501)
 
-	// What was compacted while nothing ran is made up for, and what is the same is left alone.
+	// After a compaction while no copy ran, only the keys that differ are written.
 	kill()
 	for i := range 100 {
 		_, err = client.Delete(ctx, fmt.Sprintf("app/old/%03d", i))
@@ -142,7 +142,7 @@ func TestCopy(t *testing.T) {
 		}
 	}
 
-	// A finished copy is forgotten, and a new one does not write over it.
+	// A finished copy has no checkpoint, and a new copy refuses to overwrite its keys.
 	out, err = exec.CommandContext(ctx, binaries.kvctl,
 		append([]string{"--endpoints", to.Endpoints()[0], "migrate", "copy", "--once", "--from", from.Endpoints()[0]}, args...)...).CombinedOutput()
 	require.Error(t, err)

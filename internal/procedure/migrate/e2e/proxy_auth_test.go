@@ -33,8 +33,8 @@ func protect(ctx context.Context, t *testing.T, c *cluster.Cluster) *clientv3.Cl
 	return root
 }
 
-// TestProxyLogsIn turns authentication on at both sides while a proxy stands between them, whose
-// certificate is no user. It goes on looking at both.
+// Authentication is enabled in both clusters while a proxy runs. Its certificate names no user, so
+// it must log in to keep checking them.
 func TestProxyLogsIn(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)

@@ -79,24 +79,25 @@ func report(t *testing.T, url string) (r proxy.Report) {
 	return r
 }
 
-// traffic is clients that write and read what each other wrote, recorded.
+// traffic runs clients that read and write shared keys, and records their history.
 type traffic struct {
 	recorder *history.Recorder
-	// seed is what the clients draw their requests from, pace the time between two of one client; 0
-	// means some milliseconds.
+	// seed determines the clients' requests. pace is the delay between a client's requests; 0 means
+	// a few milliseconds.
 	seed     uint64
 	pace     time.Duration
 	answered atomic.Int64
 	failed   sync.Map
-	// lost is when a member was lost last, excused how many writes were answered by that.
+	// lost is when a member was last killed, and excused counts the writes that failed because of
+	// that.
 	lost    atomic.Int64
 	excused atomic.Int64
 	wg      sync.WaitGroup
 	stop    chan struct{}
 }
 
-// note keeps an error that a client must not see. A write whose member is lost has no answer, with
-// or without a proxy, which the client is told.
+// note records an unexpected error. A write may fail when its member is killed, with or without a
+// proxy.
 func (tr *traffic) note(what string, req history.Request, err error) {
 	switch {
 	case err == nil:
@@ -143,9 +144,9 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 	})
 }
 
-// TestProxy moves a store from etcd to kvd, and back, while clients work through proxies: none of
-// them gets an error, and what they were told is the history of one store.
-func TestProxy(t *testing.T) {
+// Clients work through proxies during a migration from etcd to kvd and back. They get no errors,
+// and see the history of a single store.
+func TestProxyHidesCutoverAndRollback(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
@@ -174,7 +175,7 @@ func TestProxy(t *testing.T) {
 	}
 	working("clients work through the proxies", 300)
 
-	// One holds a lock, and another one waits for it.
+	// One client holds a lock, and another waits for it.
 	holder, held := tr.lock(ctx, t, 1001, urls[0])
 	require.NoError(t, held.Lock(ctx))
 	_, wanted := tr.lock(ctx, t, 1002, urls[1])
@@ -185,7 +186,7 @@ func TestProxy(t *testing.T) {
 		return err == nil && got.Count == 2
 	})
 
-	// A move that is given up is a pause.
+	// An aborted cutover only pauses the clients.
 	_, err = fence.Raise(ctx, admin)
 	require.NoError(t, err)
 	waitFor(ctx, t, "the proxies see the fence", func() bool { return report(t, urls[0]).Paused && report(t, urls[1]).Paused })
@@ -203,9 +204,8 @@ func TestProxy(t *testing.T) {
 	t.Logf("the pause lasted %v", time.Since(began).Round(time.Millisecond))
 	working("clients go on at the new side", 300)
 
-	// And back to etcd, which was closed meanwhile, so that its leases have run out of time. What
-	// feeds it is killed once. A proxy that begins meanwhile does not take it for the place to go
-	// to.
+	// Roll back to the etcd, whose leases have expired behind the fence. The replication is killed
+	// once. A proxy that starts meanwhile must not choose the etcd yet.
 	feeding, err := cluster.StartProcess(cluster.ProcessOptions{
 		Path: binaries.kvctl, Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--to", strings.Join(old.Endpoints(), ",")},
 	})
@@ -244,7 +244,7 @@ func TestProxy(t *testing.T) {
 	require.NoError(t, held.Unlock(ctx))
 	require.NoError(t, <-locked)
 
-	// All is one history, judged by what clients and watches were told.
+	// The clients and watches must have seen one consistent history.
 	end, err := admin.Get(ctx, "key/")
 	require.NoError(t, err)
 	require.Greater(t, end.Header.Revision, last.Revision+100)
@@ -274,9 +274,9 @@ func TestProxy(t *testing.T) {
 	require.ErrorIs(t, rpctypes.Error(err), rpctypes.ErrCorrupt, "nobody writes to the side that was left")
 }
 
-// TestProxySecure forwards between TLS on both sides, for users who log in, and keeps a watch going
-// while the member that has it is lost.
-func TestProxySecure(t *testing.T) {
+// The proxy works with TLS on both sides and with authentication, and resumes a watch whose member
+// is killed.
+func TestProxyWithTLSAndAuth(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	certs, err := cluster.NewCerts(t.TempDir())
@@ -314,8 +314,8 @@ func TestProxySecure(t *testing.T) {
 		require.NoError(t, m.Start())
 		require.NoError(t, m.WaitReady(ctx))
 	}
-	// An etcd that starts knows no simple token of before, which ends the watches of who has one:
-	// so this one begins when all members are up.
+	// A restarted etcd forgets its simple tokens and ends the watches that use them, so start this
+	// watch when all members are up.
 	client.Watch(ctx, "key")
 	waitFor(ctx, t, "the proxy shows the client with its certificate and its watch", func() bool {
 		resp, err := pages.Get(url + "/proxy?format=json")
@@ -327,7 +327,7 @@ func TestProxySecure(t *testing.T) {
 	})
 }
 
-// recorded is the KV service of a client, which records what the client's recipes ask of it.
+// recorded is a KV client that records the requests of locks and elections.
 type recorded struct {
 	pb.KVClient
 	tr     *traffic
@@ -360,7 +360,7 @@ func (tr *traffic) lock(ctx context.Context, t *testing.T, id int, url string) (
 	return session, concurrency.NewMutex(session, "lock")
 }
 
-// restore makes the first member of a cluster of what a source holds.
+// restore creates a cluster's first member from a snapshot of the source.
 func restore(ctx context.Context, t *testing.T, from *clientv3.Client, to *cluster.Cluster) {
 	t.Helper()
 	src, err := source.Open(source.Config{Client: from})

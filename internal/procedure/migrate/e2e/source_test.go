@@ -20,14 +20,16 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// writer writes puts, transactions and deletions until it is stopped. What fails may have happened.
+// writer sends puts, transactions and deletions until it is stopped. A failed one may have been
+// applied.
 func writer(ctx context.Context, client *clientv3.Client, name string) (stop func() int) {
 	writing, cancel := context.WithCancel(ctx)
 	done := make(chan int)
 	go func() {
 		written := 0
 		defer func() { done <- written }()
-		// The last write is waited for: one that is given up may be carried out later.
+		// Stopping does not cancel the last write, because a canceled write could still apply
+		// later.
 		for i := 0; writing.Err() == nil; i++ {
 			key := fmt.Sprintf("%s/%03d", name, i%200)
 			value := strings.Repeat("v", i%300)
@@ -51,7 +53,7 @@ func writer(ctx context.Context, client *clientv3.Client, name string) (stop fun
 	return func() int { cancel(); return <-done }
 }
 
-// history reads all events from a revision to another one by a stock watch.
+// events returns the events between two revisions, as a stock watch delivers them.
 func events(ctx context.Context, t *testing.T, client *clientv3.Client, from, to int64) (all []*mvccpb.Event) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(ctx)
@@ -72,7 +74,7 @@ func events(ctx context.Context, t *testing.T, client *clientv3.Client, from, to
 	return nil
 }
 
-// follower keeps what Follow hands over.
+// follower records the changes that Follow delivers.
 type follower struct {
 	mu      sync.Mutex
 	events  []*mvccpb.Event
@@ -105,9 +107,9 @@ func follow(ctx context.Context, src *source.Source, after int64) *follower {
 	return f
 }
 
-// TestSource reads a cluster of which a member is killed, over lines that are cut, while it is
-// written to. What it hands over is compared with what a stock client sees afterwards.
-func TestSource(t *testing.T) {
+// A Source reads a cluster under write load while a member is killed and links fail. Its results
+// must match those of a stock client.
+func TestSourceReadsUnderFaults(t *testing.T) {
 	t.Parallel()
 	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +124,7 @@ func TestSource(t *testing.T) {
 				links = append(links, newLink(t, endpoint))
 				through = append(through, links[len(links)-1].URL)
 			}
-			// Some keys are many, and deleted at one revision later on.
+			// These keys are later deleted in one large revision.
 			long := strings.Repeat("x", 200)
 			for i := 0; i < 12_000; i += 100 {
 				var ops []clientv3.Op
@@ -147,7 +149,7 @@ func TestSource(t *testing.T) {
 				links[len(copied)%3].Mend()
 				return nil
 			}))
-			// One member is lost, and of the two that are left one cannot be reached.
+			// One member is killed, and one of the other two is unreachable.
 			lost := c.Members[0]
 			require.NoError(t, lost.Kill())
 			links[1].Cut()
@@ -183,7 +185,7 @@ func TestSource(t *testing.T) {
 				require.True(t, proto.Equal(kv, copied[i]), "%v is copied as %v", kv, copied[i])
 			}
 
-			// Who needs what is compacted is told so, by both roads.
+			// Both reads and watches report compacted history.
 			_, err = writes.Compact(ctx, last.Revision)
 			require.NoError(t, err)
 			var compacted *source.CompactedError
@@ -207,8 +209,8 @@ func requireSameEvents(t *testing.T, want, got []*mvccpb.Event) {
 	}
 }
 
-// TestSourceBeside reads leases, users and roles, and what becomes of them.
-func TestSourceBeside(t *testing.T) {
+// A Source reads leases, users and roles, and follows their changes.
+func TestSourceReadsLeasesAndUsers(t *testing.T) {
 	t.Parallel()
 	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
 		t.Run(name, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// replicator is a tool that feeds a standby.
+// replicator is a running replication to a standby.
 type replicator struct {
 	cancel context.CancelFunc
 	ended  chan error
@@ -49,13 +49,13 @@ func carry(ctx context.Context, t *testing.T, from, to *clientv3.Client) *replic
 	return c
 }
 
-// end ends the replicator, as a machine that is lost does.
+// end stops the replicator abruptly.
 func (c *replicator) end() {
 	c.cancel()
 	c.ended <- <-c.ended
 }
 
-// reached is how far a standby is; 0 while it copies, or does not answer.
+// reached returns a standby's revision, or 0 if it is copying or does not respond.
 func reached(ctx context.Context, client *clientv3.Client) int64 {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -85,8 +85,8 @@ func TestStandby(t *testing.T) {
 	t.Run("takes the source's place", takesPlace)
 }
 
-// takesPlace brings a stock etcd that is written to over to kvd while members of both, the tool and
-// the line between them are lost, and history that is still needed is compacted.
+// takesPlace migrates a stock etcd under write load to kvd, while members and the replicator crash,
+// links fail, and history that is still needed is compacted.
 func takesPlace(t *testing.T) {
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
@@ -113,7 +113,7 @@ func takesPlace(t *testing.T) {
 	first := carry(ctx, t, line, to)
 	waitFor(ctx, t, "the copy is whole", func() bool { return reached(ctx, to) > 1 })
 
-	// Lines and members are lost, one at a time.
+	// Links and members fail, one at a time.
 	for i := range 3 {
 		links[i].Cut()
 		require.NoError(t, fresh.Members[i].Kill())
@@ -128,8 +128,8 @@ func takesPlace(t *testing.T) {
 	waitFor(ctx, t, "the standby follows while the source lacks a member", func() bool { return reached(ctx, to) > before+20 })
 	require.NoError(t, old.Members[0].Start())
 
-	// The tool is lost, and what comes next is compacted before another one begins. Keys that were
-	// deleted meanwhile have left no trace.
+	// The replicator stops, and the next revisions are compacted before another one starts. Keys
+	// that were deleted meanwhile have left no trace.
 	first.end()
 	_, err = from.Put(ctx, "forgotten", "v")
 	require.NoError(t, err)
@@ -152,7 +152,7 @@ func takesPlace(t *testing.T) {
 	third := carry(ctx, t, line, to)
 	waitFor(ctx, t, "the standby has made its copy good", func() bool { return reached(ctx, to) > now.Header.Revision })
 
-	// Clients write on while the standby takes the source's place.
+	// Clients keep writing during the cutover.
 	began := time.Now()
 	var steps []standby.Step
 	turned, err := open(t, line, to).Switch(ctx,
@@ -274,5 +274,5 @@ func keepsUp(t *testing.T) {
 	require.Less(t, behind[len(behind)/2], 2*time.Second)
 }
 
-// writesPerSecond is what a steady source writes at most.
+// writesPerSecond limits the source's write rate in keepsUp.
 const writesPerSecond = 5000

@@ -20,9 +20,9 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-var seed = flag.Uint64("seed", 1, "which members and lines TestWholeWay loses, and what its clients ask, follows from it")
+var seed = flag.Uint64("seed", 1, "seed for the faults and the client requests of TestWholeWay")
 
-// way is a store that goes from etcd to kvd and back under clients that stay.
+// way is a migration from etcd to kvd and back, with clients that stay connected.
 type way struct {
 	ctx    context.Context
 	t      *testing.T
@@ -30,12 +30,12 @@ type way struct {
 	tr     *traffic
 	old    *cluster.Cluster
 	fresh  *cluster.Cluster
-	// links lie between the tools and the members of etcd.
+	// links connect the tools to the etcd members.
 	links []*link
 	urls  []string
 }
 
-// lose kills a member, waits for something that has to go on without it, and brings it back.
+// lose kills a member, runs meanwhile, and restarts the member.
 func (w *way) lose(c *cluster.Cluster, meanwhile func()) {
 	w.t.Helper()
 	m := c.Members[w.random.IntN(len(c.Members))]
@@ -47,7 +47,7 @@ func (w *way) lose(c *cluster.Cluster, meanwhile func()) {
 	require.NoError(w.t, m.WaitReady(w.ctx))
 }
 
-// cut cuts a line of the tools, and mends it.
+// cut cuts one of the links while meanwhile runs.
 func (w *way) cut(meanwhile func()) {
 	l := w.links[w.random.IntN(len(w.links))]
 	l.Cut()
@@ -55,7 +55,7 @@ func (w *way) cut(meanwhile func()) {
 	l.Mend()
 }
 
-// work returns when clients were answered so often.
+// work waits until the clients have received that many more responses.
 func (w *way) work(answers int64) {
 	w.t.Helper()
 	goal := w.tr.answered.Load() + answers
@@ -98,8 +98,8 @@ func (w *way) tool(command *exec.Cmd) (kill func()) {
 	}
 }
 
-// lease takes leases with keys, one at a time, keeps each alive for a while, and revokes it or
-// leaves it alone.
+// lease repeatedly grants a lease with a key, keeps it alive for a while, and revokes it or lets it
+// expire.
 func (w *way) lease(id int64, url string) {
 	client := connect(w.t, url)
 	random := rand.New(rand.NewPCG(uint64(id), w.tr.seed))
@@ -121,7 +121,7 @@ func (w *way) lease(id int64, url string) {
 				case <-time.After(300 * time.Millisecond):
 				}
 				if !granted {
-					continue // nobody knows whether it is there
+					continue // the outcome is unknown
 				}
 				about("put", func(ctx context.Context) error {
 					_, err := w.tr.recorder.Do(ctx, kv, int(id), url, history.Request{Put: &pb.PutRequest{
@@ -138,7 +138,7 @@ func (w *way) lease(id int64, url string) {
 	})
 }
 
-// elect has a client campaign. The election is decided later for all but the first one.
+// elect starts a client's campaign. All candidates but the first have to wait.
 func (w *way) elect(id int, url string) (*concurrency.Election, <-chan error) {
 	session, _ := w.tr.lock(w.ctx, w.t, id, url)
 	election := concurrency.NewElection(session, "election")
@@ -147,23 +147,22 @@ func (w *way) elect(id int, url string) (*concurrency.Election, <-chan error) {
 	return election, elected
 }
 
-// TestWholeWay brings a stock etcd to kvd and back, while members on both sides, the lines to them
-// and the tools are lost, and history is compacted. Clients work on through proxies, and what they
-// were told is the history of one store.
+// A stock etcd is migrated to kvd and back while members and tools crash, links fail and history is
+// compacted. Clients keep working through proxies, and see the history of a single store.
 func TestWholeWay(t *testing.T) {
 	t.Parallel()
 	wholeWay(t, "")
 }
 
-// TestWholeWayOfTenant is TestWholeWay into a tenant, which the proxies reach at its port, and the
-// tools through the first cluster.
+// The destination is a tenant. The proxies reach it at its own port, and the tools through the host
+// cluster.
 func TestWholeWayOfTenant(t *testing.T) {
 	t.Parallel()
 	wholeWay(t, "team")
 }
 
-// destination starts kvd, and tells where clients reach the store that is moved there and by which
-// flags kvctl does. That is the first cluster, unless a tenant is named.
+// destination starts kvd, and returns the destination's client endpoints and kvctl flags. The
+// destination is the named tenant, or else the host cluster.
 func (w *way) destination(tenant string) (endpoints, flags []string) {
 	o := cluster.Options{Binary: binaries.kvd, Members: 3}
 	if tenant != "" {
@@ -288,7 +287,7 @@ func wholeWay(t *testing.T, tenant string) {
 		return true
 	})
 
-	// The lock and the election are held all the way, and then change hands.
+	// The lock and the leadership survive both cutovers, and then pass to the waiting clients.
 	select {
 	case err := <-locked:
 		t.Fatalf("the lock was given away: %v", err)
@@ -307,8 +306,7 @@ func wholeWay(t *testing.T, tenant string) {
 	told(fmt.Sprintf("all is judged; %d writes were answered by the loss of their member", w.tr.excused.Load()))
 }
 
-// judge demands that clients and watches were told one history, with nothing lost and nothing
-// twice.
+// judge checks that clients and watches saw one history, without lost or repeated writes.
 func (w *way) judge(watches []*history.LiveWatch, at *clientv3.Client) {
 	w.t.Helper()
 	end, err := at.Get(w.ctx, "x")

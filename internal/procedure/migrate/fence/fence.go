@@ -20,19 +20,18 @@ import (
 // for that long without checking.
 const Notice = time.Second
 
-// Held is a source that takes no writes.
+// Held describes a fenced source.
 type Held struct {
-	// Revision is the source's last one.
+	// Revision is the source's last revision.
 	Revision int64
-	// ClusterID is the source's.
+	// ClusterID is the source's cluster ID.
 	ClusterID uint64
 }
 
-// ErrKvd means that the source is kvd, which has no such fence.
+// ErrKvd means that the source is kvd, which must be fenced with Hold instead of Raise.
 var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
 
-// CorruptError means that members of the source have the alarm CORRUPT already, for a reason of
-// their own.
+// CorruptError means that members of the source already have a CORRUPT alarm that is not a fence.
 type CorruptError struct{ Members []uint64 }
 
 func (e *CorruptError) Error() string {
@@ -42,7 +41,7 @@ func (e *CorruptError) Error() string {
 // Raise blocks all writes and returns the last revision. It is idempotent. After an error the fence
 // may or may not be active, so the caller must call Lift.
 //
-// The client's user needs the role root where auth is on.
+// If authentication is enabled, the client's user needs the root role.
 func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	f := fence{client: client}
 	if err := f.refuseKvd(ctx); err != nil {
@@ -164,8 +163,8 @@ func (f *fence) prove(ctx context.Context) error {
 	})
 }
 
-// Writable asks once whether a cluster takes writes, and returns its revision if it does. It sends
-// a transaction that would write, if its condition could ever hold.
+// Writable returns a cluster's revision if it accepts writes, and an error otherwise. It does not
+// retry. It sends a transaction with a put whose condition is never true, so nothing is written.
 func Writable(ctx context.Context, client *clientv3.Client) (revision int64, err error) {
 	never := &etcdserverpb.Compare{
 		Key: scratch, Target: etcdserverpb.Compare_VERSION, Result: etcdserverpb.Compare_LESS,

@@ -14,7 +14,7 @@ import (
 // sooner.
 const Settling = 8 * time.Second
 
-// Hold is Raise for any source. Where that is kvd it takes longer by Settling.
+// Hold is like Raise, but also accepts a kvd source, for which it waits for Settling.
 func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	held, err := Raise(ctx, client)
 	if !errors.Is(err, ErrKvd) {

@@ -13,7 +13,7 @@ import (
 // works with or without auth, and uses no revision.
 const reserved = "kvd-reserved"
 
-// Reserve keeps proxies from turning to a cluster while a tool brings it up to date.
+// Reserve keeps proxies from switching to a cluster while a tool brings it up to date.
 func Reserve(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
 	return f.retrier().Do(ctx, "reserving the cluster", func(ctx context.Context) error {
@@ -25,7 +25,7 @@ func Reserve(ctx context.Context, client *clientv3.Client) error {
 	})
 }
 
-// Release lets proxies turn to a cluster.
+// Release undoes Reserve, so that proxies may switch to the cluster.
 func Release(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
 	return f.retrier().Do(ctx, "releasing the cluster", func(ctx context.Context) error {

@@ -9,23 +9,24 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 )
 
-// pending are operations that become one transaction.
+// pending collects the operations of the next transaction.
 type pending struct {
 	ops   []*etcdserverpb.RequestOp
 	bytes int
 	keys  map[string]bool
-	// after is the last key of the source that is dealt with, while keys are copied.
+	// after is the last processed key of the source, during the initial copy.
 	after []byte
-	// revision is the last one that is in here as a whole, while changes follow.
+	// revision is the last complete revision in ops, while changes are followed.
 	revision int64
 }
 
-// fits reports whether one more operation may join.
+// fits reports whether the transaction has room for one more operation.
 func (p *pending) fits(op *etcdserverpb.RequestOp, most int) bool {
 	return len(p.ops) == 0 || len(p.ops) < most && p.bytes+sizeOf(op) <= txnBytes
 }
 
-// takesAll reports whether a revision may join: a transaction writes each key once.
+// takesAll reports whether a revision's operations can be added. They must fit, and a transaction
+// may write each key only once.
 func (p *pending) takesAll(ops []*etcdserverpb.RequestOp, most int) bool {
 	size := p.bytes
 	for _, op := range ops {
@@ -46,7 +47,7 @@ func (p *pending) add(key []byte, op *etcdserverpb.RequestOp) {
 	p.bytes += sizeOf(op)
 }
 
-// take empties it.
+// take returns the operations and starts a new transaction.
 func (p *pending) take() []*etcdserverpb.RequestOp {
 	ops := p.ops
 	*p = pending{after: p.after}
@@ -60,8 +61,8 @@ func keyOf(op *etcdserverpb.RequestOp) []byte {
 	return op.GetRequestDeleteRange().GetKey()
 }
 
-// reader reads the keys of the destination one by one, as they were when it began, while they are
-// changed.
+// reader iterates over the destination's keys at a fixed revision, so the copy's own writes do not
+// affect it.
 type reader struct {
 	from   *source.Source
 	after  []byte
@@ -93,11 +94,11 @@ func (r *reader) start(ctx context.Context) {
 
 func (r *reader) close() {
 	r.cancel()
-	for range r.pages { // until it has ended
+	for range r.pages { // wait for the goroutine to exit
 	}
 }
 
-// peek is the next key, nil behind the last one.
+// peek returns the next key without consuming it, or nil at the end.
 func (r *reader) peek(ctx context.Context) (*mvccpb.KeyValue, error) {
 	for len(r.page) == 0 {
 		select {

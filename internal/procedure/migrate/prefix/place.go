@@ -24,27 +24,28 @@ type place struct {
 	Source string `json:"source"` // the cluster id
 	Prefix []byte `json:"prefix"`
 	To     []byte `json:"to"`
-	// Revision is that of the source up to which all is copied; while Copying, that of the state
-	// that is being copied, of which all keys up to After are there.
+	// Revision is the source's last revision that is completely copied. While Copying is set, it is
+	// the revision whose keys are being copied, and After is the last copied key.
 	Revision int64  `json:"revision"`
 	Copying  bool   `json:"copying,omitempty"`
 	After    []byte `json:"after,omitempty"`
-	// Part counts the events behind Revision that are there, of a revision that came in parts.
+	// Part counts the copied events of the next revision, if that is written in several
+	// transactions.
 	Part int `json:"part,omitempty"`
 	// Run is a random ID of each run, by which a run detects another one.
 	Run string `json:"run"`
 }
 
-// key is where a place stands, for one source and pair of prefixes.
+// key returns the checkpoint's key, which depends on the source and both prefixes.
 func (p *place) key() []byte {
 	name := fmt.Sprintf("%s %q %q", p.Source, p.Prefix, p.To)
 	return fmt.Appendf(nil, "%scopy/%016x", hidden, xxhash.Sum64String(name))
 }
 
-// ErrTaken means that another run goes on with the same copy.
+// ErrTaken means that another process has taken over the same copy.
 var ErrTaken = errors.New("another process is running the same copy: stop one of them")
 
-// read reads the place; ok is false if there is none yet.
+// read loads the checkpoint. ok is false if there is none yet.
 func (c *copier) read(ctx context.Context) (ok bool, err error) {
 	err = c.retrier.Do(ctx, "reading the copy's progress", func(ctx context.Context) error {
 		resp, err := c.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: c.place.key()})
@@ -58,7 +59,7 @@ func (c *copier) read(ctx context.Context) (ok bool, err error) {
 	return ok, err
 }
 
-// commit carries out operations and moves the place, both or none.
+// commit applies operations and updates the checkpoint in one transaction.
 func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next place) error {
 	next.Run = c.run
 	value, err := json.Marshal(next)
@@ -96,11 +97,11 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 	})
 }
 
-// errLeaseEnded has a transaction sent again, without a lease that has ended.
+// errLeaseEnded makes the retrier resend a transaction after withoutEnded has changed it.
 var errLeaseEnded = errors.New("a lease has expired in the meantime")
 
-// withoutEnded detaches puts from leases that have ended at the destination. Where they have ended
-// at the source, the deletion of the keys follows.
+// withoutEnded detaches puts from leases that have ended at the destination. If a lease has also
+// ended at the source, a later revision deletes its keys.
 func (c *copier) withoutEnded(ctx context.Context, ops []*etcdserverpb.RequestOp) error {
 	for _, op := range ops {
 		if inner := op.GetRequestTxn(); inner != nil {
@@ -123,7 +124,7 @@ func (c *copier) withoutEnded(ctx context.Context, ops []*etcdserverpb.RequestOp
 	return errLeaseEnded
 }
 
-// forget removes the place.
+// forget deletes the checkpoint.
 func (c *copier) forget(ctx context.Context) error {
 	return c.retrier.Do(ctx, "finishing the copy", func(ctx context.Context) error {
 		_, err := c.kv().DeleteRange(ctx, &etcdserverpb.DeleteRangeRequest{Key: c.place.key()})
@@ -133,5 +134,5 @@ func (c *copier) forget(ctx context.Context) error {
 
 func newRun() string { return rand.Text()[:12] }
 
-// sizeOf is about what an operation takes in a request.
+// sizeOf estimates an operation's size in a request.
 func sizeOf(op *etcdserverpb.RequestOp) int { return proto.Size(op) + 8 }

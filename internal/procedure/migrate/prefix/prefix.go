@@ -19,16 +19,15 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 )
 
-// Config says what to copy. Where auth is on, the users of both clients need the role root.
+// Config configures a copy. If authentication is enabled, both clients' users need the root role.
 type Config struct {
 	From, To *clientv3.Client
-	// Prefix is what the keys at the source begin with, ToPrefix what stands in its place at the
-	// destination. An empty Prefix means all keys.
+	// Prefix selects the source's keys, and ToPrefix replaces it in the destination. An empty
+	// Prefix selects all keys.
 	Prefix, ToPrefix string
 	// Once ends the copy when it has reached the revision that the source had at the beginning.
 	Once bool
-	// Finish does so as well, and removes the note of how far the copy is: another one begins
-	// again.
+	// Finish is like Once, but also deletes the checkpoint, so that the copy cannot be resumed.
 	Finish bool
 	// MaxTxnOps is the destination's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
@@ -37,20 +36,20 @@ type Config struct {
 	Logger     *zap.Logger
 }
 
-// Progress says how far a copy is.
+// Progress is the progress of a copy.
 type Progress struct {
-	// Copying: the keys of one revision are being copied, Done of Keys. Later changes follow.
+	// Copying is set during the initial copy, which has processed Done of Keys keys.
 	Copying    bool  `json:"copying"`
 	Done, Keys int64 `json:",omitempty"`
-	// Reached is the revision of the source up to which all is there; Current is that of the
-	// source.
+	// Reached is the source's last revision that is completely copied, and Current is its current
+	// revision.
 	Reached int64 `json:"reached"`
 	Current int64 `json:"current"`
 	// Changes counts the events that this run has written.
 	Changes int64 `json:"changes"`
 }
 
-// NotEmptyError means that there are keys already where a new copy would go.
+// NotEmptyError means that the destination of a new copy already has keys under the prefix.
 type NotEmptyError struct {
 	Prefix string
 	Keys   int64
@@ -64,9 +63,9 @@ func (e *NotEmptyError) Error() string {
 
 const (
 	defaultTxnOps = 128
-	// txnBytes is about how large a transaction becomes at most; etcd takes 1.5 MiB.
+	// txnBytes is the approximate size limit of a transaction. etcd accepts 1.5 MiB by default.
 	txnBytes = 1 << 20
-	// joinedOps is up to how many operations revisions are put into one transaction.
+	// joinedOps limits the operations of a transaction that combines several keys or revisions.
 	joinedOps = 100
 	// maxOps is how many operations of one revision go into one transaction.
 	maxOps = 4000
@@ -76,26 +75,26 @@ type copier struct {
 	Config
 	src, dst *source.Source
 	retrier  retry.Retrier
-	// leases is nil where source and destination are one cluster, which has them already.
+	// leases is nil if the source and the destination are the same cluster.
 	leases *replay.Leases
 	same   bool
 	run    string
 
 	place place
-	// modified is the revision at which the place was written.
+	// modified is the checkpoint's mod revision.
 	modified int64
 	goal     int64
 	progress Progress
 	pending  pending
-	// seen counts the events of the revision that is being handed over.
+	// seen counts the received events of the current revision.
 	seen int
 }
 
-// errDone ends following when all is there that was to be.
+// errDone stops a copy with Once or Finish when it has reached its goal.
 var errDone = errors.New("all is copied")
 
-// Run copies until ctx ends, until all is there if the Config says so, or until it cannot go on. It
-// may be run again at any time.
+// Run copies until ctx ends, a permanent error occurs, or a copy with Once or Finish is complete.
+// It resumes an earlier run's copy.
 func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger}}
@@ -122,7 +121,7 @@ func (c *copier) kv() etcdserverpb.KVClient {
 	return etcdserverpb.NewKVClient(c.To.ActiveConnection())
 }
 
-// begin connects both sides, and finds out how far an earlier run came.
+// begin checks both clusters, and loads or creates the checkpoint.
 func (c *copier) begin(ctx context.Context) (err error) {
 	span := func(client *clientv3.Client, prefix string) (*source.Source, *source.State, error) {
 		s, err := source.Open(source.Config{Client: client, Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Logger: c.Logger})
@@ -183,7 +182,7 @@ func (c *copier) lookForEnded(ctx context.Context) error {
 	return nil
 }
 
-// again notes that both sides are to be compared at the source's current revision.
+// again resets the checkpoint, so that all keys are compared at the source's current revision.
 func (c *copier) again(ctx context.Context) error {
 	revision, err := c.src.Revision(ctx)
 	if err != nil {
@@ -194,13 +193,13 @@ func (c *copier) again(ctx context.Context) error {
 	return c.commit(ctx, nil, next)
 }
 
-// overlap reports whether one prefix lies in the other.
+// overlap reports whether one prefix begins with the other.
 func overlap(a, b string) bool {
 	return len(a) <= len(b) && b[:len(a)] == a || len(b) < len(a) && a[:len(b)] == b
 }
 
-// copy copies the state of one revision, unless that is done, and then follows. What the source has
-// compacted meanwhile is copied again.
+// copy completes the initial copy and then follows the changes. If the source has compacted changes
+// that are still needed, it compares all keys again.
 func (c *copier) copy(ctx context.Context) error {
 	for {
 		var err error
@@ -221,12 +220,12 @@ func (c *copier) copy(ctx context.Context) error {
 	}
 }
 
-// renamed is what a key of the source is called at the destination.
+// renamed returns the destination's key for a key of the source.
 func (c *copier) renamed(key []byte) []byte {
 	return append([]byte(c.ToPrefix), key[len(c.Prefix):]...)
 }
 
-// copyKeys makes the destination what the source was at one revision, page by page.
+// copyKeys makes the destination match the source at the checkpoint's revision, page by page.
 func (c *copier) copyKeys(ctx context.Context) error {
 	state, err := c.src.State(ctx)
 	if err != nil {
@@ -250,7 +249,7 @@ func (c *copier) copyKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// What is left there has no counterpart.
+	// The source does not have the destination's remaining keys.
 	for {
 		old, err := there.peek(ctx)
 		if err != nil {
@@ -274,7 +273,7 @@ func (c *copier) copyKeys(ctx context.Context) error {
 	return nil
 }
 
-// merge writes what differs between a page of the source and what is there.
+// merge writes the differences between a page of the source and the destination.
 func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyValue) error {
 	for _, kv := range page {
 		if bytes.HasPrefix(kv.Key, []byte(hidden)) {
@@ -315,8 +314,8 @@ func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyVal
 	return nil
 }
 
-// add puts an operation of the copy into the next transaction. after is the last key of the source
-// that is dealt with then.
+// add appends an operation to the pending transaction, which it first commits if it is full. after
+// is the last processed key of the source once the operation is applied.
 func (c *copier) add(ctx context.Context, after, key []byte, op *etcdserverpb.RequestOp) error {
 	if !c.pending.fits(op, c.joined()) {
 		next := c.place
@@ -331,7 +330,7 @@ func (c *copier) add(ctx context.Context, after, key []byte, op *etcdserverpb.Re
 	return nil
 }
 
-// take writes changes that follow.
+// take writes a batch of changes to the destination.
 func (c *copier) take(ctx context.Context, batch *source.Batch) error {
 	for _, revision := range batch.Revisions {
 		if err := c.apply(ctx, revision); err != nil {
@@ -354,15 +353,16 @@ func (c *copier) take(ctx context.Context, batch *source.Batch) error {
 	return nil
 }
 
-// apply puts a revision into the next transaction, or into some of its own if it is large.
+// apply adds a revision to the pending transaction. A revision that does not fit is written in its
+// own transactions.
 func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 	if revision.Begins {
 		c.seen = 0
 	}
 	var events []*mvccpb.Event
-	var places []int // of the events in their revision
+	var places []int // each event's position in its revision
 	for _, event := range revision.Events {
-		// What an earlier run has written of a revision in parts is passed over.
+		// Skip the events of this revision that an earlier run has written.
 		if c.seen++; c.seen > c.place.Part && !bytes.HasPrefix(event.Kv.Key, []byte(hidden)) {
 			events, places = append(events, event), append(places, c.seen)
 		}
@@ -399,7 +399,7 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 		if size == len(ops) && revision.Ends {
 			next.Revision, next.Part = revision.Number, 0
 		}
-		// One is left for the place.
+		// Leave room for the operation that updates the checkpoint.
 		nested, err := replay.Nest(ops[:size], c.MaxTxnOps-1, c.MaxTxnOps)
 		if err != nil {
 			return err
@@ -417,7 +417,7 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 	return nil
 }
 
-// flush writes the revisions that wait.
+// flush commits the pending revisions.
 func (c *copier) flush(ctx context.Context) error {
 	if c.pending.revision == 0 {
 		return nil
@@ -427,7 +427,7 @@ func (c *copier) flush(ctx context.Context) error {
 	return c.commit(ctx, c.pending.take(), next)
 }
 
-// joined is up to how many operations go into one transaction without need.
+// joined returns the limit on operations in a combined transaction.
 func (c *copier) joined() int { return max(1, min(joinedOps, c.MaxTxnOps-1)) }
 
 func (c *copier) tell() {

@@ -36,7 +36,7 @@ type client struct {
 	running  atomic.Int64
 }
 
-// of finds the client of a call.
+// of returns the client that made a call.
 func (c *clients) of(ctx context.Context, header metadata.MD) *client {
 	var key clientKey
 	if from, ok := peer.FromContext(ctx); ok {
@@ -80,7 +80,7 @@ func (c *clients) forgetLocked() {
 	delete(c.seen, oldest.clientKey)
 }
 
-// begin notes a call. done is called at its end.
+// begin records the start of a call. The caller must call done at its end.
 func (c *client) begin(method string) (done func()) {
 	c.last.Store(time.Now().UnixNano())
 	c.requests.Add(1)
@@ -101,11 +101,11 @@ type Client struct {
 	// Name is the common name of its certificate, if it showed one.
 	Name  string `json:"name,omitempty"`
 	Agent string `json:"agent,omitempty"`
-	// First and Last are when it asked something.
+	// First and Last are the times of its first and last request.
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
 	Requests int64     `json:"requests"`
-	// Running are calls that have no answer yet, Watches its streams of watches.
+	// Running counts its calls in progress, and Watches its watch streams.
 	Running int64 `json:"running"`
 	Watches int64 `json:"watches"`
 }

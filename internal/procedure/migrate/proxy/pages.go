@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// Report is what the page /proxy says as JSON.
+// Report is the JSON form of the endpoint /proxy.
 type Report struct {
-	// Side is "from" or "to": where requests go.
+	// Side is the cluster that requests go to: "from" or "to".
 	Side string `json:"side"`
-	// Paused: requests wait for the move, since then.
+	// Paused is set while requests wait for the cutover, which they have done since PausedSince.
 	Paused      bool       `json:"paused"`
 	PausedSince *time.Time `json:"pausedSince,omitempty"`
 	Since       time.Time  `json:"since"`
@@ -41,10 +41,10 @@ func (p *Proxy) Report() Report {
 	return r
 }
 
-// page serves the proxy's own page, and hands through those of the side that requests go to.
+// page serves the proxy's own HTTP endpoints, and forwards other HTTP requests to the current side.
 func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 	if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-		p.calls.ServeHTTP(w, r) // from a client that could speak HTTP/1.1 as well
+		p.calls.ServeHTTP(w, r) // gRPC from a client that also offered HTTP/1.1
 		return
 	}
 	switch r.URL.Path {
@@ -80,7 +80,7 @@ func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 	}).ServeHTTP(w, r)
 }
 
-// OwnPages serves /proxy, for people or as JSON, and /proxy/metrics.
+// OwnPages serves /proxy, as text or JSON, and /proxy/metrics.
 func (p *Proxy) OwnPages(w http.ResponseWriter, r *http.Request) {
 	report := p.Report()
 	switch {

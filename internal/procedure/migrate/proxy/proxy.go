@@ -25,11 +25,12 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
 )
 
-// Config says what a proxy stands between.
+// Config configures a Proxy.
 type Config struct {
 	// From is the cluster that clients have been using.
 	From Side
-	// To is the one that it is moved to. It may lack endpoints: then the proxy only forwards.
+	// To is the destination of the migration. If it has no endpoints, the proxy always forwards to
+	// From.
 	To Side
 	// MaxRequestBytes is how large a request may be.
 	MaxRequestBytes int
@@ -43,7 +44,7 @@ type Listener struct {
 	TLS *tls.Config
 }
 
-// Proxy forwards what clients ask.
+// Proxy forwards client requests to the cluster that currently serves them.
 type Proxy struct {
 	log      *zap.Logger
 	from, to *side
@@ -64,7 +65,7 @@ type Proxy struct {
 	running sync.WaitGroup
 }
 
-// New returns a proxy that listens nowhere yet. Requests wait until the first look at the sides.
+// New returns a proxy without listeners. Requests wait until it has checked which cluster serves.
 func New(cfg Config) (*Proxy, error) {
 	if len(cfg.From.Endpoints) == 0 {
 		return nil, errors.New("no endpoint to forward to")
@@ -85,7 +86,7 @@ func New(cfg Config) (*Proxy, error) {
 		}
 	}
 	p.pausedSince.Store(p.began.UnixNano())
-	// With one side there is nothing to look for.
+	// Without a destination there is no cutover to wait for.
 	p.routing.Store(&routing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
 	p.calls = grpc.NewServer(
 		grpc.ForceServerCodecV2(verbatim.Frames{}), grpc.UnknownServiceHandler(p.handle),
@@ -102,7 +103,7 @@ func New(cfg Config) (*Proxy, error) {
 	return p, nil
 }
 
-// overhead is what etcd allows for the encoding of a request beside its content.
+// overhead is how much a gRPC message may exceed --max-request-bytes in etcd.
 const overhead = 512 << 10
 
 // Serve serves the clients of one port until Close.
@@ -126,10 +127,10 @@ func (p *Proxy) Serve(l Listener) error {
 	return first
 }
 
-// Close ends all streams and returns when nothing runs any more.
+// Close ends all streams and waits for the proxy's goroutines.
 func (p *Proxy) Close() {
 	p.cancel()
-	_ = p.web.Close() // the error is of no use
+	_ = p.web.Close() // the proxy is shutting down anyway
 	p.calls.Stop()
 	p.running.Wait()
 	p.from.close()
@@ -158,7 +159,7 @@ func (p *Proxy) handle(_ any, stream grpc.ServerStream) error {
 	return ctxerror.Hide(ctx, p.unary(ctx, stream, method))
 }
 
-// hop are headers of the connection to the proxy, not of the call.
+// hop lists the hop-by-hop headers, which are not forwarded.
 var hop = []string{"connection", "te", "accept-encoding", "x-forwarded-for", "grpc-accept-encoding"}
 
 func outgoing(incoming metadata.MD) metadata.MD {

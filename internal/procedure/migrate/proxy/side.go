@@ -27,8 +27,8 @@ type Side struct {
 	Endpoints []string
 	// TLS is for https endpoints.
 	TLS *tls.Config
-	// User and Password are for the proxy's own questions, where auth is on. The user needs the
-	// role root.
+	// User and Password are for the proxy's own requests if authentication is enabled. The user
+	// needs the root role.
 	User, Password string
 }
 
@@ -37,18 +37,19 @@ type side struct {
 	name string
 	// forward carries the requests of clients, under their own tokens.
 	forward *clientv3.Client
-	// login is how the proxy itself asks; nil if it needs no user.
+	// login configures the client for the proxy's own requests. It is nil if they need no user.
 	login *clientv3.Config
 	mu    struct {
 		sync.Mutex
-		// own is logged in. It is made when it is first needed: a side may not be up before.
+		// own is the logged-in client. It is created on first use, because the cluster may not be
+		// running when the proxy starts.
 		own *clientv3.Client
 	}
 	web  http.RoundTripper
 	urls []*url.URL
-	// page counts the endpoints that were tried for pages.
+	// page selects the endpoint for HTTP requests. It is incremented after each failure.
 	page atomic.Uint64
-	// requests are counted for people.
+	// requests counts the forwarded requests, for the status page and the metrics.
 	requests atomic.Int64
 }
 
@@ -77,7 +78,7 @@ func connect(name string, s Side) (*side, error) {
 	return to, nil
 }
 
-// asker is the client for the proxy's own questions.
+// asker returns the client for the proxy's own requests.
 func (s *side) asker() (*clientv3.Client, error) {
 	if s.login == nil {
 		return s.forward, nil
@@ -98,7 +99,7 @@ func (s *side) close() {
 	if s == nil {
 		return
 	}
-	_ = s.forward.Close() // nothing is on its way any more
+	_ = s.forward.Close() // no request is in flight
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.own != nil {
@@ -106,18 +107,18 @@ func (s *side) close() {
 	}
 }
 
-// callOptions hand frames through, of any size.
+// callOptions forward encoded messages of any size.
 var callOptions = []grpc.CallOption{
 	grpc.ForceCodecV2(verbatim.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
 }
 
-// seen is what a look at a side found.
+// seen is the result of checking a side.
 type seen struct {
-	// fenced: it takes no writes, because it is being handed over.
+	// fenced means that the side is fenced for a cutover, or reserved.
 	fenced bool
-	// corrupt: one of its members has the alarm CORRUPT for another reason.
+	// corrupt means that a member has a CORRUPT alarm that is not a fence.
 	corrupt bool
-	// revision is the last one, if the side is fenced.
+	// revision is the side's last revision, if it is fenced.
 	revision int64
 }
 
@@ -148,7 +149,7 @@ func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	return found, err
 }
 
-// takes reports whether a side takes writes, and has at least a revision.
+// takes reports whether a side accepts writes and has reached a revision.
 func (s *side) takes(ctx context.Context, revision int64) (bool, error) {
 	found, err := s.look(ctx, true)
 	if err != nil || found.fenced || found.corrupt {

@@ -22,7 +22,7 @@ const (
 	observeMethod   = "/v3electionpb.Election/Observe"
 )
 
-// piped are the streams that are handed through as they are.
+// piped lists the streaming methods that are forwarded unchanged.
 var piped = map[string]bool{
 	"/etcdserverpb.Maintenance/Snapshot":                             true,
 	"/etcdserverpb.KV/RangeStream":                                   true,
@@ -33,7 +33,7 @@ var piped = map[string]bool{
 
 var bothWays = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 
-// pipe hands a stream through in both directions.
+// pipe forwards a stream in both directions.
 func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method string) error {
 	now := p.routing.Load()
 	if !always(method) {
@@ -85,8 +85,8 @@ func (s *side) stream(ctx context.Context, method string) (grpc.ClientStream, er
 	return s.forward.ActiveConnection().NewStream(ctx, bothWays, method, callOptions...)
 }
 
-// keepAlive forwards keep-alives one by one, as etcd answers them, to whichever side counts. They
-// may be repeated.
+// keepAlive forwards keep-alives to the current side, one at a time. They are idempotent, so it
+// resends one after a cutover or a connection error.
 func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 	var up grpc.ClientStream
 	var at *side
@@ -157,7 +157,7 @@ func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// observeOn observes on one side, until that is not the one to ask any more.
+// observeOn forwards the stream from one side, until the proxy switches sides.
 func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *verbatim.Frame, last **mvccpb.KeyValue) error {
 	ctx, cancel := p.whileAt(ctx, at)
 	defer cancel()
@@ -180,7 +180,7 @@ func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStrea
 			return err
 		}
 		if *last != nil && proto.Equal(*last, out.Kv) {
-			continue // the client knows
+			continue // the client already has this leader
 		}
 		*last = out.Kv
 		if err := client.SendMsg(out); err != nil {

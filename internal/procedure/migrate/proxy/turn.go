@@ -23,7 +23,7 @@ const (
 // routing is the immutable state that says where requests go.
 type routing struct {
 	side *side
-	// paused: requests wait.
+	// paused makes requests wait.
 	paused bool
 	// over is closed when the routing is replaced.
 	over chan struct{}
@@ -72,13 +72,14 @@ func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 	return p.lookOnce(ctx)
 }
 
-// looked is a look that found no fence.
+// looked records a check that found no fence.
 type looked struct {
 	began time.Time
 	at    *routing
 }
 
-// lookOnce looks at the side that requests go to and, if it is fenced, at the other one.
+// lookOnce checks the current side. If that is fenced, it pauses requests, and switches to the
+// other side as soon as that accepts writes.
 //
 // A side whose fence was lifted may have been abandoned, in which case it is reserved. That cannot
 // go unnoticed between consecutive checks, because the fence lasts longer than their interval.
@@ -120,7 +121,7 @@ func (p *Proxy) other(than *side) *side {
 	return p.from
 }
 
-// certain reports whether a request that begins here cannot meet a side that was handed over.
+// certain reports whether the last check is recent enough to rule out a cutover.
 func (p *Proxy) certain() bool {
 	last := p.looked.Load()
 	return p.to == nil || last != nil && time.Since(last.began) < checkValidity && last.at == p.routing.Load()
@@ -137,14 +138,14 @@ func (p *Proxy) confirm(ctx context.Context) (*routing, error) {
 		if err := p.lookAfter(ctx, arrived); err != nil {
 			return nil, status.Errorf(codes.Unavailable, "kvd proxy: cannot determine whether the cutover has happened: %v", err)
 		}
-		// A slow look is as good: it began after the request arrived.
+		// A check that began after the request arrived is valid, however long it took.
 		if last := p.looked.Load(); last != nil && last.began.After(arrived) && last.at == now {
 			return now, nil
 		}
 	}
 }
 
-// open waits until requests may go somewhere.
+// open waits until requests are not paused.
 func (p *Proxy) open(ctx context.Context) (*routing, error) {
 	for {
 		now := p.routing.Load()
@@ -159,8 +160,8 @@ func (p *Proxy) open(ctx context.Context) (*routing, error) {
 	}
 }
 
-// refused finds out what a refusal with the alarm CORRUPT means. It reports whether the request is
-// to be sent again.
+// refused handles a request that failed with ErrCorrupt, and reports whether to resend it. It does
+// so if a fence caused the error.
 func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 	found, err := by.side.look(ctx, true)
 	if err != nil || found.corrupt && !found.fenced {
@@ -172,10 +173,10 @@ func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 	return true
 }
 
-// moved reports whether requests go to another side than they did.
+// moved reports whether the proxy has switched away from a side.
 func (p *Proxy) moved(from *side) bool { return p.routing.Load().side != from }
 
-// whileAt is a context that ends when requests go to another side.
+// whileAt returns a context that ends when the proxy switches away from a side.
 func (p *Proxy) whileAt(ctx context.Context, at *side) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {

@@ -25,7 +25,7 @@ func always(method string) bool {
 		strings.HasPrefix(method, "/grpc.health.v1.Health/")
 }
 
-// unary forwards a request that has one answer.
+// unary forwards a unary call, and resends it if a fence rejected it.
 func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method string) error {
 	in := new(verbatim.Frame)
 	if err := stream.RecvMsg(in); err != nil {

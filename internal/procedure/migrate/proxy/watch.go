@@ -19,28 +19,28 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// watcher is one watch of a client, with the place that it has reached.
+// watcher is one watch of a client, with its position.
 type watcher struct {
-	// id is what the client calls it. Upstream it is one more, since 0 means there that the server
-	// may choose.
+	// id is the client's watch ID. The server sees id+1, because 0 would ask it to choose an ID.
 	id      int64
 	request *etcdserverpb.WatchCreateRequest
-	// created: the client was told that the watch is there. canceled: it has asked for the end.
+	// created is set once the client has the creation response, and canceled once it has requested
+	// cancellation.
 	created, canceled bool
 	// next is the first revision that the client has not received completely.
 	next int64
-	// has counts the events from next on that the client has, because a fragment ended behind them.
-	// came counts those that the current stream has sent: the client gets what is more.
+	// has counts the events from next on that the client has received in fragments. came counts
+	// those that the current stream has sent. Only the events beyond has are forwarded.
 	has, came int
 }
 
-// watching is one watch stream of a client. One goroutine, that of run, has all its state; others
-// only carry messages to it and from it.
+// watching is one watch stream of a client. The goroutine that runs Proxy.watch owns its state;
+// other goroutines only pass messages.
 type watching struct {
 	p      *Proxy
 	client grpc.ServerStream
-	// requests come from the client. The channel is closed when it has said all; failed has the
-	// reason if it broke off.
+	// requests carries the client's requests, and is closed when its stream ends. failed then has
+	// the error, if any.
 	requests chan *etcdserverpb.WatchRequest
 	failed   chan error
 
@@ -49,11 +49,11 @@ type watching struct {
 	// told counts the responses sent to the client.
 	told int
 
-	// Of the current stream upstream: what is still to be sent, and the watches whose creation was
-	// sent, which the answers follow in order.
+	// outbox holds the requests to be sent on the current stream to the server. awaiting holds the
+	// watches without a creation response, which the server sends in order.
 	outbox   []*etcdserverpb.WatchRequest
 	awaiting []*watcher
-	// asked is how many answers about progress the client waits for.
+	// asked counts the client's unanswered progress requests.
 	asked int
 }
 
@@ -98,7 +98,7 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// clientError is the end of the client's own stream.
+// clientError ends the client's stream with err, instead of resuming it.
 type clientError struct{ err error }
 
 func (e *clientError) Error() string { return "the client's stream has ended" }
@@ -113,7 +113,7 @@ func passing(err error) bool {
 		retry.Is(err, rpctypes.ErrGRPCStopped) || retry.Is(err, rpctypes.ErrGRPCWatchCanceled)
 }
 
-// receive carries the client's requests.
+// receive reads the client's requests into w.requests.
 func (w *watching) receive(ctx context.Context) {
 	defer close(w.requests)
 	for {
@@ -132,7 +132,8 @@ func (w *watching) receive(ctx context.Context) {
 	}
 }
 
-// follow serves the stream from one side, until that side's stream ends or requests go elsewhere.
+// follow serves the client from one side, until that side's stream ends or the proxy switches
+// sides.
 func (w *watching) follow(ctx context.Context, side *side) error {
 	ctx, cancel := w.p.whileAt(ctx, side)
 	defer cancel()
@@ -214,7 +215,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 	}
 }
 
-// resume asks another stream for all watches, from where they are.
+// resume recreates all watches on a new stream, each at its position.
 func (w *watching) resume() error {
 	w.outbox, w.awaiting = nil, nil
 	all := slices.SortedFunc(maps.Values(w.watchers), func(a, b *watcher) int { return cmp.Compare(a.id, b.id) })
@@ -259,7 +260,7 @@ func (w *watching) create(watcher *watcher) {
 	w.awaiting = append(w.awaiting, watcher)
 }
 
-// take carries out a request of the client.
+// take handles a request of the client.
 func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.WatchRequest) error {
 	switch union := request.RequestUnion.(type) {
 	case *etcdserverpb.WatchRequest_CreateRequest:
@@ -280,8 +281,8 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 			})
 		}
 		if watcher.next == 0 {
-			// "From now on" has to have a number, or a stream that breaks before the first event
-			// loses what came first.
+			// Give a watch without a start revision an explicit one. Otherwise it would miss events
+			// if the stream broke before the first one.
 			watcher.next = now(ctx, side, union.CreateRequest.Key)
 		}
 		w.watchers[watcher.id] = watcher
@@ -302,8 +303,8 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 	return nil
 }
 
-// now is the revision behind the current one; 0 if the client may not read it, of which the server
-// tells the client itself.
+// now returns the next revision, or 0 if the read fails. If the client lacks permission, the server
+// rejects its watch too.
 func now(ctx context.Context, side *side, key []byte) int64 {
 	if len(key) == 0 {
 		key = []byte{0}
@@ -316,7 +317,8 @@ func now(ctx context.Context, side *side, key []byte) int64 {
 	return resp.Header.GetRevision() + 1
 }
 
-// answer hands a response to the client and notes how far it brings the watch.
+// answer forwards a response to the client, without events that it already has, and advances the
+// watch's position.
 func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	if response.Created {
 		if len(w.awaiting) == 0 {
@@ -337,7 +339,7 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 		watcher.created = true
 		response.WatchId = watcher.id
 		if watcher.request.StartRevision == 0 && watcher.next > 0 {
-			// A watch "from now on" begins behind the revision that its creation tells.
+			// Clients expect such a watch to start right after the revision in this header.
 			response.Header.Revision = watcher.next - 1
 		}
 		return w.tell(response)
@@ -347,7 +349,7 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 			watcher.reach(response.Header.GetRevision())
 		}
 		if w.asked == 0 {
-			return nil // the proxy itself has asked
+			return nil // catchUp requested this notification
 		}
 		w.asked--
 		return w.tell(response)
@@ -355,7 +357,7 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	response.WatchId--
 	watcher := w.watchers[response.WatchId]
 	if watcher == nil {
-		return nil // it is canceled
+		return nil // the watch was canceled
 	}
 	if response.Canceled {
 		delete(w.watchers, watcher.id)
@@ -370,7 +372,8 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	watcher.came += len(response.Events)
 	watcher.has = max(watcher.has, watcher.came)
 	if !response.Fragment {
-		// Streams are cut in different places, so the client may have more than that.
+		// An earlier stream may have split the events differently, so the client may be further
+		// ahead.
 		watcher.next, watcher.has, watcher.came = last+1, watcher.has-watcher.came, 0
 	}
 	if response.Events = response.Events[known:]; len(response.Events) == 0 {
@@ -386,8 +389,8 @@ func (w *watcher) reach(revision int64) {
 	}
 }
 
-// errElsewhere ends a stream with a watch that another side refuses, most likely because the user
-// has to log in there. etcd's clients do so, and go on with their watches.
+// errElsewhere ends a stream if the other side rejects one of its watches, usually because the
+// token is not valid there. etcd's clients then log in again and resume their watches.
 var errElsewhere = status.Error(codes.Unavailable,
 	"kvd proxy: the watch has moved to a cluster that requires a new login: open it again")
 

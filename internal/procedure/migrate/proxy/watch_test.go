@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// breaking is a server with a fixed history, whose watch streams break off again and again.
+// breaking is a server with a fixed history, whose watch streams fail repeatedly.
 type breaking struct {
 	etcdserverpb.UnimplementedWatchServer
 	etcdserverpb.UnimplementedKVServer
@@ -41,7 +41,7 @@ func (s *breaking) below(n int) int {
 	return s.random.IntN(n)
 }
 
-// Watch sends what was asked for in messages of random sizes, and fails after some of them.
+// Watch sends the requested events in messages of random sizes, and fails after some of them.
 func (s *breaking) Watch(stream etcdserverpb.Watch_WatchServer) error {
 	s.mu.Lock()
 	s.streams++
@@ -97,7 +97,7 @@ func (s *breaking) Watch(stream etcdserverpb.Watch_WatchServer) error {
 	}
 }
 
-// serveFake runs a server, and a proxy before it, and connects to the proxy.
+// serveFake runs a server behind a proxy, and returns a connection to the proxy.
 func serveFake(t *testing.T, fake *breaking) *grpc.ClientConn {
 	t.Helper()
 	behind, err := net.Listen("tcp", "127.0.0.1:0")
@@ -123,8 +123,8 @@ func serveFake(t *testing.T, fake *breaking) *grpc.ClientConn {
 	return conn
 }
 
-// However often the stream behind the proxy breaks, and wherever, the client's stream goes on: each
-// event comes once, in order, and nothing is told twice.
+// The client's stream survives any failure of the server's stream. Each event arrives once and in
+// order, and no response is repeated.
 func TestWatchesOverBrokenStreams(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -143,7 +143,8 @@ func TestWatchesOverBrokenStreams(t *testing.T) {
 				request.Key, request.RangeEnd = []byte{0}, []byte{0}
 				require.NoError(t, stream.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: request}}))
 			}
-			// By their ids: where they begin. The last one is told that its id is taken.
+			// starts maps watch IDs to start revisions. A further watch is rejected for its
+			// duplicate ID.
 			starts := map[int64]int64{0: 1, 1: 9, 7: 1}
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 1, Fragment: true})
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 9})

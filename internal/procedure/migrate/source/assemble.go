@@ -25,31 +25,31 @@ import (
 // The delivered events are skipped by count and verified by a hash of their keys. Their order is
 // the transaction's on every member.
 type assembler struct {
-	// reached is the last revision that is handed over as a whole.
+	// reached is the last revision that was delivered completely.
 	reached int64
-	// limit is how many bytes of one revision are held.
+	// limit is how many bytes of one revision are buffered.
 	limit int
-	// held are events of one revision whose end is not known.
+	// held buffers the events of a revision that may be incomplete.
 	held      []*mvccpb.Event
 	heldBytes int
-	// parts is what is handed over of a revision that has not ended.
+	// parts describes the delivered events of an incomplete revision.
 	parts struct {
 		revision int64
 		events   int
 		hash     uint64
 	}
-	// again is what the current stream has repeated of parts.
+	// again describes those of the delivered events that the current stream has repeated.
 	again struct {
 		events int
 		hash   uint64
 	}
 }
 
-// errOrder means that a revision came in another order than before.
+// errOrder means that a new stream repeated a revision's events in a different order.
 var errOrder = errors.New("after the stream was interrupted, the events of a large revision arrived in a different order: " +
 	"the copy must restart after the last complete revision")
 
-// resume prepares for another stream, which begins behind reached.
+// resume prepares for a new stream, which starts after reached.
 func (a *assembler) resume() {
 	a.held, a.heldBytes = nil, 0
 	a.again.events, a.again.hash = 0, 0
@@ -87,7 +87,7 @@ func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, 
 	return batch, nil
 }
 
-// ended is why the source ended a watch.
+// ended converts the cancel reason of a watch to an error.
 func ended(reason string) error {
 	err := fmt.Errorf("the source canceled the watch: %s", reason)
 	for _, denied := range []error{rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCUserEmpty} {
@@ -98,7 +98,7 @@ func ended(reason string) error {
 	return err
 }
 
-// add takes one more event.
+// add buffers an event, unless it was already delivered.
 func (a *assembler) add(batch *Batch, event *mvccpb.Event) error {
 	revision := event.Kv.ModRevision
 	if len(a.held) > 0 && a.held[0].Kv.ModRevision != revision {
@@ -128,7 +128,7 @@ func (a *assembler) add(batch *Batch, event *mvccpb.Event) error {
 	return nil
 }
 
-// part hands over what is held of a revision that goes on.
+// part moves the buffered events of an incomplete revision to the batch.
 func (a *assembler) part(batch *Batch) {
 	revision := a.held[0].Kv.ModRevision
 	batch.Revisions = append(batch.Revisions, Revision{Number: revision, Events: a.held, Begins: a.parts.revision == 0})
@@ -141,7 +141,7 @@ func (a *assembler) part(batch *Batch) {
 	a.held, a.heldBytes = nil, 0
 }
 
-// end hands over what is held of a revision that has ended.
+// end moves the buffered events to the batch, and marks their revision as complete.
 func (a *assembler) end(batch *Batch) {
 	a.reached = a.held[0].Kv.ModRevision
 	batch.Revisions = append(batch.Revisions, Revision{Number: a.reached, Events: a.held, Begins: a.parts.revision == 0, Ends: true})

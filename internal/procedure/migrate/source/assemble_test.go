@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// history makes events of random revisions, some with very many.
+// history returns the events of random revisions, some of which are very large.
 func history(random *rand.Rand) (events []*mvccpb.Event) {
 	for revision := int64(2); revision < 30; revision++ {
 		count := 1
@@ -24,8 +24,8 @@ func history(random *rand.Rand) (events []*mvccpb.Event) {
 	return events
 }
 
-// Whatever fragments and streams the events come in, each is handed over once, and revisions begin
-// and end where they do.
+// Each event is delivered once, with correct revision boundaries, however the events are split into
+// fragments and streams.
 func TestAssemblerOverBrokenStreams(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -86,7 +86,7 @@ func TestAssemblerNoticesAnotherOrder(t *testing.T) {
 	require.ErrorIs(t, err, errOrder)
 }
 
-// Progress counts only where it cannot be ahead of events.
+// A progress notification counts only if it cannot have overtaken events.
 func TestAssemblerProgress(t *testing.T) {
 	place := &assembler{reached: 4, limit: 1}
 	progress := &etcdserverpb.WatchResponse{Header: &etcdserverpb.ResponseHeader{Revision: 9}, WatchId: -1}
@@ -102,7 +102,7 @@ func TestAssemblerProgress(t *testing.T) {
 	require.Equal(t, CompactedError{Needed: 10, Compacted: 20}, *compacted)
 }
 
-func TestExactSince(t *testing.T) {
+func TestVersionsWithReliableProgress(t *testing.T) {
 	for version, want := range map[string]bool{
 		"3.7.3": true, "3.6.0": true, "3.5.8": true, "3.5.7": false, "3.4.25": true, "3.4.24": false, "3.3.27": false, "": false, "x": false,
 		"3.6.0-rc.1": true,

@@ -16,11 +16,11 @@ import (
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
-// ErrNoAuthRevision means that the source is too old to say when its users and roles changed: etcd
-// does since 3.5.
+// ErrNoAuthRevision means that the source is older than etcd 3.5, and cannot report whether its
+// users and roles have changed.
 var ErrNoAuthRevision = errors.New("the source does not report its auth revision, which requires etcd 3.5 or later")
 
-// AuthVersion tells states of users and roles apart.
+// AuthVersion identifies a state of the users and roles.
 type AuthVersion struct {
 	// Revision rises with every change of users, roles and permissions, and when auth is turned
 	// off.
@@ -28,7 +28,7 @@ type AuthVersion struct {
 	Enabled  bool
 }
 
-// AuthVersion reads which state users and roles are in.
+// AuthVersion returns the current version of the users and roles.
 func (s *Source) AuthVersion(ctx context.Context) (version AuthVersion, err error) {
 	err = s.retrier.Do(ctx, "reading the auth revision", func(ctx context.Context) error {
 		resp, err := etcdserverpb.NewAuthClient(s.cfg.Client.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
@@ -47,9 +47,9 @@ func (s *Source) AuthVersion(ctx context.Context) (version AuthVersion, err erro
 // untouched is the auth revision of a cluster that never had users or roles.
 const untouched = 1
 
-// Auth reads users, roles and permissions, with the hashes of passwords. Those are in snapshots
-// only. So where there ever was a user or role, it downloads one into the directory dir, reads it
-// and removes it.
+// Auth reads users, roles and permissions, with their password hashes. Only snapshots contain the
+// hashes, so Auth downloads a temporary snapshot to dir, unless the source never had a user or
+// role.
 func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 	version, err := s.AuthVersion(ctx)
 	if err != nil && !errors.Is(err, ErrNoAuthRevision) {
@@ -62,7 +62,7 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a temporary directory for the source's users and roles: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(own) }() // what stays is in the directory for temporary files
+	defer func() { _ = os.RemoveAll(own) }() // a leftover temporary file is harmless
 	path := filepath.Join(own, "snapshot")
 	if err := s.Save(ctx, path, nil); err != nil {
 		return nil, err

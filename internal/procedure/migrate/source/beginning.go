@@ -10,11 +10,10 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// errSilentWatch means that a watch ended without a word about compaction.
+// errSilentWatch means that a watch was canceled without a compaction revision.
 var errSilentWatch = errors.New("the source did not report its oldest revision")
 
-// Beginning reads the first revision that the source still has, which is that of its last
-// compaction; 1 if there was none.
+// Beginning returns the source's oldest readable revision: that of its last compaction, or 1.
 func (s *Source) Beginning(ctx context.Context) (revision int64, err error) {
 	err = s.retrier.Do(ctx, "reading the oldest revision", func(ctx context.Context) error {
 		resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, Revision: 1, CountOnly: true})
@@ -31,7 +30,8 @@ func (s *Source) Beginning(ctx context.Context) (revision int64, err error) {
 	return revision, err
 }
 
-// compacted has a watch that begins too early say what the last compaction was.
+// compacted returns the compaction revision. etcd reports it only when it cancels a watch that
+// starts below it.
 func (s *Source) compacted(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -23,24 +23,25 @@ import (
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
-// Revision is one revision of the source, which is one transaction there, or a part of it.
+// Revision holds the events of one revision of the source, or a part of them.
 type Revision struct {
 	Number int64
-	// Events are in the order of the transaction. Each has another key.
+	// Events are in the order of the transaction. No two have the same key.
 	Events []*mvccpb.Event
-	// Begins and Ends tell that these are the first and the last events of the revision. Both are
-	// true but for transactions that are too large to be held in memory as a whole.
+	// Begins and Ends mark the first and the last part of the revision. Both are true unless the
+	// revision is too large to be buffered.
 	Begins, Ends bool
 }
 
-// Batch is what came next.
+// Batch holds the next changes of the source.
 type Batch struct {
 	// Revisions are in order. There may be none.
 	Revisions []Revision
-	// Reached is the revision up to which all is handed over with this batch. It may be larger than
-	// the last one that had a change: kvd skips numbers, and changes of other keys take some.
+	// Reached is the revision up to which all changes have been delivered, including this batch. It
+	// may exceed the last event's revision, because kvd skips revisions and others change keys
+	// outside the range.
 	Reached int64
-	// Current is the revision that the answering member had when it sent this.
+	// Current is the revision of the responding member when it sent the batch.
 	Current int64
 	// Connected marks the first batch of each stream, which has no revisions. The source may have
 	// been restored from a backup since the previous batch.
@@ -48,24 +49,24 @@ type Batch struct {
 }
 
 const (
-	// partBytes is how much of one revision is held until its end is known.
+	// partBytes is how much of one revision is buffered before it is delivered in parts.
 	partBytes = 8 << 20
 	// messageBytes is how large a message may be before the source is asked for fragments.
 	messageBytes = 256 << 20
-	// askInterval is how often a silent source is asked up to where there is nothing.
+	// askInterval is how often a progress notification is requested on an idle stream.
 	askInterval = 250 * time.Millisecond
-	// silence is how long a source may say nothing at all before its stream is opened again,
-	// perhaps at another member. Where it makes fragments it may take long for each.
+	// silence is how long a stream may be silent before it is reopened, possibly at another member.
+	// silenceOfFragments replaces it for fragmented responses, which etcd builds slowly.
 	silence            = 15 * time.Second
 	silenceOfFragments = 15 * time.Minute
 )
 
-// Follow hands over what changed after a revision, until ctx ends, fn fails, or the source cannot
-// go on. All changes are handed over once, in order. A revision that was begun and not ended when
-// Follow returned comes again as a whole after the last one that was ended.
+// Follow passes the changes after a revision to fn, once and in order, until ctx ends, fn fails, or
+// the source returns a permanent error. If Follow returns in the middle of a revision, resume after
+// the last complete one.
 //
-// While fn runs nothing more is received. The batch is fn's to keep. The first one, which may have
-// nothing, comes as soon as the source answers.
+// Nothing is received while fn runs, and fn may keep the batch. The first batch, which may be
+// empty, is delivered as soon as the source responds.
 func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Context, *Batch) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -99,30 +100,30 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 	}
 }
 
-// following is one call of Follow.
+// following is the state of one call of Follow.
 type following struct {
 	*Source
 	place assembler
 	fn    func(context.Context, *Batch) error
 	// told mirrors place.reached for other goroutines.
 	told atomic.Int64
-	// exact reports whether progress that was asked for is never ahead of events.
+	// exact is set if requested progress notifications never overtake events.
 	exact atomic.Bool
-	// fragments asks the source to cut messages. etcd measures a fragment again for each event that
-	// it adds, which takes minutes for a deletion of very many keys. So it is done only after a
-	// message was too large to be taken as a whole, until all is caught up.
+	// fragments asks the source to split large responses. etcd measures a fragment again for each
+	// event that it adds, which takes minutes for a deletion of very many keys. So it is set only
+	// after a response was too large, and cleared once the stream has caught up.
 	fragments bool
 }
 
-// errCaughtUp ends a stream of fragments that are not needed any more.
+// errCaughtUp ends a fragmented stream that has caught up.
 var errCaughtUp = errors.New("all is caught up")
 
-// callersError is what the caller's function returned.
+// callersError wraps an error of the caller's function, which is never retried.
 type callersError struct{ err error }
 
 func (e *callersError) Error() string { return e.err.Error() }
 
-// watch follows over one stream until that breaks.
+// watch delivers the changes from one stream until the stream fails.
 func (f *following) watch(ctx context.Context) error {
 	f.place.resume()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -185,7 +186,7 @@ func (f *following) watch(ctx context.Context) error {
 	}
 }
 
-// streamError is why a stream ended. Sending only says that it did.
+// streamError returns the error that ended a stream. Send reports only io.EOF.
 func streamError(stream etcdserverpb.Watch_WatchClient, err error) error {
 	if !errors.Is(err, io.EOF) {
 		return err
@@ -199,7 +200,7 @@ func streamError(stream etcdserverpb.Watch_WatchClient, err error) error {
 
 var errSilent = errors.New("the source has stopped responding")
 
-// pulse knows when something was heard last.
+// pulse records the time of the last response.
 type pulse struct{ last atomic.Int64 }
 
 func (p *pulse) beat() { p.last.Store(monotime.Now()) }
@@ -216,8 +217,8 @@ func (p *pulse) silent() time.Duration {
 	return monotime.Since(last)
 }
 
-// keepAsking asks for progress while nothing else comes, and cancels when there is no answer
-// either.
+// keepAsking requests progress notifications while the stream is idle, and cancels the stream if
+// the source stays silent for longer than patient.
 func (f *following) keepAsking(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
@@ -241,8 +242,8 @@ func (f *following) keepAsking(
 	}
 }
 
-// learnVersions finds out whether progress that was asked for can be believed on all members. A
-// member that is down is asked again.
+// learnVersions sets exact if all members have a version with reliable progress notifications. It
+// retries members that are down.
 func (f *following) learnVersions(ctx context.Context) {
 	endpoints := f.cfg.Client.Endpoints()
 	var exact atomic.Int64
@@ -267,8 +268,8 @@ func (f *following) learnVersions(ctx context.Context) {
 	f.exact.Store(exact.Load() == int64(len(endpoints)))
 }
 
-// exactSince reports whether a version of etcd sends progress that was asked for only behind all
-// events up to it.
+// exactSince reports whether an etcd version sends a requested progress notification only after all
+// earlier events.
 func exactSince(version string) bool {
 	var major, minor, patch int
 	if _, err := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch); err != nil || major != 3 {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// largeServer has one revision of many events, and cuts it only if it is asked to.
+// largeServer has one revision with many events, which it fragments only on request.
 type largeServer struct {
 	etcdserverpb.UnimplementedWatchServer
 	etcdserverpb.UnimplementedMaintenanceServer
@@ -54,7 +54,7 @@ func (s *largeServer) Watch(stream etcdserverpb.Watch_WatchServer) error {
 	return stream.Context().Err()
 }
 
-// A message that is too large to be taken comes in fragments, until all is caught up.
+// After a response that is too large, Follow requests fragments until it has caught up.
 func TestFollowAsksForFragments(t *testing.T) {
 	listen, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

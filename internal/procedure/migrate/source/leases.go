@@ -14,9 +14,9 @@ import (
 // Lease is a lease of the source.
 type Lease struct {
 	ID int64
-	// Granted is the time that it was granted for, and that a keep-alive gives it again.
+	// Granted is the lease's TTL.
 	Granted time.Duration
-	// Left is what was left of it when it was asked for, in whole seconds, which are cut off.
+	// Left is the remaining time when the lease was read, rounded down to seconds.
 	Left time.Duration
 }
 
@@ -58,14 +58,14 @@ func (s *Source) LeasesOf(ctx context.Context, ids ...int64) ([]Lease, error) {
 	return leases, nil
 }
 
-// lease asks about one lease; nil if there is none.
+// lease returns a lease, or nil if it does not exist.
 func (s *Source) lease(ctx context.Context, id int64) (lease *Lease, err error) {
 	err = s.retrier.Do(ctx, "reading a lease", func(ctx context.Context) error {
 		resp, err := s.lessor().LeaseTimeToLive(ctx, &etcdserverpb.LeaseTimeToLiveRequest{ID: id})
 		if err != nil {
 			return err
 		}
-		// One whose time is over is there until a revision deletes its keys.
+		// An expired lease still exists until a revision deletes its keys.
 		if resp.GrantedTTL > 0 {
 			lease = &Lease{ID: id, Granted: time.Duration(resp.GrantedTTL) * time.Second, Left: time.Duration(max(resp.TTL, 0)) * time.Second}
 		}
@@ -78,7 +78,7 @@ func (s *Source) lessor() etcdserverpb.LeaseClient {
 	return etcdserverpb.NewLeaseClient(s.cfg.Client.ActiveConnection())
 }
 
-// LeaseIDs lists the leases that there are.
+// LeaseIDs returns the IDs of all leases.
 func (s *Source) LeaseIDs(ctx context.Context) (ids []int64, err error) {
 	err = s.retrier.Do(ctx, "listing leases", func(ctx context.Context) error {
 		resp, err := s.lessor().LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})

@@ -13,13 +13,12 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// Save downloads the whole store as a snapshot file, which must not exist yet, and compares it with
-// its checksum. The file has all keys with their history, whatever keys the Source is about. When
-// the download breaks off it begins again. progress, if not nil, receives the downloaded and total
-// bytes.
+// Save downloads a snapshot to a new file and verifies its checksum. The snapshot has all keys with
+// their history, regardless of the Source's key range. An interrupted download restarts from the
+// beginning. progress, if not nil, receives the downloaded and total bytes.
 //
-// The file's revision is that of its last row, or of its compaction if that is larger: Follow goes
-// on behind it.
+// The snapshot's revision is that of its last row, or its compaction revision if that is higher.
+// Pass it to Follow to get the later changes.
 func (s *Source) Save(ctx context.Context, path string, progress func(done, total int64)) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
@@ -51,7 +50,7 @@ func (s *Source) download(ctx context.Context, file *os.File, progress func(done
 	}
 }
 
-// receive downloads once.
+// receive makes one attempt to download the snapshot.
 func (s *Source) receive(ctx context.Context, file *os.File, progress func(done, total int64)) error {
 	if err := file.Truncate(0); err != nil {
 		return &diskError{err}

@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// Config says what to read.
+// Config configures a Source.
 type Config struct {
-	// Client is connected to the source. It stays the caller's. Its user needs the role root where
-	// the source has auth on.
+	// Client is connected to the source, and the caller must close it. If authentication is
+	// enabled, its user needs the root role.
 	Client *clientv3.Client
-	// Key and RangeEnd choose keys as in any request of etcd; both empty mean all keys.
+	// Key and RangeEnd select keys as in an etcd range request. If both are empty, all keys are
+	// read.
 	Key, RangeEnd []byte
 	// ClusterID, if not 0, is the only cluster that is accepted. Set it when resuming an earlier
 	// copy.
@@ -39,13 +40,13 @@ type Source struct {
 	end     []byte
 	cluster atomic.Uint64
 	retrier retry.Retrier
-	// spanKeys is how many keys Span asks for, by the size of those that came before.
+	// spanKeys is the page limit of Span, which adapts to the size of the keys read so far.
 	spanKeys atomic.Int64
-	// messageBytes is the constant, but in tests.
+	// messageBytes equals the constant of that name, except in tests.
 	messageBytes int
 }
 
-// Open makes a Source. It sends nothing.
+// Open returns a Source. It sends no request.
 func Open(cfg Config) (*Source, error) {
 	if cfg.Client == nil {
 		return nil, errors.New("source: no client given")
@@ -64,11 +65,11 @@ func Open(cfg Config) (*Source, error) {
 	return s, nil
 }
 
-// CompactedError means that the source has thrown away history that was still needed. The copy has
-// to begin again at State.
+// CompactedError means that the source has compacted history that was still needed. The copy must
+// restart at State.
 type CompactedError struct {
-	// Needed is the first revision that was to be read; Compacted the first one that still can be.
-	// It is 0 where the source did not say.
+	// Needed is the first revision that was requested. Compacted is the oldest readable revision,
+	// or 0 if the source did not report it.
 	Needed, Compacted int64
 }
 
@@ -80,7 +81,7 @@ func (e *CompactedError) Error() string {
 	return text + ": the copy must restart"
 }
 
-// OtherClusterError means that another cluster answers at the endpoints than before.
+// OtherClusterError means that the endpoints now belong to a different cluster.
 type OtherClusterError struct{ Want, Got uint64 }
 
 func (e *OtherClusterError) Error() string {
@@ -90,7 +91,8 @@ func (e *OtherClusterError) Error() string {
 // errBehind means that a member has not reached a revision yet.
 var errBehind = errors.New("the queried member has not reached that revision yet")
 
-// same checks whether an answer is from the cluster that answered first.
+// same fails unless a response is from the expected cluster. Unless Config.ClusterID is set, the
+// first response determines that cluster.
 func (s *Source) same(header *etcdserverpb.ResponseHeader) error {
 	got := header.GetClusterId()
 	if got == 0 || s.cluster.CompareAndSwap(0, got) {

@@ -15,18 +15,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// State says what there is to copy.
+// State summarizes the source at one revision.
 type State struct {
-	// Revision is the source's current one. Everything that is committed when State is called is at
-	// or below it.
+	// Revision is the source's current revision. It covers every write that was committed before
+	// the call.
 	Revision int64
-	// Keys is their number at that revision.
+	// Keys is the number of keys at that revision.
 	Keys int64
 	// ClusterID is the value for Config.ClusterID when the copy is resumed.
 	ClusterID uint64
 }
 
-// State reads the source's current revision, from a majority.
+// State returns the source's revision and number of keys, with a linearizable read.
 func (s *Source) State(ctx context.Context) (*State, error) {
 	var state *State
 	err := s.retrier.Do(ctx, "reading the revision", func(ctx context.Context) error {
@@ -40,7 +40,7 @@ func (s *Source) State(ctx context.Context) (*State, error) {
 	return state, err
 }
 
-// Revision reads the source's current revision alone, from a majority.
+// Revision returns the source's revision, with a linearizable read.
 func (s *Source) Revision(ctx context.Context) (revision int64, err error) {
 	err = s.retrier.Do(ctx, "reading the revision", func(ctx context.Context) (err error) {
 		revision, err = s.now(ctx)
@@ -49,7 +49,7 @@ func (s *Source) Revision(ctx context.Context) (revision int64, err error) {
 	return revision, err
 }
 
-// now asks once for the current revision.
+// now is Revision without retries.
 func (s *Source) now(ctx context.Context) (int64, error) {
 	resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, CountOnly: true})
 	if err != nil {
@@ -66,7 +66,7 @@ const (
 	// pageBytes is the target size of a page. etcd counts all remaining keys for each page, so
 	// small pages are expensive.
 	pageBytes = 4 << 20
-	// maxPageBytes is what a page may have at most, unless it is a single key.
+	// maxPageBytes limits the size of a page that has more than one key.
 	maxPageBytes  = 32 << 20
 	firstPageKeys = 256
 	maxPageKeys   = 32 << 10
@@ -81,7 +81,7 @@ func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func
 		from = next(after)
 	}
 	if len(s.end) == 0 && len(after) > 0 {
-		return nil // it is about a single key
+		return nil // the Source covers a single key, which was already read
 	}
 	for limit := int64(firstPageKeys); ; {
 		resp, err := s.page(ctx, revision, from, s.end, &limit)
@@ -100,8 +100,8 @@ func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func
 	}
 }
 
-// Span reads the keys behind one, in their order and as they were at a revision: up to the key
-// last, or, if that is empty, as many as make a page. more reports whether others follow.
+// Span returns the keys that follow after at a revision, in order. It reads up to and including
+// last, or one page if last is empty. more reports whether other keys follow.
 func (s *Source) Span(ctx context.Context, revision int64, after, last []byte) (kvs []*mvccpb.KeyValue, more bool, err error) {
 	from, end, limit := s.key, s.end, max(s.spanKeys.Load(), firstPageKeys)
 	defer func() { s.spanKeys.Store(limit) }()
@@ -146,10 +146,10 @@ func (s *Source) Count(ctx context.Context, revision int64) (count int64, err er
 	return count, err
 }
 
-// next is the smallest key behind another one.
+// next returns the smallest key that sorts after key.
 func next(key []byte) []byte { return append(bytes.Clone(key), 0) }
 
-// page reads up to limit keys, and leaves the limit for the next page.
+// page reads up to limit keys, and adjusts limit for the next page.
 func (s *Source) page(ctx context.Context, revision int64, from, end []byte, limit *int64) (page *etcdserverpb.RangeResponse, err error) {
 	err = s.retrier.Do(ctx, "reading keys", func(ctx context.Context) error {
 		for {
@@ -185,8 +185,8 @@ func (s *Source) page(ctx context.Context, revision int64, from, end []byte, lim
 	return page, err
 }
 
-// fitting is how many keys make a page of the wanted size, if they are as large as these. It rises
-// slowly, as larger ones may follow.
+// fitting returns how many keys of the same size as kvs fill a page. The result grows gradually,
+// because later keys may be larger.
 func fitting(kvs []*mvccpb.KeyValue, limit int64) int64 {
 	size := 0
 	for _, kv := range kvs {

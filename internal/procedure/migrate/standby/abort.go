@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// liftTimeout bounds the attempt to let writes through again.
+// liftTimeout bounds the attempt to lift the fence after a failed cutover.
 const liftTimeout = 30 * time.Second
 
 // giveUp lifts the source's fence, unless the standby is already open. In that case only the
@@ -70,7 +70,7 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	return fence.Lift(ctx, client)
 }
 
-// NoStandbyError means that a cluster is no standby.
+// NoStandbyError means that a cluster is not a standby.
 type NoStandbyError struct {
 	// Origin is the source that it has replaced, or nil if it never was a standby.
 	Origin *kvdpb.StandbyOrigin

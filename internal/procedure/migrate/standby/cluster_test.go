@@ -73,7 +73,7 @@ func startCluster(t *testing.T, n int, level version.Level) []*clientv3.Client {
 	return clients
 }
 
-// carrying is a replicator at work.
+// carrying is a running replicator.
 type carrying struct {
 	cancel context.CancelFunc
 	ended  chan error
@@ -114,7 +114,7 @@ func reach(t *testing.T, cli *clientv3.Client, revision int64) *kvdpb.StandbySta
 	return now
 }
 
-// everything is what a cluster shows at a revision.
+// everything returns all keys of a cluster at a revision, as text.
 func everything(t *testing.T, cli *clientv3.Client, revision int64) (lines []string) {
 	t.Helper()
 	resp, err := cli.Get(t.Context(), "", clientv3.WithPrefix(), clientv3.WithRev(revision))
@@ -125,10 +125,9 @@ func everything(t *testing.T, cli *clientv3.Client, revision int64) (lines []str
 	return lines
 }
 
-// TestStandbyTakesTheSourcesPlace: a cluster copies another one that is written to, follows it
-// through splits, changes of owners and of the replicator, is read meanwhile, and goes on in its
-// place with the next revision.
-func TestStandbyTakesTheSourcesPlace(t *testing.T) {
+// A standby copies a source under write load, and follows it through splits and changes of the
+// replicator while it serves reads. After the cutover it continues with the next revision.
+func TestStandbyReplacesSource(t *testing.T) {
 	t.Parallel()
 	from, fresh := startCluster(t, 1, version.Level2)[0], startCluster(t, 3, version.Level2)
 	to := fresh[1]
@@ -175,7 +174,7 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	now := reach(t, to, at.Header.Revision)
 	require.Equal(t, "the old one", now.Standby.Name)
 
-	// It is read at the revision that it has reached, and not written to.
+	// The standby serves reads at its revision, and rejects writes.
 	_, err = to.Put(ctx, "key/1", "v")
 	require.Equal(t, codes.FailedPrecondition, status.Code(err), "%v", err)
 	require.ErrorContains(t, err, `the old one`)
@@ -186,7 +185,7 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	require.GreaterOrEqual(t, seen.Header.Revision, at.Header.Revision)
 	require.Equal(t, everything(t, from, seen.Header.Revision), everything(t, to, seen.Header.Revision))
 
-	// Shards are split and owned by others, and another replicator takes over.
+	// The standby's shards are split, and another replicator takes over.
 	for _, key := range []string{"key/100", "key/200", "other"} {
 		_, err = kvdpb.NewShardAdminClient(to.ActiveConnection()).Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte(key)})
 		require.NoError(t, err)
@@ -202,12 +201,12 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	now = reach(t, to, last.Header.Revision)
 	require.Equal(t, last.Header.Revision, now.Reached)
 
-	// Also who has nothing to carry learns that another one does it.
+	// An idle replicator also notices a takeover.
 	third := carry(t, from, to)
 	require.ErrorIs(t, <-second.ended, standby.ErrTakenOver)
 	second.ended <- nil
 
-	// Leases come and go also while no key changes.
+	// Leases are replicated even while no key changes.
 	leases := func(want int) {
 		t.Helper()
 		require.Eventually(t, func() bool {
@@ -242,7 +241,7 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, left.Keys, len(held.Keys)+1)
 
-	// Who watched the source goes on here, and misses nothing.
+	// A watch of the source resumes on the new cluster without a gap.
 	watched := to.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(last.Header.Revision-50))
 	var events, want []string
 	for len(events) == 0 || !strings.HasPrefix(events[len(events)-1], fmt.Sprint(put.Header.Revision)) {
@@ -254,7 +253,7 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	}
 	require.Equal(t, want, events[:len(events)-1])
 
-	// The lease ends here, with the keys that came from the source.
+	// Revoking a copied lease deletes its copied keys.
 	_, err = to.Revoke(ctx, lease.ID)
 	require.NoError(t, err)
 	gone, err := to.Get(ctx, "other/", clientv3.WithPrefix(), clientv3.WithCountOnly())

@@ -11,11 +11,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// partBytes is about how much of a copy goes into one message.
+// partBytes is the target size of a message to the standby.
 const partBytes = 256 << 10
 
-// copy brings a snapshot of the source to the standby: its rows in the order of revisions, which
-// are a history with gaps up to the revision at which the source was compacted.
+// copy writes a snapshot of the source to the standby. The snapshot's rows are in revision order,
+// and form a history that has gaps up to the source's compaction revision.
 //
 // If the standby already has an earlier state, a key may have been deleted since without a trace in
 // the snapshot. Such keys are deleted in the last unreadable revision, just before the history
@@ -94,7 +94,7 @@ func leasesOf(leases []source.Lease) (all []*kvdpb.StandbyLease) {
 	return all
 }
 
-// users takes users and roles over.
+// users replaces the standby's users and roles.
 func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	state, err := backup.AuthState(users)
 	if err != nil {
@@ -109,20 +109,20 @@ func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	return nil
 }
 
-// copying is a copy on its way.
+// copying is the state of a copy in progress.
 type copying struct {
 	c    *Replicator
 	pipe *pipe
-	// reached is what the standby had before, last the end of the copy.
+	// reached is the standby's revision before the copy, and last is the snapshot's revision.
 	reached, last int64
-	// sweepAt is the revision at which keys that the source has no more are deleted, 0 for never;
-	// kept are those that it has.
+	// sweepAt is the revision in which keys that the source no longer has are deleted, or 0 if none
+	// need to be. kept holds the keys that must not be deleted.
 	sweepAt int64
 	kept    *etcdfile.KeySet
 
 	events []*kvdpb.HistoryEvent
 	size   int
-	// at and sub are the place of the last event.
+	// at and sub are the revision and the subrevision of the last event.
 	at, sub int64
 }
 
@@ -153,7 +153,7 @@ func (x *copying) add(e *kvdpb.HistoryEvent) {
 	x.at, x.sub = e.Revision, e.Sub
 }
 
-// flush sends what is there, which is all up to a revision.
+// flush sends the buffered events, and declares all revisions up to upto complete.
 func (x *copying) flush(upto int64) error {
 	err := x.pipe.send(&kvdpb.StandbyWrite{Events: x.events, Upto: upto})
 	x.events, x.size = nil, 0
@@ -161,15 +161,15 @@ func (x *copying) flush(upto int64) error {
 	return err
 }
 
-// sweep deletes the keys that the source has no more, once all rows up to sweepAt are there and
-// next comes.
+// sweep deletes the keys that the source no longer has. It does so once, when next, the revision of
+// the next row, is above sweepAt.
 func (x *copying) sweep(ctx context.Context, next int64) error {
 	if x.sweepAt == 0 || next <= x.sweepAt {
 		return nil
 	}
 	at, first := x.sweepAt, int64(0)
 	x.sweepAt = 0
-	// Rows of that very revision stay behind: the deletions follow them.
+	// Hold back the rows of that revision, because the deletions are appended to them.
 	held := x.events
 	for i, e := range x.events {
 		if e.Revision == at {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// finish brings over what has no revision, compares, and opens the standby, not before a time. What
-// fails for a while is retried.
+// finish copies the last changes to users and leases, compares the recent changes, and opens the
+// standby no sooner than earliest. It retries after temporary errors.
 func (c *Replicator) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
 	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
 		err := c.finishOnce(ctx, turn, revision, earliest)
@@ -52,7 +52,7 @@ func (c *Replicator) finishOnce(ctx context.Context, turn *Turn, revision int64,
 	return err
 }
 
-// lastUsers takes users and roles over that have changed since the replicator has looked.
+// lastUsers copies the users and roles if they have changed since the replicator last read them.
 func (c *Replicator) lastUsers(ctx context.Context) error {
 	there := c.usersAt()
 	version, err := c.cfg.Source.AuthVersion(ctx)

@@ -15,24 +15,24 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// following brings to the standby what changes at the source.
+// following is the state of one attempt to replicate the source's changes.
 type following struct {
 	c    *Replicator
 	pipe *pipe
-	// sub is the number of the next event of the present revision.
+	// sub is the subrevision of the next event in the current revision.
 	sub int64
 
 	mu struct {
 		sync.Mutex
-		// leases are those that the standby knows.
+		// leases holds the IDs of the standby's leases.
 		leases map[int64]bool
-		// gone are those of them that have ended at the source. Their keys are deleted by the
-		// revision given at the latest.
+		// gone maps each lease that has ended at the source to a revision by which its keys were
+		// deleted.
 		gone map[int64]int64
 	}
 }
 
-// follow goes on behind what the standby has reached, until something fails.
+// follow replicates the changes after the standby's revision until an error occurs.
 func (c *Replicator) follow(ctx context.Context) error {
 	p, err := c.pipe(ctx)
 	if err != nil {
@@ -87,14 +87,14 @@ func (f *following) followCompactions(ctx context.Context) error {
 	}
 }
 
-// followUsers takes users and roles over whenever they are others.
+// followUsers copies the users and roles whenever they change.
 func (f *following) followUsers(ctx context.Context) error {
 	version := f.c.usersAt()
 	err := f.c.cfg.Source.FollowAuth(ctx, usersEvery, version, f.c.cfg.Dir, func(users *etcdfile.Auth) error { return f.c.users(ctx, users) })
 	if !errors.Is(err, source.ErrNoAuthRevision) {
 		return err
 	}
-	// They are read once.
+	// An old etcd does not report changes, so copy them only once.
 	users, err := f.c.cfg.Source.Auth(ctx, f.c.cfg.Dir)
 	if err != nil {
 		return err
@@ -102,7 +102,8 @@ func (f *following) followUsers(ctx context.Context) error {
 	return f.c.users(ctx, users)
 }
 
-// take passes a batch on.
+// take sends a batch to the standby. After a reconnection, it first checks that the source has not
+// lost writes.
 func (f *following) take(ctx context.Context, b *source.Batch) error {
 	if b.Connected {
 		if err := f.pipe.await(ctx, b.Reached); err != nil {

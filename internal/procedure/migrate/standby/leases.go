@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// followLeases makes the standby's leases those of the source every now and then, until something
-// fails. Events bring leases as well (attach), so one that lives shorter than that is not missed.
+// followLeases periodically updates the standby's leases to match the source's, until an error
+// occurs. A lease that lives for less than one period is copied by attach, if a key uses it.
 func (f *following) followLeases(ctx context.Context) error {
 	for {
 		if err := f.matchLeases(ctx); err != nil {
@@ -24,7 +24,7 @@ func (f *following) followLeases(ctx context.Context) error {
 }
 
 func (f *following) matchLeases(ctx context.Context) error {
-	// What was known before the source is asked, and is not there, has ended.
+	// A lease has ended if it was known before the source's list was read, and is not in that list.
 	f.mu.Lock()
 	ended := maps.Clone(f.mu.leases)
 	f.mu.Unlock()
@@ -70,7 +70,7 @@ func (f *following) matchLeases(ctx context.Context) error {
 	return f.forget()
 }
 
-// forget ends the leases whose keys the standby has deleted.
+// forget removes the ended leases from the standby, once it has deleted their keys.
 func (f *following) forget() error {
 	reached := f.pipe.reached()
 	m := &kvdpb.StandbyWrite{}
@@ -145,7 +145,7 @@ func (c *Replicator) writeLeases(ctx context.Context, changes []*kvdpb.StandbyLe
 	return p.close()
 }
 
-// leasesThere lists the leases that the standby has.
+// leasesThere returns the IDs of the standby's leases.
 func (c *Replicator) leasesThere(ctx context.Context) (ids []int64, err error) {
 	resp, err := etcdserverpb.NewLeaseClient(c.cfg.Standby.ActiveConnection()).LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
 	for _, l := range resp.GetLeases() {

@@ -19,7 +19,7 @@ import (
 // partLeases is how many leases go into one message.
 const partLeases = 4096
 
-// pipe is one call of the standby's Write. One goroutine at a time sends.
+// pipe is a Write stream to the standby. It is safe for concurrent use.
 type pipe struct {
 	session uint64
 	stream  grpc.BidiStreamingClient[kvdpb.StandbyWrite, kvdpb.StandbyStatus]
@@ -37,7 +37,7 @@ type pipe struct {
 	}
 }
 
-// pipe begins to write behind what the standby has reached.
+// pipe begins a new session, and opens a stream that continues after the standby's revision.
 func (c *Replicator) pipe(ctx context.Context) (*pipe, error) {
 	now, err := c.enter(ctx, true)
 	if err != nil {
@@ -89,9 +89,9 @@ func (p *pipe) reached() int64 {
 	return p.mu.reached
 }
 
-// send passes a write on, and waits while the standby is busy. The standby limits the size of
-// messages, so the leases and events of a large write go ahead in parts. It applies the events
-// when the last part completes them.
+// send sends a write, and blocks while the standby is busy. The standby limits the size of
+// messages, so the leases and events of a large write are sent in parts. The standby applies the
+// events when it has received the last part.
 func (p *pipe) send(m *kvdpb.StandbyWrite) error {
 	p.sending.Lock()
 	defer p.sending.Unlock()
@@ -139,7 +139,7 @@ func (p *pipe) end() error {
 	}
 }
 
-// close ends the call when all that was sent is written.
+// close ends the stream, and waits until the standby has applied all messages.
 func (p *pipe) close() error {
 	if err := p.stream.CloseSend(); err != nil {
 		return err

@@ -94,7 +94,7 @@ func (c *Replicator) compareRecent(ctx context.Context, revision int64) error {
 	return &BesideError{fmt.Sprintf("the source has %d keys at revision %d, but the standby has %d", want, revision, got)}
 }
 
-// errEnough ends following early.
+// errEnough stops Follow once enough changes have been read.
 var errEnough = errors.New("enough")
 
 // compareOwnRecent compares the keys that the standby changed last before a revision.

@@ -22,28 +22,28 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Phase is what a Replicator does.
+// Phase is a phase of the replication.
 type Phase string
 
-// The phases, in their order.
+// The phases, in order.
 const (
-	// Saving: the source's snapshot is downloaded. Done and Total are bytes.
+	// Saving downloads the source's snapshot. Done and Total are bytes.
 	Saving Phase = "saving"
-	// Copying: the snapshot goes to the standby. Done and Total are revisions.
+	// Copying writes the snapshot to the standby. Done and Total are revisions.
 	Copying Phase = "copying"
-	// Following: what changes goes to the standby. Done is the revision that it has reached, Total
-	// the source's.
+	// Following replicates each new revision. Done is the standby's revision, and Total is the
+	// source's.
 	Following Phase = "following"
 	// Lagging replaces Following in the reports to a standby that has not been current for a while.
 	Lagging Phase = "lagging"
 )
 
-// Progress reports how far a Replicator is.
+// Progress is the progress of a Replicator.
 type Progress struct {
 	Phase Phase
 	Done  int64
 	Total int64
-	// Elapsed is for how long the phase has lasted.
+	// Elapsed is the time since the phase began.
 	Elapsed time.Duration
 }
 
@@ -57,14 +57,14 @@ func (p Progress) Left() time.Duration {
 
 // Config configures a Replicator.
 type Config struct {
-	// Source is all keys of the source.
+	// Source reads the source cluster. It must cover all keys.
 	Source *source.Source
 	// Name is the source's display name, which the standby shows to clients.
 	Name string
-	// Standby is a client of the cluster that becomes the standby, or is one. Its user needs the
-	// role root there as soon as the source's users are.
+	// Standby is a client of the destination. Its user needs the root role among the source's
+	// users, because they replace the destination's.
 	Standby *clientv3.Client
-	// Dir is where the snapshot lies for a while; the directory for temporary files if it is empty.
+	// Dir holds temporary snapshots. The default is the system's temporary directory.
 	Dir string
 	// Place describes where the replicator runs, for the standby's status.
 	Place string
@@ -74,7 +74,7 @@ type Config struct {
 	OnTrouble func(error)
 }
 
-// Replicator feeds one standby.
+// Replicator replicates the source to one standby.
 type Replicator struct {
 	cfg Config
 	// standby reads the standby.
@@ -103,7 +103,7 @@ type Replicator struct {
 	}
 }
 
-// feeding is the number of the replicator's session, 0 before it has one.
+// feeding returns the number of the replicator's session, or 0 if it has none yet.
 func (c *Replicator) feeding() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,7 +135,7 @@ func New(cfg Config) (*Replicator, error) {
 	return &Replicator{cfg: cfg, standby: standby, number: rand.Uint64()}, nil
 }
 
-// ErrTakenOver means that another Replicator feeds the standby by now.
+// ErrTakenOver means that another process has taken over the standby, or has opened it.
 var ErrTakenOver = errors.New("another process has taken over replication to the standby, or the cutover is complete")
 
 const (
@@ -306,13 +306,13 @@ func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) 
 	return retry.Sleep(ctx, delay)
 }
 
-// snapshot downloads the source's snapshot. remove is called when it is not needed any more.
+// snapshot downloads the source's snapshot. The caller must call remove to delete it.
 func (c *Replicator) snapshot(ctx context.Context) (path string, remove func(), err error) {
 	dir, err := os.MkdirTemp(c.cfg.Dir, "standby-copy-*")
 	if err != nil {
 		return "", nil, fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
 	}
-	remove = func() { _ = os.RemoveAll(dir) } // what stays is in the directory for temporary files
+	remove = func() { _ = os.RemoveAll(dir) } // a leftover temporary file is harmless
 	path = filepath.Join(dir, "snapshot")
 	err = c.cfg.Source.Save(ctx, path, func(done, total int64) { c.tell(Saving, done, total) })
 	if err != nil {

@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// near is how many revisions the standby may lack when the source's writes are stopped.
+	// near is how many revisions the standby may lag behind when the source is fenced.
 	near         = 2000
 	pollInterval = 50 * time.Millisecond
 )
 
-// ErrNotSwitched means that the standby did not take the source's place, which takes writes again.
+// ErrNotSwitched means that the cutover was aborted and the source accepts writes again.
 var ErrNotSwitched = errors.New("the cutover was aborted, and the source takes writes again")
 
 // ErrClosed means that neither cluster accepts writes: the source is fenced and the standby is not
 // open. Abort lifts the fence, and another Switch resumes the cutover.
 var ErrClosed = errors.New("the source's writes are stopped, and the standby does not accept writes yet")
 
-// Step is what a switch does.
+// Step is a step of the cutover.
 type Step string
 
-// The steps, in their order. Clients notice what follows Stopping.
+// The steps, in order. Clients cannot write from Stopping on.
 const (
 	Approaching Step = "approaching"
 	Comparing   Step = "comparing"
@@ -44,10 +44,9 @@ const (
 type Turn struct {
 	// Client is connected to the source.
 	Client *clientv3.Client
-	// MaxPause is how long writes may be stopped at most. Where the source is kvd the time that its
-	// requests take to end comes on top (fence.Settling).
+	// MaxPause limits how long writes are blocked. For a kvd source, fence.Settling is added.
 	MaxPause time.Duration
-	// Uncompared leaves out the comparison of all keys, of which clients notice nothing.
+	// Uncompared skips the comparison of all keys before the pause.
 	Uncompared bool
 	// OnStep is called when a step begins, and OnCompared with the comparison's progress. Both may
 	// be nil.
@@ -65,7 +64,7 @@ func (t *Turn) step(s Step) {
 
 // Turned is the result of a cutover.
 type Turned struct {
-	// Revision is its last one.
+	// Revision is the source's last revision.
 	Revision int64
 	// Pause is how long writes were blocked.
 	Pause time.Duration
@@ -77,10 +76,10 @@ type Turned struct {
 //
 //  1. The replicator takes over the standby and waits until it has nearly caught up. All keys of
 //     both sides are compared.
-//  2. The source's writes are stopped (package fence). From here on there is a pause for clients.
-//  3. What was written last, and what became of leases and users, is brought over. Both sides are
-//     compared by the number of their keys, and what the last revisions did key by key.
-//  4. The standby is opened: the point of no return.
+//  2. The source is fenced (package fence). From here on, clients cannot write.
+//  3. The last writes and the changes to leases and users are copied. The number of keys and the
+//     recently changed keys are compared.
+//  4. The standby is opened. This cannot be undone.
 //
 // If anything fails before that, the source accepts writes again. Afterward it never does, so no
 // client keeps writing there unnoticed. An interrupted Switch resumes when it is called again.

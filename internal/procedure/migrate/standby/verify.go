@@ -19,10 +19,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Difference is a key that is not the same on both sides.
+// Difference is a key that differs between the source and the standby.
 type Difference struct {
 	Key []byte
-	// Source and Standby are what each has; nil for nothing.
+	// Source and Standby are the key in each cluster, or nil if it does not exist there.
 	Source, Standby *mvccpb.KeyValue
 }
 
@@ -77,17 +77,17 @@ func record(ctx context.Context, standby *clientv3.Client, done Compared, differ
 	return err
 }
 
-// Compared is what was found to be the same.
+// Compared describes the keys that a comparison has found to be equal.
 type Compared struct {
-	// Keys were compared, of about Total.
+	// Keys is the number of keys compared so far, and Total estimates the number of all keys.
 	Keys, Total int64
-	// First and Last are the revisions at which they were.
+	// First and Last are the revisions at which the first and the last page were compared.
 	First, Last int64
 }
 
 const (
-	// besideTries is how often leases, users and roles are looked at before they count as
-	// different: they have no revision, and a change takes a while to arrive.
+	// besideTries is how often leases, users and roles are compared before they count as different.
+	// They have no revision, and their changes replicate with a delay.
 	besideTries = 10
 	besidePause = 2 * time.Second
 	// staleTries is how often a range is read again because history was compacted meanwhile.
@@ -129,16 +129,16 @@ func Compare(ctx context.Context, from, standby *source.Source, share float64, t
 	}
 }
 
-// span is a range that is the same on both sides.
+// span is a key range that is equal in both clusters.
 type span struct {
 	keys     int
 	revision int64
-	// last is its last key, more reports whether others follow.
+	// more reports whether keys follow the range. If so, last is its last key.
 	last []byte
 	more bool
 }
 
-// compareSpan compares the next page behind a key.
+// compareSpan compares the next page after a key.
 func compareSpan(ctx context.Context, from, standby *source.Source, after []byte) (*span, error) {
 	for try := 1; ; try++ {
 		s, err := spanOnce(ctx, from, standby, after)
@@ -146,7 +146,7 @@ func compareSpan(ctx context.Context, from, standby *source.Source, after []byte
 		if !errors.As(err, &compacted) || try == staleTries {
 			return s, err
 		}
-		// The standby moves on.
+		// Wait for the standby to reach a revision that is not compacted.
 		if err := retry.Sleep(ctx, pollInterval); err != nil {
 			return nil, err
 		}
@@ -169,7 +169,7 @@ func spanOnce(ctx context.Context, from, standby *source.Source, after []byte) (
 	if more {
 		s.last = want[len(want)-1].Key
 	}
-	// Behind the last key of the source there may be others here.
+	// On the last page s.last is nil, so that extra keys at the end of the standby are found too.
 	var got []*mvccpb.KeyValue
 	for at, rest := after, true; rest && len(got) <= len(want); {
 		var page []*mvccpb.KeyValue
@@ -183,7 +183,7 @@ func spanOnce(ctx context.Context, from, standby *source.Source, after []byte) (
 	return s, firstDifference(want, got)
 }
 
-// firstDifference compares keys that are in order.
+// firstDifference returns the first difference between two sorted lists of keys, or nil.
 func firstDifference(want, got []*mvccpb.KeyValue) error {
 	for i := range max(len(want), len(got)) {
 		var a, b *mvccpb.KeyValue
@@ -200,7 +200,8 @@ func firstDifference(want, got []*mvccpb.KeyValue) error {
 	return nil
 }
 
-// differ names the first key of two that are not the same.
+// differ describes the difference between two entries. If their keys differ, the smaller key is
+// missing on the other side.
 func differ(a, b *mvccpb.KeyValue) *Difference {
 	switch {
 	case b == nil || (a != nil && bytes.Compare(a.Key, b.Key) < 0):
@@ -239,7 +240,8 @@ func compareBeside(ctx context.Context, from, standby *source.Source) error {
 	}
 }
 
-// besideOnce says how users and roles differ, if they do, and which leases one side lacks.
+// besideOnce describes any difference in users and roles, and returns the leases that exist in only
+// one cluster.
 func besideOnce(ctx context.Context, from, standby *source.Source) (difference string, odd map[int64]bool, err error) {
 	odd = map[int64]bool{}
 	var users [2]source.AuthVersion

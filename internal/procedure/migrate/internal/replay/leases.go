@@ -28,17 +28,17 @@ const (
 	grants = 16
 )
 
-// Leases are those at the destination.
+// Leases mirrors the source's leases in the destination.
 type Leases struct {
 	from    *source.Source
 	to      *clientv3.Client
 	retrier *retry.Retrier
-	// ctx is that of the whole replay: as long as it lasts, leases are kept alive.
+	// ctx bounds the keep-alives of all leases.
 	ctx context.Context
 
 	mu struct {
 		sync.Mutex
-		// held are kept alive, by id, until their context is canceled.
+		// held maps each lease that is kept alive to the function that stops its keep-alives.
 		held map[int64]context.CancelFunc
 		// ended maps each lease that ended at the source to a revision by which its keys were
 		// deleted.
@@ -46,7 +46,7 @@ type Leases struct {
 	}
 }
 
-// NewLeases returns a keeper of leases, which keeps them alive until ctx ends. Nothing is held yet.
+// NewLeases returns an empty Leases, which keeps its leases alive until ctx ends.
 func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p *retry.Retrier) *Leases {
 	l := &Leases{from: from, to: to, retrier: p, ctx: ctx}
 	l.mu.held, l.mu.ended = map[int64]context.CancelFunc{}, map[int64]int64{}
@@ -91,7 +91,7 @@ func (l *Leases) Adopt(ids ...int64) error {
 	return nil
 }
 
-// hold grants leases, unless they are there, and keeps them alive.
+// hold grants the leases that the destination lacks, and keeps all of them alive.
 func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
 	calls, callCtx := errgroup.WithContext(ctx)
 	calls.SetLimit(grants)
@@ -113,7 +113,7 @@ func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
 	return calls.Wait()
 }
 
-// keep renews a lease until it is let go. The client does that for all of them over one stream.
+// keep renews a lease until Reached removes it. The client uses one stream for all keep-alives.
 func (l *Leases) keep(id int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,13 +128,13 @@ func (l *Leases) keep(id int64) error {
 	}
 	l.mu.held[id] = cancel
 	go func() {
-		for range answers { // it ends with the context, or with the lease
+		for range answers { // the channel closes when the context or the lease ends
 		}
 	}()
 	return nil
 }
 
-// Follow grants what is granted at the source, and notes what ends there, until ctx ends.
+// Follow copies the source's new leases and records its ended ones, until ctx ends.
 func (l *Leases) Follow(ctx context.Context) error {
 	for range tick.Every(ctx, pollInterval) {
 		if err := l.lookOnce(ctx); err != nil {
@@ -145,7 +145,7 @@ func (l *Leases) Follow(ctx context.Context) error {
 }
 
 func (l *Leases) lookOnce(ctx context.Context) error {
-	// What is held here before the list is read, and is not in it, has ended at the source.
+	// A lease has ended if it was held before the source's list was read, and is not in that list.
 	l.mu.Lock()
 	held := make(map[int64]bool, len(l.mu.held))
 	for id := range l.mu.held {
@@ -170,8 +170,7 @@ func (l *Leases) lookOnce(ctx context.Context) error {
 	if err := l.hold(ctx, living); err != nil || len(held) == 0 {
 		return err
 	}
-	// Whatever deleted the keys of those that ended is committed at or below the revision that is
-	// read here.
+	// The keys of the ended leases were deleted at or before this revision.
 	revision, err := l.from.Revision(ctx)
 	if err != nil {
 		return err
@@ -186,7 +185,8 @@ func (l *Leases) lookOnce(ctx context.Context) error {
 	return nil
 }
 
-// Reached ends the leases that no key can have any more once all up to a revision is written.
+// Reached revokes the ended leases whose keys were deleted by a revision. Call it when the
+// destination has all changes up to that revision.
 func (l *Leases) Reached(ctx context.Context, revision int64) error {
 	var over []int64
 	l.mu.Lock()

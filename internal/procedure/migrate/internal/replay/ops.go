@@ -24,22 +24,23 @@ func Ops(events []*mvccpb.Event, rename func([]byte) []byte) []*etcdserverpb.Req
 	return ops
 }
 
-// Put is a put as an operation of a transaction.
+// Put returns a transaction operation that puts a key.
 func Put(key, value []byte, lease int64) *etcdserverpb.RequestOp {
 	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{
 		RequestPut: &etcdserverpb.PutRequest{Key: key, Value: value, Lease: lease},
 	}}
 }
 
-// Delete is the deletion of one key as an operation of a transaction.
+// Delete returns a transaction operation that deletes one key.
 func Delete(key []byte) *etcdserverpb.RequestOp {
 	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestDeleteRange{
 		RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key},
 	}}
 }
 
-// Nest makes one list of at most width operations that does the same in the same order. A server
-// that takes budget operations in a transaction takes it, if width is not larger.
+// Nest groups operations into nested transactions with the same effect and order. The result has at
+// most width operations, and is valid on a server whose --max-txn-ops is budget. width must not
+// exceed budget.
 func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.RequestOp, error) {
 	if len(ops) <= width {
 		return ops, nil
@@ -63,13 +64,13 @@ func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.Req
 	return nil, fmt.Errorf("%d operations do not fit into one transaction: the server allows %d", len(ops), budget)
 }
 
-// nest spreads operations over at most width transactions, each of them over at most each, and so
-// on.
+// nest builds a tree of transactions whose root has at most width children, and whose other nodes
+// have at most each.
 func nest(ops []*etcdserverpb.RequestOp, width, each int) []*etcdserverpb.RequestOp {
 	if len(ops) <= width {
 		return ops
 	}
-	// The parts are as large as full ones of the levels below, so that no level is too many.
+	// Fill the subtrees completely, so that the tree is no deeper than necessary.
 	size := each
 	for size*width < len(ops) {
 		size *= each

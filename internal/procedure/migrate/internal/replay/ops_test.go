@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// accepts is the rule by which etcd limits transactions.
+// accepts reports whether etcd's limit on transaction operations allows ops.
 func accepts(ops []*etcdserverpb.RequestOp, budget int) bool {
 	if len(ops) > budget {
 		return false

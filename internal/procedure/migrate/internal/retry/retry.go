@@ -31,8 +31,8 @@ type Retrier struct {
 	Logger    *zap.Logger
 }
 
-// Do tries until it succeeds, fails permanently, or ctx ends. what says what is tried, such as
-// "reading keys".
+// Do calls try until it succeeds, fails permanently, or ctx ends. what describes the request in
+// errors, such as "reading keys".
 func (p *Retrier) Do(ctx context.Context, what string, try func(context.Context) error) error {
 	for delay := Shortest; ; delay = min(2*delay, Longest) {
 		attempt, cancel := context.WithTimeout(ctx, Attempt)
@@ -77,7 +77,7 @@ func Permanent(err error) bool {
 		return true
 	}
 	if Is(err, rpctypes.ErrGRPCAuthOldRevision) || Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
-		return false // the client gets another token
+		return false // the client logs in again
 	}
 	switch CodeOf(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
@@ -87,8 +87,8 @@ func Permanent(err error) bool {
 	return false
 }
 
-// Is reports whether an error is one that etcd names, as it comes over the wire or as the client
-// returns it.
+// Is reports whether err is the named etcd error, either as a gRPC status or as clientv3 converts
+// it.
 func Is(err, named error) bool {
 	if err == nil {
 		return false
@@ -100,7 +100,7 @@ func Is(err, named error) bool {
 	return status.Convert(err).Message() == text
 }
 
-// CodeOf is the gRPC code of an error, also where the client has made an error of its own of it.
+// CodeOf returns the gRPC code of an error, even if clientv3 has converted it to an EtcdError.
 func CodeOf(err error) codes.Code {
 	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return known.Code()

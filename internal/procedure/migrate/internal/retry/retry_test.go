@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestForGood(t *testing.T) {
+func TestPermanentErrors(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want bool
@@ -37,7 +37,7 @@ func TestForGood(t *testing.T) {
 	require.False(t, Is(nil, rpctypes.ErrGRPCCompacted))
 }
 
-func TestDo(t *testing.T) {
+func TestDoRetriesTemporaryErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told []error
 		p := &Retrier{OnTrouble: func(err error) { told = append(told, err) }}
