@@ -167,7 +167,7 @@ func (x *migration) checkMigrated() {
 	from, to := x.anyClient(x.rng), x.dest.anyClient(x.rng)
 	x.checkWritesSurvive(to, origin.Revision)
 	x.until(recoveryTimeout, "the clusters were equal at the cutover", func(ctx context.Context) error {
-		want, errFrom := from.Get(ctx, "", clientv3.WithPrefix())
+		want, errFrom := from.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(origin.Revision))
 		got, errTo := to.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(origin.Revision))
 		wantRoles, errFromRoles := from.RoleList(ctx)
 		gotRoles, errToRoles := to.RoleList(ctx)
@@ -175,7 +175,7 @@ func (x *migration) checkMigrated() {
 			return err
 		}
 		if !slices.EqualFunc(want.Kvs, got.Kvs, func(a, b *mvccpb.KeyValue) bool { return proto.Equal(a, b) }) {
-			x.Fail("the keys differ: the source has %v, and the destination had %v at revision %d", want.Kvs, got.Kvs, origin.Revision)
+			x.Fail("the keys differ: the source had %v, and the destination had %v at revision %d", want.Kvs, got.Kvs, origin.Revision)
 		}
 		if !slices.Equal(wantRoles.Roles, gotRoles.Roles) {
 			x.Fail("the roles differ: the source has %v, and the destination %v", wantRoles.Roles, gotRoles.Roles)

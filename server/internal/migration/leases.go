@@ -1,11 +1,13 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -22,6 +24,9 @@ const renewalTimeout = 3 * time.Second
 // alarmsMaxAge is how long this member trusts its knowledge that there is no fence. A migration
 // waits 8 seconds between the fence and the cutover alarm.
 const alarmsMaxAge = 6 * time.Second
+
+// barrierTimeout limits how long a request waits for this member to catch up.
+const barrierTimeout = 10 * time.Second
 
 // Alarms is the part of the placement node that Leases needs.
 type Alarms interface {
@@ -40,6 +45,31 @@ type Leases struct {
 	Placement Alarms
 	// confirmed is when the last successful barrier began, or 0.
 	confirmed atomic.Int64
+}
+
+// Grant implements api.Leases.
+func (l *Leases) Grant(ctx context.Context, id, ttl int64) (lease.Info, error) {
+	if err := l.checkFence(ctx); err != nil {
+		return lease.Info{}, err
+	}
+	return l.Manager.Grant(ctx, id, ttl)
+}
+
+// Revoke implements api.Leases.
+func (l *Leases) Revoke(ctx context.Context, id int64) (revision int64, err error) {
+	if err := l.checkFence(ctx); err != nil {
+		return 0, err
+	}
+	return l.Manager.Revoke(ctx, id)
+}
+
+// checkFence fails under a fence, even one that this member has missed. The sequencer cannot reject
+// grants and revocations, because they need no revision.
+func (l *Leases) checkFence(ctx context.Context) error {
+	if err := l.refreshAlarms(ctx); err != nil || !l.active(alarmid.Fence) {
+		return err
+	}
+	return rpctypes.ErrGRPCCorrupt
 }
 
 // KeepAlive implements api.Leases.
@@ -76,8 +106,10 @@ func (l *Leases) refreshAlarms(ctx context.Context) error {
 		return nil
 	}
 	began := monotime.Now()
-	if err := l.Placement.Barrier(ctx); err != nil {
-		return status.Errorf(codes.Unavailable, "kvd: cannot renew the lease: this member is behind the cluster: %v", err)
+	wait, cancel := context.WithTimeout(ctx, barrierTimeout)
+	defer cancel()
+	if err := l.Placement.Barrier(wait); err != nil {
+		return cmp.Or(status.FromContextError(ctx.Err()).Err(), rpctypes.ErrGRPCTimeout)
 	}
 	l.confirmed.Store(began)
 	return nil

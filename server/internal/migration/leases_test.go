@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -51,4 +52,14 @@ func TestLaggingMemberLearnsOfCutoverBeforeRenewing(t *testing.T) {
 		require.NoError(t, l.refreshAlarms(t.Context()))
 		require.True(t, l.active(alarmid.Cutover))
 	})
+}
+
+func TestLaggingMemberRejectsLeaseChangesUnderFence(t *testing.T) {
+	fenced := func() *Leases {
+		return &Leases{Placement: &laggingAlarms{committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}}
+	}
+	_, err := fenced().Grant(t.Context(), 1, 10)
+	require.ErrorIs(t, err, rpctypes.ErrGRPCCorrupt)
+	_, err = fenced().Revoke(t.Context(), 1)
+	require.ErrorIs(t, err, rpctypes.ErrGRPCCorrupt)
 }
