@@ -119,7 +119,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	require.ErrorAs(t, back.Run(bounded, back.Config{From: src, To: copied}), &diverged)
 }
 
-// TestRollbackReplicationAfterCompaction resumes from the history that kvd retains, until that is discarded too.
+// Replication resumes from the history that kvd retains, until that is discarded too.
 func TestRollbackReplicationAfterCompaction(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
