@@ -14,7 +14,7 @@ import (
 // sooner.
 const Settling = 8 * time.Second
 
-// Hold is Raise for any source. Where that is kvd it takes longer by Settling.
+// Hold is like Raise, but also accepts a kvd source, for which it waits for Settling.
 func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	held, err := Raise(ctx, client)
 	if !errors.Is(err, ErrKvd) {
@@ -26,6 +26,10 @@ func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	}
 	if !pause.For(ctx, Settling) {
 		return nil, context.Cause(ctx)
+	}
+	// An earlier test could reach a member that has not applied the alarm yet.
+	if err := f.prove(ctx); err != nil {
+		return nil, err
 	}
 	return f.last(ctx)
 }
