@@ -166,7 +166,8 @@ func (x *migration) changeSource() {
 
 // cutOver runs migrate switch once, and reports whether the command succeeded.
 func (x *migration) cutOver(interrupt bool) bool {
-	if x.rng.IntN(2) == 0 {
+	// The fence does not block changes to roles, and those after the cutover are not migrated.
+	if x.rng.IntN(2) == 0 && standby.Replaced(x.standbyStatus()) == nil {
 		x.changeSource()
 	}
 	aim := pick(x.rng, []struct {
