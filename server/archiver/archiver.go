@@ -190,6 +190,8 @@ func (a *Archiver) run(ctx context.Context) {
 	for {
 		where := a.destination()
 		a.look()
+		// The start of the host cluster's backup does not wake a tenant's watchState.
+		a.observeConfig()
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
 			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().Standby() == nil {

@@ -26,6 +26,8 @@ type configJournal struct {
 	mu      sync.Mutex
 	entries []configEntry
 	number  int64
+	// paused is set while the cluster has no backup, and changes are not recorded.
+	paused bool
 }
 
 type configEntry struct {
@@ -72,10 +74,19 @@ func hasOtherTenant(config, before, after *kvdpb.ArchiveConfig) bool {
 	return slices.ContainsFunc(config.GetTenants(), func(t *kvdpb.ArchiveTenant) bool { return !known[key{t.Name, t.ClusterId}] })
 }
 
-func (j *configJournal) reset() {
+// observeConfig records the current configuration if the cluster has a backup.
+func (a *Archiver) observeConfig() {
+	j := &a.configs
 	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.entries = nil
+	active := a.destination().target != ""
+	if active && j.paused {
+		j.entries = nil // not earlier, because the last file of a stopped backup needs them
+	}
+	j.paused = !active
+	j.mu.Unlock()
+	if active {
+		j.observe(a.cfg.Configuration)
+	}
 }
 
 // after returns the entries that follow number told. If that is 0, it starts with the entry that

@@ -208,3 +208,35 @@ func TestRestoreWithoutALostStateFile(t *testing.T) {
 		require.EqualValues(t, 5, done.Versions)
 	})
 }
+
+// A tenant's archiver is not notified when the host cluster's backup starts.
+func TestRestartedBackupRecordsChangesMadeWhileItWasStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		var config atomic.Pointer[kvdpb.ArchiveConfig]
+		config.Store(withTenants("before"))
+		cfg := f.config(&storetest.Memory{})
+		cfg.Configuration, cfg.Changed = config.Load, func() <-chan struct{} { return nil }
+		var target atomic.Pointer[string]
+		target.Store(new("file:///backup"))
+		view := cfg.View
+		cfg.View = func() *clusterstate.View {
+			v := view()
+			v.Settings.BackupTarget = target.Load()
+			return v
+		}
+		runWith(t, cfg, func(a *Archiver) {
+			time.Sleep(time.Minute)
+			target.Store(new(""))
+			time.Sleep(time.Minute)
+			config.Store(withTenants("while stopped"))
+			f.write(1)
+			target.Store(new("file:///backup"))
+			time.Sleep(2 * time.Second)
+			entries := a.configs.after(0, time.Now())
+			require.Len(t, entries, 1)
+			require.Same(t, config.Load(), entries[0].config)
+			require.True(t, entries[0].first, "the time of the change is unknown")
+		})
+	})
+}

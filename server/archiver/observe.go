@@ -76,7 +76,7 @@ type authEntry struct {
 
 // watchState follows the cluster state until ctx ends.
 func (a *Archiver) watchState(ctx context.Context) {
-	for paused := false; ; {
+	for {
 		var changed <-chan struct{}
 		var tick <-chan time.Time
 		if a.cfg.Changed != nil {
@@ -85,13 +85,7 @@ func (a *Archiver) watchState(ctx context.Context) {
 			tick = time.After(a.pace.look)
 		}
 		a.observeStandby(ctx)
-		active := a.destination().target != ""
-		if active && paused {
-			a.configs.reset() // not earlier, because the last file of a stopped backup needs it
-		}
-		if paused = !active; active {
-			a.configs.observe(a.cfg.Configuration)
-		}
+		a.observeConfig()
 		a.observeAuth(ctx)
 		select {
 		case <-changed:
