@@ -23,7 +23,7 @@ func TestGuides(t *testing.T) {
 	programs := install(t)
 	for name, guides := range map[string]func(*testing.T, string){
 		"bootstrap": bootstrapGuides, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
-		"backup": backupGuides, "tenant backup": tenantBackupGuide,
+		"backup": backupGuides, "tenants": tenantGuides, "tenant backup": tenantBackupGuide,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
