@@ -189,7 +189,7 @@ func migrationGuides(t *testing.T, programs string) {
 	target, sh := runningCluster(t, programs, 1)
 	from, to, proxy := source.Members[0].Address, target.Members[0].Address, loopback.Address(t)
 	addresses := []string{"10.0.0.1:2379", from, "10.0.1.1:2379", to}
-	old.run(t, "kvctl put /app/hello world")
+	old.run(t, "kvctl put /app/hello world && kvctl lease grant 3600") // the rollback has to renew the lease
 
 	follow(t, "migration.md", sh, addresses, func(t *testing.T, g *guide) {
 		g.run("migrate check")

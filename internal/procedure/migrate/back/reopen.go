@@ -41,6 +41,9 @@ func (c *replicator) reopen(ctx context.Context) error {
 	if !stands {
 		return nil
 	}
+	if err := fence.AllowRenewals(ctx, c.To); err != nil {
+		return err
+	}
 	for _, id := range ids {
 		err := c.retrier.Do(ctx, "renewing a lease", func(ctx context.Context) error {
 			_, err := c.To.KeepAliveOnce(ctx, clientv3.LeaseID(id))

@@ -89,11 +89,10 @@ func (f *fence) last(ctx context.Context) (held *Held, err error) {
 
 // Lift unblocks writes and lease renewals. It does nothing if there is no fence.
 func Lift(ctx context.Context, client *clientv3.Client) error {
-	f := fence{client: client}
-	if err := f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Cutover); err != nil {
+	if err := AllowRenewals(ctx, client); err != nil {
 		return err
 	}
-	return f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Fence)
+	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Fence)
 }
 
 // Stands reports whether a fence is active, no matter which process raised it.

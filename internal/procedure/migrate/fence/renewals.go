@@ -26,6 +26,11 @@ func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, er
 	return can, err
 }
 
+// AllowRenewals reverses StopRenewals, and leaves the fence active.
+func AllowRenewals(ctx context.Context, client *clientv3.Client) error {
+	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Cutover)
+}
+
 // StopRenewals makes a fenced kvd cluster reject keep-alives until Lift, as well as writes through
 // a member that has missed the fence. It fails if the cluster is no longer at the given revision.
 // Call it right before another cluster takes over, so that leases survive the rest of the pause.
