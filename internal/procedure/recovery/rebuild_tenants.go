@@ -191,7 +191,7 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 }
 
 // readTenant finds the point in time in a tenant's backup, and returns its configuration then. That
-// is nil if the backup ends with a base that an older release stored before its first log file.
+// is nil if the backup lacks it, and the operator has accepted the loss.
 func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.ArchiveConfig, err error) {
 	if p.from == nil {
 		return nil, errNotIncluded
@@ -206,7 +206,10 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	if config, err = archive.ReadConfig(ctx, p.wanted); config.GetUncertain() {
 		p.warn(uncertainConfig)
 	}
-	if errors.Is(err, archive.ErrNoConfig) {
+	if files, ok := p.from.Store.(view); ok && errors.Is(err, archive.ErrNoConfig) {
+		if err := files.LostState(err); err != nil {
+			return nil, err
+		}
 		p.warn("the backup has no record of its settings, rate limits and own backup, so they are not restored; check them")
 		return nil, nil
 	}

@@ -98,8 +98,10 @@ func TestRebuildOfATenantThatHasOnlyABase(t *testing.T) {
 	require.NoError(t, f.Remove(t.Context(), "kvd-tenants/idle-0000000000000002/"+line.Prefix()+log.Name()))
 	w.clusters["idle"] = newCluster("idle")
 	w.clusters["idle"].settings["merge-small"] = "on"
+	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}), "its log files may have been lost")
+	f.lostState = func(error) error { return nil }
 	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}), w.said)
-	require.Regexp(t, `restored from revision 1.*Warning: the backup has no record of its settings`, w.said[0])
+	require.Regexp(t, `restored from revision 1.*Warning: the backup has no record of its settings`, w.said[1])
 	require.Equal(t, "CA of idle", string(w.clusters["idle"].record.ClientCa))
 	require.Equal(t, map[string]string{"merge-small": "on"}, w.clusters["idle"].settings)
 }
