@@ -32,6 +32,8 @@ const (
 	closeTimeout = 5 * time.Second
 	// flushTimeout bounds Flush.
 	flushTimeout = 3 * time.Second
+	// requestedFlushTimeout bounds a flush that an operator's command waits for.
+	requestedFlushTimeout = 12 * time.Second
 )
 
 // pace holds the periods of an archiver's loops. Tests that cover weeks of virtual time use longer
@@ -195,7 +197,7 @@ func (a *Archiver) run(ctx context.Context) {
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
 			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().Standby() == nil {
-				a.flush(ctx) // never with keys that the operator has replaced
+				a.flush(ctx, flushTimeout) // never with keys that the operator has replaced
 			}
 			a.end(ctx, job) // the next job starts only after this one has ended
 		}
@@ -255,16 +257,16 @@ type flushRequest struct {
 
 // Flush stores everything that has happened so far, if this member writes the backup and the
 // storage is working. It gives up after a few seconds.
-func (a *Archiver) Flush(ctx context.Context) { a.each(func(a *Archiver) { a.flush(ctx) }) }
+func (a *Archiver) Flush(ctx context.Context) { a.each(func(a *Archiver) { a.flush(ctx, flushTimeout) }) }
 
-func (a *Archiver) flush(ctx context.Context) (stored bool) {
+func (a *Archiver) flush(ctx context.Context, timeout time.Duration) (stored bool) {
 	a.mu.Lock()
 	j, failing := a.mu.job, a.mu.err != nil
 	a.mu.Unlock()
 	if j == nil || failing {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	j.leases.observe(ctx, a)
 	current, err := a.cfg.Current(ctx)

@@ -46,7 +46,11 @@ func (a *Archiver) answer(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 		a.update(func(p *progress) { p.baseRequests, p.base.last = p.baseRequests+1, nil })
 		notify.Wake(j.baseNews)
 	}
-	flushed := (req.GetFlush() || req.GetFlushRevision() > stored) && a.flush(ctx)
+	timeout := flushTimeout
+	if req.GetFlush() {
+		timeout = requestedFlushTimeout
+	}
+	flushed := (req.GetFlush() || req.GetFlushRevision() > stored) && a.flush(ctx, timeout)
 	report := cmp.Or(a.describe(), &kvdpb.ArchiverReport{})
 	report.Understood, report.Flushed = req.GetFlush() || req.GetSnapshot(), flushed
 	return report

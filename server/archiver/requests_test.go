@@ -1,7 +1,9 @@
 package archiver
 
 import (
+	"context"
 	"errors"
+	"io"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -10,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -63,5 +66,24 @@ func TestLeaseWithoutKeys(t *testing.T) {
 		m.change(func(s *state) { s.leases[2] = 60 })
 		time.Sleep(settled)
 		require.Contains(t, warnings(m.now().since.Add(2*time.Second)), "leases were granted or ended at an unknown time")
+	})
+}
+
+// slowUploads takes longer for each file than a shutdown would wait.
+type slowUploads struct{ *storetest.Memory }
+
+func (s slowUploads) Put(ctx context.Context, name string, content io.Reader, size int64) error {
+	time.Sleep(flushTimeout + time.Second)
+	return s.Memory.Put(ctx, name, content, size)
+}
+
+func TestRequestedFlushWaitsForSlowUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		runWith(t, f.config(slowUploads{&storetest.Memory{}}), func(a *Archiver) {
+			time.Sleep(time.Minute)
+			f.write(1)
+			require.True(t, a.answer(t.Context(), &kvdpb.ArchiverReportRequest{Flush: true}).Flushed)
+		})
 	})
 }

@@ -28,7 +28,7 @@ const (
 	// snapshotGrace is how long Snapshot tolerates a writer's error. A writer reports a past error
 	// until it has stored a file.
 	snapshotGrace = 15 * time.Second
-	// recordTimeout is how long a tenant waits for the host cluster's backup.
+	// recordTimeout is how long Snapshot waits for its own log, and then for the host cluster's.
 	recordTimeout = time.Minute
 )
 
@@ -178,7 +178,7 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 			return stored
 		})
 		if err == nil {
-			_, err = a.flush(ctx, backup.Included, snapshotGrace)
+			err = a.storeLog(ctx, backup.Included)
 		}
 		if err == nil && backup.Included {
 			err = a.storeRecord(ctx)
@@ -189,6 +189,17 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 		resp.Revision = r.BaseRevision
 	}
 	return resp, nil
+}
+
+// storeLog has the log stored up to the present, after a new base.
+func (a admin) storeLog(ctx context.Context, included bool) error {
+	limited, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	_, err := a.flush(limited, included, snapshotGrace)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return refused("the snapshot is stored, but the newest settings were not confirmed within %v: run `kvctl backup status`", recordTimeout)
+	}
+	return err
 }
 
 // storeRecord has the host cluster's backup store the tenant's port, client CA and limits.
