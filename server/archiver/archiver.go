@@ -257,7 +257,9 @@ type flushRequest struct {
 
 // Flush stores everything that has happened so far, if this member writes the backup and the
 // storage is working. It gives up after a few seconds.
-func (a *Archiver) Flush(ctx context.Context) { a.each(func(a *Archiver) { a.flush(ctx, flushTimeout) }) }
+func (a *Archiver) Flush(ctx context.Context) {
+	a.each(func(a *Archiver) { a.flush(ctx, flushTimeout) })
+}
 
 func (a *Archiver) flush(ctx context.Context, timeout time.Duration) (stored bool) {
 	a.mu.Lock()

@@ -92,7 +92,7 @@ func (w *writer) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	portions := make(chan portion)
 	group.Go(func() error {
-		return w.a.cfg.Watch(ctx, w.from, func(events []*mvccpb.Event, upto int64) error {
+		return w.a.cfg.Watch(ctx, w.began+1, func(events []*mvccpb.Event, upto int64) error {
 			select {
 			case portions <- portion{events, upto}:
 				return nil
