@@ -281,7 +281,9 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		return err
 	}
 	var bill limit.Bill
+	sent := false
 	send := func(m *pb.RangeResponse) error {
+		sent = true
 		admission.ChargeResponse(bill, m)
 		if m.Header != nil {
 			s.fill(m.Header, m.Header.Revision)
@@ -292,15 +294,15 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		if bill, err = s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 			return err
 		}
-		return s.router.RangeStream(ctx, req, send)
+		err = s.router.RangeStream(ctx, req, send)
+		return admission.StreamError(err, sent)
 	}
 	off := s.admit.AuthOff()
 	var err error
 	if off {
 		err = do(stream.Context())
 	}
-	// The auth version is checked once, before anything is sent. The stream returns the state at
-	// that time.
+	// The owner may know that authentication was enabled before this member does.
 	if !off || (err != nil && auth.IsOld(err)) {
 		err = s.admit.RunKV(stream.Context(), req, do)
 	}

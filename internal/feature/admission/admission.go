@@ -4,6 +4,8 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/check"
@@ -81,6 +83,19 @@ func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.
 		}
 		return do(ctx)
 	})
+}
+
+// errStreamOutdated has a message that auth.IsOld does not match.
+var errStreamOutdated = status.Error(codes.Unavailable, "kvd: users or roles changed while the keys were being streamed: repeat the request")
+
+// StreamError converts the result of streaming keys within RunKV. sent says whether the client has
+// received any. RunKV repeats a request after users or roles have changed, which would then send
+// those keys twice.
+func StreamError(err error, sent bool) error {
+	if sent && auth.IsOld(err) {
+		return errStreamOutdated
+	}
+	return err
 }
 
 // CheckAlarms checks a request of the KV service, of the given size, with the guard. As in etcd,

@@ -80,12 +80,15 @@ func (s *server) Range(req *kvdpb.HistoryRangeRequest, stream grpc.ServerStreami
 		if err != nil {
 			return err
 		}
-		return s.store.PastRange(ctx, read, func(m *pb.RangeResponse) error {
+		sent := false
+		err = s.store.PastRange(ctx, read, func(m *pb.RangeResponse) error {
+			sent = true
 			admission.ChargeResponse(bill, m)
 			return stream.Send(&kvdpb.HistoryRangeResponse{
 				Revision: m.GetHeader().GetRevision(), Kvs: historyKeys(m.Kvs), More: m.More, Count: m.Count,
 			})
 		})
+		return admission.StreamError(err, sent)
 	})
 }
 
