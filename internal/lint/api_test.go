@@ -14,20 +14,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
-var apiExceptions = map[string]string{
-	"api/limit.Limiter.Admit":               "admission counts waits, which the released method Enter does not report",
-	"auth.Service.Isolated":                 "package api holds back data that is newer than the confirmed rules",
-	"multiraft.Host.ProposeAfter":           "a lease's keys must not be deleted without the entry that revokes it",
-	"multiraft.Logs.Retained":               "--force-new-cluster searches the log for partial transactions",
-	"multiraft/inside.Replica.BetweenSteps": "multiraft.Host.ProposeAfter calls it",
-	"multiraft/logstore.Store.HoldAck":      "the Raft message filters call it",
-	"placement/balance.Shard.CrossShard":    "package operations reports it to the balancer",
-	"server/archiver.Config.AwaitBase":      "the tenants of a host take turns with their base snapshots",
-	"server/config.Config.AuthBootstrap":    "package server reads every setting from a field of Config",
-	"server/config.Config.RootPasswordFile": "package server reads every setting from a field of Config",
-	"shard.Load.CrossShard":                 "package operations reports it to the balancer",
-	"watch.Hub.Staged":                      "replicas pass the parts of parallel commits to the hub",
-}
+var apiExceptions = map[string]string{}
 
 func TestNewAPIIsInternal(t *testing.T) {
 	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {

@@ -69,6 +69,9 @@ func _[_ any]() {
 // Limiter
 func _[_ any]() {
 	type _ = limit.Limiter
+	var _ interface {
+		Admit(context.Context, limit.Bill, int, time.Duration) (time.Time, error)
+	} = new(limit.Limiter)
 	var _ interface{ Begun() <-chan struct{} } = new(limit.Limiter)
 	var _ interface {
 		Enter(context.Context, limit.Bill, int, time.Duration) error

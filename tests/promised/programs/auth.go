@@ -178,6 +178,9 @@ func _[_ any]() {
 	var _ interface{ Close() } = new(auth.Service)
 	var _ interface{ Fresh() error } = new(auth.Service)
 	var _ interface {
+		Isolated() (bool, <-chan struct{})
+	} = new(auth.Service)
+	var _ interface {
 		KeysOf(context.Context) func(lease int64) ([][]byte, error)
 	} = new(auth.Service)
 	var _ interface {

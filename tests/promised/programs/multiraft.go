@@ -180,6 +180,9 @@ func _[_ any]() {
 		Propose(uint64, []byte) (multiraft.Proposal, error)
 	} = new(multiraft.Host)
 	var _ interface {
+		ProposeAfter(uint64, [][]byte, []byte) (multiraft.Proposal, error)
+	} = new(multiraft.Host)
+	var _ interface {
 		ReadIndex(context.Context, uint64) error
 	} = new(multiraft.Host)
 	var _ interface {
@@ -249,6 +252,9 @@ func _[_ any]() {
 	} = new(multiraft.Logs)
 	var _ interface {
 		Log(uint64, uint64) (*multiraft.Log, error)
+	} = new(multiraft.Logs)
+	var _ interface {
+		Retained(uint64, uint64, func(cmd []byte) error) error
 	} = new(multiraft.Logs)
 	var _ interface {
 		Survive([]multiraft.Survivor) error

@@ -77,6 +77,7 @@ func _[_ any]() {
 	var _ *atomic.Uint64 = &new(inside.Replica).Asleep
 	var _ = *new(inside.Replica) == *new(inside.Replica)
 	var _ interface{ Applying() } = new(inside.Replica)
+	var _ interface{ BetweenSteps(func()) } = new(inside.Replica)
 	var _ interface{ DropSoleVoterReads() } = new(inside.Replica)
 }
 

@@ -151,6 +151,9 @@ func _[_ any]() {
 		GetSnapshot(uint64, uint64) (raftpb.Snapshot, error)
 	} = new(logstore.Store)
 	var _ interface {
+		HoldAck(*raftpb.Message, func(raftpb.Message)) bool
+	} = new(logstore.Store)
+	var _ interface {
 		HoldAppend(*raftpb.Message) <-chan struct{}
 	} = new(logstore.Store)
 	var _ interface {

@@ -105,6 +105,7 @@ func _[_ any]() {
 	var _ *int64 = &new(balance.Shard).Bytes
 	var _ *float64 = &new(balance.Shard).Reads
 	var _ *float64 = &new(balance.Shard).Writes
+	var _ *float64 = &new(balance.Shard).CrossShard
 	var _ *[]byte = &new(balance.Shard).Middle
 	var _ *[]byte = &new(balance.Shard).Balanced
 }

@@ -178,6 +178,24 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.AddReplica)
 }
 
+// AdmissionCount
+func _[_ any]() {
+	type _ = kvdpb.AdmissionCount
+	var _ *string = &new(kvdpb.AdmissionCount).Reason
+	var _ *uint64 = &new(kvdpb.AdmissionCount).Waits
+	var _ *float64 = &new(kvdpb.AdmissionCount).WaitSeconds
+	var _ *uint64 = &new(kvdpb.AdmissionCount).Rejections
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.AdmissionCount)
+	var _ interface{ GetReason() string } = new(kvdpb.AdmissionCount)
+	var _ interface{ GetRejections() uint64 } = new(kvdpb.AdmissionCount)
+	var _ interface{ GetWaitSeconds() float64 } = new(kvdpb.AdmissionCount)
+	var _ interface{ GetWaits() uint64 } = new(kvdpb.AdmissionCount)
+	var _ interface{ ProtoMessage() } = new(kvdpb.AdmissionCount)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.AdmissionCount)
+	var _ interface{ Reset() } = new(kvdpb.AdmissionCount)
+	var _ interface{ String() string } = new(kvdpb.AdmissionCount)
+}
+
 // Alarm
 func _[_ any]() {
 	type _ = kvdpb.Alarm
@@ -368,11 +386,17 @@ func _[_ any]() {
 	var _ *map[string]string = &new(kvdpb.ArchiveConfig).Settings
 	var _ *[]*kvdpb.Limit = &new(kvdpb.ArchiveConfig).Limits
 	var _ *[]*kvdpb.ArchiveTenant = &new(kvdpb.ArchiveConfig).Tenants
+	var _ *[]uint32 = &new(kvdpb.ArchiveConfig).RetiredPorts
+	var _ *bool = &new(kvdpb.ArchiveConfig).First
+	var _ *bool = &new(kvdpb.ArchiveConfig).Uncertain
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetAtMs() int64 } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetFirst() bool } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetLimits() []*kvdpb.Limit } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetRetiredPorts() []uint32 } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetSettings() map[string]string } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetTenants() []*kvdpb.ArchiveTenant } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetUncertain() bool } = new(kvdpb.ArchiveConfig)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveConfig)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveConfig)
 	var _ interface{ Reset() } = new(kvdpb.ArchiveConfig)
@@ -572,12 +596,16 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.ArchiverReport).KeepDays
 	var _ *bool = &new(kvdpb.ArchiverReport).Included
 	var _ **kvdpb.ArchiverReport = &new(kvdpb.ArchiverReport).AlsoIncluded
+	var _ *bool = &new(kvdpb.ArchiverReport).Understood
+	var _ *bool = &new(kvdpb.ArchiverReport).Flushed
+	var _ *bool = &new(kvdpb.ArchiverReport).SnapshotPending
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetAlsoIncluded() *kvdpb.ArchiverReport } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetBaseRevision() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetBaseSeconds() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetBehindSeconds() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetError() string } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetFlushed() bool } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetGapFrom() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetGapTo() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetIncluded() bool } = new(kvdpb.ArchiverReport)
@@ -587,8 +615,10 @@ func _[_ any]() {
 	var _ interface{ GetOldestMs() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetProblem() string } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetSnapshotPending() bool } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetStoredMs() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetTarget() string } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetUnderstood() bool } = new(kvdpb.ArchiverReport)
 	var _ interface {
 		GetWindows() []*kvdpb.ArchiverWindow
 	} = new(kvdpb.ArchiverReport)
@@ -605,10 +635,18 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.ArchiverReportRequest).Included
 	var _ *int64 = &new(kvdpb.ArchiverReportRequest).FlushRevision
 	var _ *bool = &new(kvdpb.ArchiverReportRequest).LeasesChanged
+	var _ *bool = &new(kvdpb.ArchiverReportRequest).Flush
+	var _ *bool = &new(kvdpb.ArchiverReportRequest).Snapshot
+	var _ *string = &new(kvdpb.ArchiverReportRequest).CheckTarget
+	var _ *bool = &new(kvdpb.ArchiverReportRequest).CheckUndecided
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetCheckTarget() string } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetCheckUndecided() bool } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetFlush() bool } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ GetFlushRevision() int64 } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ GetIncluded() bool } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ GetLeasesChanged() bool } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetSnapshot() bool } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ Reset() } = new(kvdpb.ArchiverReportRequest)
@@ -966,6 +1004,76 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.AuthUser)
 }
 
+// BackupAdminClient
+func _[_ any]() {
+	type _ = kvdpb.BackupAdminClient
+	var _ interface {
+		Change(context.Context, *kvdpb.BackupChangeRequest, ...grpc.CallOption) (*kvdpb.BackupChangeResponse, error)
+		Flush(context.Context, *kvdpb.BackupFlushRequest, ...grpc.CallOption) (*kvdpb.BackupFlushResponse, error)
+		Snapshot(context.Context, *kvdpb.BackupSnapshotRequest, ...grpc.CallOption) (*kvdpb.BackupSnapshotResponse, error)
+	} = kvdpb.BackupAdminClient(nil)
+}
+
+// BackupAdminServer
+func _[_ any]() {
+	type _ = kvdpb.BackupAdminServer
+	var _ = kvdpb.BackupAdminServer.Change
+	var _ = kvdpb.BackupAdminServer.Flush
+	var _ = kvdpb.BackupAdminServer.Snapshot
+}
+
+// BackupAdmin_Change_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.BackupAdmin_Change_FullMethodName
+}
+
+// BackupAdmin_Flush_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.BackupAdmin_Flush_FullMethodName
+}
+
+// BackupAdmin_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.BackupAdmin_ServiceDesc
+}
+
+// BackupAdmin_Snapshot_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.BackupAdmin_Snapshot_FullMethodName
+}
+
+// BackupChangeRequest
+func _[_ any]() {
+	type _ = kvdpb.BackupChangeRequest
+	var _ *string = &new(kvdpb.BackupChangeRequest).Target
+	var _ **string = &new(kvdpb.BackupChangeRequest).EncryptTo
+	var _ **uint32 = &new(kvdpb.BackupChangeRequest).KeepDays
+	var _ **bool = &new(kvdpb.BackupChangeRequest).Tenants
+	var _ *bool = &new(kvdpb.BackupChangeRequest).SkipCheck
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ GetEncryptTo() string } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ GetKeepDays() uint32 } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ GetSkipCheck() bool } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ GetTarget() string } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ GetTenants() bool } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ Reset() } = new(kvdpb.BackupChangeRequest)
+	var _ interface{ String() string } = new(kvdpb.BackupChangeRequest)
+}
+
+// BackupChangeResponse
+func _[_ any]() {
+	type _ = kvdpb.BackupChangeResponse
+	var _ *[]string = &new(kvdpb.BackupChangeResponse).Warnings
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BackupChangeResponse)
+	var _ interface{ GetWarnings() []string } = new(kvdpb.BackupChangeResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BackupChangeResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BackupChangeResponse)
+	var _ interface{ Reset() } = new(kvdpb.BackupChangeResponse)
+	var _ interface{ String() string } = new(kvdpb.BackupChangeResponse)
+}
+
 // BackupClient
 func _[_ any]() {
 	type _ = kvdpb.BackupClient
@@ -974,10 +1082,56 @@ func _[_ any]() {
 	} = kvdpb.BackupClient(nil)
 }
 
+// BackupFlushRequest
+func _[_ any]() {
+	type _ = kvdpb.BackupFlushRequest
+	var _ *bool = &new(kvdpb.BackupFlushRequest).Included
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BackupFlushRequest)
+	var _ interface{ GetIncluded() bool } = new(kvdpb.BackupFlushRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BackupFlushRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BackupFlushRequest)
+	var _ interface{ Reset() } = new(kvdpb.BackupFlushRequest)
+	var _ interface{ String() string } = new(kvdpb.BackupFlushRequest)
+}
+
+// BackupFlushResponse
+func _[_ any]() {
+	type _ = kvdpb.BackupFlushResponse
+	var _ *int64 = &new(kvdpb.BackupFlushResponse).Revision
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BackupFlushResponse)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.BackupFlushResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BackupFlushResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BackupFlushResponse)
+	var _ interface{ Reset() } = new(kvdpb.BackupFlushResponse)
+	var _ interface{ String() string } = new(kvdpb.BackupFlushResponse)
+}
+
 // BackupServer
 func _[_ any]() {
 	type _ = kvdpb.BackupServer
 	var _ = kvdpb.BackupServer.Rows
+}
+
+// BackupSnapshotRequest
+func _[_ any]() {
+	type _ = kvdpb.BackupSnapshotRequest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BackupSnapshotRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BackupSnapshotRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BackupSnapshotRequest)
+	var _ interface{ Reset() } = new(kvdpb.BackupSnapshotRequest)
+	var _ interface{ String() string } = new(kvdpb.BackupSnapshotRequest)
+}
+
+// BackupSnapshotResponse
+func _[_ any]() {
+	type _ = kvdpb.BackupSnapshotResponse
+	var _ *int64 = &new(kvdpb.BackupSnapshotResponse).Revision
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BackupSnapshotResponse)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.BackupSnapshotResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BackupSnapshotResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BackupSnapshotResponse)
+	var _ interface{ Reset() } = new(kvdpb.BackupSnapshotResponse)
+	var _ interface{ String() string } = new(kvdpb.BackupSnapshotResponse)
 }
 
 // Backup_RowsClient
@@ -1157,7 +1311,9 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.CertificateLife).LeftSeconds
 	var _ *int64 = &new(kvdpb.CertificateLife).LifetimeSeconds
 	var _ *string = &new(kvdpb.CertificateLife).Error
+	var _ *bool = &new(kvdpb.CertificateLife).AcceptsClients
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CertificateLife)
+	var _ interface{ GetAcceptsClients() bool } = new(kvdpb.CertificateLife)
 	var _ interface{ GetError() string } = new(kvdpb.CertificateLife)
 	var _ interface{ GetLeftSeconds() int64 } = new(kvdpb.CertificateLife)
 	var _ interface{ GetLifetimeSeconds() int64 } = new(kvdpb.CertificateLife)
@@ -1857,6 +2013,11 @@ func _[_ any]() {
 // File_kvdpb_backup_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_backup_proto
+}
+
+// File_kvdpb_backupadmin_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_backupadmin_proto
 }
 
 // File_kvdpb_elastic_proto
@@ -2972,8 +3133,10 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.HostFacts).MemberId
 	var _ *string = &new(kvdpb.HostFacts).TenantDomain
 	var _ *uint32 = &new(kvdpb.HostFacts).TenantPorts
+	var _ *uint32 = &new(kvdpb.HostFacts).FirstTenantPort
 	var _ *int64 = &new(kvdpb.HostFacts).NowUnix
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HostFacts)
+	var _ interface{ GetFirstTenantPort() uint32 } = new(kvdpb.HostFacts)
 	var _ interface{ GetMemberId() uint64 } = new(kvdpb.HostFacts)
 	var _ interface{ GetNowUnix() int64 } = new(kvdpb.HostFacts)
 	var _ interface{ GetTenantDomain() string } = new(kvdpb.HostFacts)
@@ -3294,8 +3457,11 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.LeaseCall).Revoker
 	var _ **uint64 = &new(kvdpb.LeaseCall).Nonce
 	var _ *bool = &new(kvdpb.LeaseCall).Repeated
+	var _ **uint64 = &new(kvdpb.LeaseCall).Auth
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LeaseCall)
 	var _ interface{ GetAttached() *kvdpb.LeaseAttached } = new(kvdpb.LeaseCall)
+	var _ interface{ GetAuth() uint64 } = new(kvdpb.LeaseCall)
+	var _ interface{ GetChecked() *kvdpb.LeaseCall } = new(kvdpb.LeaseCall)
 	var _ interface{ GetDeleted() int64 } = new(kvdpb.LeaseCall)
 	var _ interface{ GetDescribe() int64 } = new(kvdpb.LeaseCall)
 	var _ interface{ GetDrop() int64 } = new(kvdpb.LeaseCall)
@@ -3322,6 +3488,13 @@ func _[_ any]() {
 	type _ = kvdpb.LeaseCall_Attached
 	var _ **kvdpb.LeaseAttached = &new(kvdpb.LeaseCall_Attached).Attached
 	var _ = *new(kvdpb.LeaseCall_Attached) == *new(kvdpb.LeaseCall_Attached)
+}
+
+// LeaseCall_Checked
+func _[_ any]() {
+	type _ = kvdpb.LeaseCall_Checked
+	var _ **kvdpb.LeaseCall = &new(kvdpb.LeaseCall_Checked).Checked
+	var _ = *new(kvdpb.LeaseCall_Checked) == *new(kvdpb.LeaseCall_Checked)
 }
 
 // LeaseCall_Describe
@@ -4258,6 +4431,22 @@ func _[_ any]() {
 	const _ kvdpb.Merge_Phase = kvdpb.Merge_SURRENDERED
 }
 
+// MigrationCapabilities
+func _[_ any]() {
+	type _ = kvdpb.MigrationCapabilities
+	var _ *bool = &new(kvdpb.MigrationCapabilities).StopsRenewals
+	var _ *uint64 = &new(kvdpb.MigrationCapabilities).MaxRequestBytes
+	var _ **kvdpb.TenantLimits = &new(kvdpb.MigrationCapabilities).TenantLimits
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ GetMaxRequestBytes() uint64 } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ GetStopsRenewals() bool } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ GetTenantLimits() *kvdpb.TenantLimits } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ ProtoMessage() } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ Reset() } = new(kvdpb.MigrationCapabilities)
+	var _ interface{ String() string } = new(kvdpb.MigrationCapabilities)
+}
+
 // MoveLeaderRequest
 func _[_ any]() {
 	type _ = kvdpb.MoveLeaderRequest
@@ -4283,6 +4472,11 @@ func _[_ any]() {
 // NewArchiversClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.ArchiversClient = kvdpb.NewArchiversClient
+}
+
+// NewBackupAdminClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.BackupAdminClient = kvdpb.NewBackupAdminClient
 }
 
 // NewBackupClient
@@ -5633,6 +5827,11 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_ALARM_NO_SPACE
 }
 
+// Problem_AUTH_DISABLED
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_AUTH_DISABLED
+}
+
 // Problem_BACKUP_BEHIND
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_BACKUP_BEHIND
@@ -5735,6 +5934,11 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_OPERATION_STALLED
 }
 
+// Problem_PEER_PORT_ACCEPTS_CLIENTS
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_PEER_PORT_ACCEPTS_CLIENTS
+}
+
 // Problem_REPLICAS_DAMAGED
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_REPLICAS_DAMAGED
@@ -5753,6 +5957,16 @@ func _[_ any]() {
 // Problem_SHARDS_LOST
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_SHARDS_LOST
+}
+
+// Problem_STANDBY_BEHIND
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_STANDBY_BEHIND
+}
+
+// Problem_STANDBY_DIVERGED
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_STANDBY_DIVERGED
 }
 
 // Problem_TENANTS_NOT_ISOLATED
@@ -5900,6 +6114,11 @@ func _[_ any]() {
 // RegisterArchiversServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.ArchiversServer) = kvdpb.RegisterArchiversServer
+}
+
+// RegisterBackupAdminServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.BackupAdminServer) = kvdpb.RegisterBackupAdminServer
 }
 
 // RegisterBackupServer
@@ -6498,6 +6717,8 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.SeatReport).Refused
 	var _ *bool = &new(kvdpb.SeatReport).NoSpace
 	var _ *bool = &new(kvdpb.SeatReport).Corrupt
+	var _ *bool = &new(kvdpb.SeatReport).Fenced
+	var _ *string = &new(kvdpb.SeatReport).StandbyProblem
 	var _ *[]string = &new(kvdpb.SeatReport).ClientUrls
 	var _ *bool = &new(kvdpb.SeatReport).Asleep
 	var _ *bool = &new(kvdpb.SeatReport).BackupWriting
@@ -6506,7 +6727,12 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.SeatReport).Restoring
 	var _ *int64 = &new(kvdpb.SeatReport).ResponseMemoryBytes
 	var _ *int64 = &new(kvdpb.SeatReport).MemoryBytes
+	var _ *[]*kvdpb.AdmissionCount = &new(kvdpb.SeatReport).Admission
+	var _ *float64 = &new(kvdpb.SeatReport).MemoryShareUsed
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatReport)
+	var _ interface {
+		GetAdmission() []*kvdpb.AdmissionCount
+	} = new(kvdpb.SeatReport)
 	var _ interface{ GetAsleep() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetBackup() *kvdpb.ArchiverReport } = new(kvdpb.SeatReport)
 	var _ interface{ GetBackupProblem() string } = new(kvdpb.SeatReport)
@@ -6516,10 +6742,12 @@ func _[_ any]() {
 	var _ interface{ GetConnections() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetCorrupt() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetFailure() string } = new(kvdpb.SeatReport)
+	var _ interface{ GetFenced() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetLacks() string } = new(kvdpb.SeatReport)
 	var _ interface{ GetLeader() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetMemberId() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetMemoryBytes() int64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetMemoryShareUsed() float64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetNoSpace() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetNumber() uint32 } = new(kvdpb.SeatReport)
 	var _ interface{ GetRefused() uint64 } = new(kvdpb.SeatReport)
@@ -6529,6 +6757,7 @@ func _[_ any]() {
 	var _ interface{ GetRestoring() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetServing() bool } = new(kvdpb.SeatReport)
+	var _ interface{ GetStandbyProblem() string } = new(kvdpb.SeatReport)
 	var _ interface{ GetWatches() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ ProtoMessage() } = new(kvdpb.SeatReport)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatReport)
@@ -6738,10 +6967,12 @@ func _[_ any]() {
 	var _ **kvdpb.HostFacts = &new(kvdpb.SeatsReportResponse).Host
 	var _ *map[uint32]string = &new(kvdpb.SeatsReportResponse).CertificateWarnings
 	var _ *[]uint32 = &new(kvdpb.SeatsReportResponse).Copying
+	var _ *map[uint32]string = &new(kvdpb.SeatsReportResponse).PortWarnings
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ GetCertificateWarnings() map[uint32]string } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ GetCopying() []uint32 } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ GetHost() *kvdpb.HostFacts } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ GetPortWarnings() map[uint32]string } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ GetSeats() []*kvdpb.SeatReport } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsReportResponse)
@@ -7803,9 +8034,11 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.ShardLoad).Middle
 	var _ *[]byte = &new(kvdpb.ShardLoad).Balanced
 	var _ *int64 = &new(kvdpb.ShardLoad).Reads
+	var _ *int64 = &new(kvdpb.ShardLoad).CrossShard
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ShardLoad)
 	var _ interface{ GetBalanced() []byte } = new(kvdpb.ShardLoad)
 	var _ interface{ GetBytes() int64 } = new(kvdpb.ShardLoad)
+	var _ interface{ GetCrossShard() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetMiddle() []byte } = new(kvdpb.ShardLoad)
 	var _ interface{ GetReads() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.ShardLoad)
@@ -8915,7 +9148,11 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.StandbyStatus).Copying
 	var _ **kvdpb.StandbyOrigin = &new(kvdpb.StandbyStatus).Origin
 	var _ *int64 = &new(kvdpb.StandbyStatus).NowMs
+	var _ **kvdpb.MigrationCapabilities = &new(kvdpb.StandbyStatus).Capabilities
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyStatus)
+	var _ interface {
+		GetCapabilities() *kvdpb.MigrationCapabilities
+	} = new(kvdpb.StandbyStatus)
 	var _ interface{ GetCopying() bool } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetNowMs() int64 } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetOrigin() *kvdpb.StandbyOrigin } = new(kvdpb.StandbyStatus)
@@ -9144,6 +9381,17 @@ func _[_ any]() {
 		List(context.Context, *kvdpb.TenantListRequest, ...grpc.CallOption) (*kvdpb.TenantListResponse, error)
 		Purge(context.Context, *kvdpb.TenantPurgeRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
 		Restore(context.Context, ...grpc.CallOption) (grpc.ClientStreamingClient[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse], error)
+		RetirePorts(context.Context, *kvdpb.TenantRetirePortsRequest, ...grpc.CallOption) (*kvdpb.TenantRetirePortsResponse, error)
+		Undelete(context.Context, *kvdpb.TenantUndeleteRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+	} = kvdpb.TenantAdminClient(nil)
+	var _ interface {
+		Change(context.Context, *kvdpb.TenantChangeRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		Connect(context.Context, ...grpc.CallOption) (grpc.BidiStreamingClient[kvdpb.TenantConnectRequest, kvdpb.CarriedBytes], error)
+		Create(context.Context, *kvdpb.TenantCreateRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		Delete(context.Context, *kvdpb.TenantDeleteRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		List(context.Context, *kvdpb.TenantListRequest, ...grpc.CallOption) (*kvdpb.TenantListResponse, error)
+		Purge(context.Context, *kvdpb.TenantPurgeRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		Restore(context.Context, ...grpc.CallOption) (grpc.ClientStreamingClient[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse], error)
 		Undelete(context.Context, *kvdpb.TenantUndeleteRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
 	} = kvdpb.TenantAdminClient(nil)
 }
@@ -9158,6 +9406,7 @@ func _[_ any]() {
 	var _ = kvdpb.TenantAdminServer.List
 	var _ = kvdpb.TenantAdminServer.Purge
 	var _ = kvdpb.TenantAdminServer.Restore
+	var _ = kvdpb.TenantAdminServer.RetirePorts
 	var _ = kvdpb.TenantAdminServer.Undelete
 }
 
@@ -9274,6 +9523,11 @@ func _[_ any]() {
 // TenantAdmin_Restore_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.TenantAdmin_Restore_FullMethodName
+}
+
+// TenantAdmin_RetirePorts_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_RetirePorts_FullMethodName
 }
 
 // TenantAdmin_ServiceDesc
@@ -9446,6 +9700,28 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantRestoreRequest)
 	var _ interface{ Reset() } = new(kvdpb.TenantRestoreRequest)
 	var _ interface{ String() string } = new(kvdpb.TenantRestoreRequest)
+}
+
+// TenantRetirePortsRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantRetirePortsRequest
+	var _ *[]uint32 = &new(kvdpb.TenantRetirePortsRequest).Positions
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantRetirePortsRequest)
+	var _ interface{ GetPositions() []uint32 } = new(kvdpb.TenantRetirePortsRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantRetirePortsRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantRetirePortsRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantRetirePortsRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantRetirePortsRequest)
+}
+
+// TenantRetirePortsResponse
+func _[_ any]() {
+	type _ = kvdpb.TenantRetirePortsResponse
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantRetirePortsResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantRetirePortsResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantRetirePortsResponse)
+	var _ interface{ Reset() } = new(kvdpb.TenantRetirePortsResponse)
+	var _ interface{ String() string } = new(kvdpb.TenantRetirePortsResponse)
 }
 
 // TenantSettings
@@ -10230,6 +10506,24 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedArchiversServer.Report
 }
 
+// UnimplementedBackupAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedBackupAdminServer
+	var _ = *new(kvdpb.UnimplementedBackupAdminServer) == *new(kvdpb.UnimplementedBackupAdminServer)
+	var _ interface {
+		Change(context.Context, *kvdpb.BackupChangeRequest) (*kvdpb.BackupChangeResponse, error)
+	} = new(kvdpb.UnimplementedBackupAdminServer)
+	var _ = kvdpb.UnimplementedBackupAdminServer.Change
+	var _ interface {
+		Flush(context.Context, *kvdpb.BackupFlushRequest) (*kvdpb.BackupFlushResponse, error)
+	} = new(kvdpb.UnimplementedBackupAdminServer)
+	var _ = kvdpb.UnimplementedBackupAdminServer.Flush
+	var _ interface {
+		Snapshot(context.Context, *kvdpb.BackupSnapshotRequest) (*kvdpb.BackupSnapshotResponse, error)
+	} = new(kvdpb.UnimplementedBackupAdminServer)
+	var _ = kvdpb.UnimplementedBackupAdminServer.Snapshot
+}
+
 // UnimplementedBackupServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedBackupServer
@@ -10685,6 +10979,10 @@ func _[_ any]() {
 	} = new(kvdpb.UnimplementedTenantAdminServer)
 	var _ = kvdpb.UnimplementedTenantAdminServer.Restore
 	var _ interface {
+		RetirePorts(context.Context, *kvdpb.TenantRetirePortsRequest) (*kvdpb.TenantRetirePortsResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.RetirePorts
+	var _ interface {
 		Undelete(context.Context, *kvdpb.TenantUndeleteRequest) (*kvdpb.TenantResponse, error)
 	} = new(kvdpb.UnimplementedTenantAdminServer)
 	var _ = kvdpb.UnimplementedTenantAdminServer.Undelete
@@ -10715,6 +11013,11 @@ func _[_ any]() {
 // UnsafeArchiversServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeArchiversServer
+}
+
+// UnsafeBackupAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeBackupAdminServer
 }
 
 // UnsafeBackupServer

@@ -53,6 +53,7 @@ func _[_ any]() {
 	var _ *func(context.Context, int64, func(events []*mvccpb.Event, upto int64) error) error = &new(archiver.Config).Watch
 	var _ *func(context.Context) (*archiver.Snapshot, error) = &new(archiver.Config).Save
 	var _ *func(context.Context, int64) (uint32, error) = &new(archiver.Config).Hash
+	var _ *func(context.Context) (func(), error) = &new(archiver.Config).AwaitBase
 	var _ *func(int64, int64) []archive.Moment = &new(archiver.Config).Moments
 	var _ *func() archive.Moment = &new(archiver.Config).Newest
 	var _ *func(context.Context) ([]lease.Info, error) = &new(archiver.Config).Leases

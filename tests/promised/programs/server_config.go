@@ -89,6 +89,8 @@ func _[_ any]() {
 	var _ *string = &new(config.Config).AuthToken
 	var _ *uint = &new(config.Config).AuthTokenTTL
 	var _ *uint = &new(config.Config).BcryptCost
+	var _ *bool = &new(config.Config).AuthBootstrap
+	var _ *string = &new(config.Config).RootPasswordFile
 	var _ *bool = &new(config.Config).EnableGRPCGateway
 	var _ *[]string = &new(config.Config).CORS
 	var _ *[]string = &new(config.Config).HostWhitelist

@@ -266,6 +266,7 @@ func _[_ any]() {
 	var _ *int64 = &new(shard.Load).Bytes
 	var _ *int64 = &new(shard.Load).Reads
 	var _ *int64 = &new(shard.Load).Writes
+	var _ *int64 = &new(shard.Load).CrossShard
 	var _ *[]byte = &new(shard.Load).Balanced
 	var _ *[]byte = &new(shard.Load).Middle
 }

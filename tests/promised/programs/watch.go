@@ -99,6 +99,9 @@ func _[_ any]() {
 		Split(*kvdpb.Descriptor, *kvdpb.Descriptor, uint64, int64)
 	} = new(watch.Hub)
 	var _ interface {
+		Staged(uint64, string, int, func() ([]shard.Event, error))
+	} = new(watch.Hub)
+	var _ interface {
 		States(int) ([]watch.State, int)
 	} = new(watch.Hub)
 	var _ interface{ Stats() watch.Stats } = new(watch.Hub)
