@@ -122,10 +122,11 @@ func (r *round) damageStore(m *member, shard *kvdpb.ShardInfo) {
 		_, _ = c.Do(ctx, history.Request{Range: list})
 		_, _ = c.Do(ctx, putAll(c, anyKeys(c.Rand)))
 		_, _ = m.maintenance().HashKV(ctx, &pb.HashKVRequest{})
-		if now := m.glob(store); len(now) != 1 || now[0] == damaged {
-			return fmt.Errorf("%s has the stores %v", m.Name, now)
+		now := m.glob(store)
+		if (len(now) == 1 && now[0] != damaged) || (len(now) == 0 && r.movedAway(shard, m)) {
+			return nil
 		}
-		return nil
+		return fmt.Errorf("%s has the stores %v", m.Name, now)
 	}
 	if other := r.member(pick(r.rng, shard.Replicas).MemberName); other != m {
 		// With three replicas, the damaged one has to keep voting until the other member is back.
@@ -139,6 +140,24 @@ func (r *round) damageStore(m *member, shard *kvdpb.ShardInfo) {
 	r.until(completionTimeout, "the damaged replica is rebuilt", rebuilt)
 	r.checkService()
 	r.Counts["damaged stores"]++
+}
+
+// movedAway reports whether the member's replica of a shard was replaced by one on another member.
+// The scheduler does that after a member has joined.
+func (r *round) movedAway(before *kvdpb.ShardInfo, m *member) bool {
+	shards, _ := r.members[0].shards(callTimeout)
+	for _, s := range shards {
+		if s.Id != before.Id {
+			continue
+		}
+		for _, replica := range s.Replicas {
+			if replica.MemberName == m.Name {
+				return false
+			}
+		}
+		return len(s.Replicas) >= len(before.Replicas)
+	}
+	return false
 }
 
 // requestRebuild does what an operator does after finding a disk error.
