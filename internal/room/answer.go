@@ -28,6 +28,8 @@ type Answer struct {
 	released                    bool
 	completed                   time.Time
 	abort                       func()
+	// arrival orders the requests of a share. All attempts of a request have the same.
+	arrival uint64
 }
 
 // Take implements Taker.
@@ -46,6 +48,7 @@ func (a *Answer) Take(s Size) error {
 // reserveLocked reserves the memory that the response needs.
 func (a *Answer) reserveLocked() error {
 	s, r := a.share, a.share.room
+	a.arriveLocked()
 	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked()); more > 0 {
 		a.exemptLocked(a.exempt + more)
 	}
@@ -56,7 +59,7 @@ func (a *Answer) reserveLocked() error {
 	case a.taken-exemptBytes > r.bytes:
 		a.wanted = 0
 		return r.errTooLarge
-	case need <= r.bytes && (s.waiting.Len() == 0 || a.passesLocked()) && s.fitsLocked(a.held, need-a.held):
+	case need <= r.bytes && (s.waiting.Len() == 0 || a.rankLocked() <= s.first().rank) && s.fitsLocked(a.held, need-a.held):
 		a.holdLocked(need)
 		return nil
 	}
@@ -76,7 +79,20 @@ func (a *Answer) exemptLocked(bytes int64) {
 	a.exempt = bytes
 }
 
-func (a *Answer) passesLocked() bool { return a.Urgent && a.taken <= exemptBytes*a.copies }
+func (a *Answer) arriveLocked() {
+	if a.arrival == 0 {
+		a.share.arrivals++
+		a.arrival = a.share.arrivals
+	}
+}
+
+// rankLocked returns the position of a request in its share's queue. Lower ranks go first.
+func (a *Answer) rankLocked() uint64 {
+	if a.Urgent && a.taken <= exemptBytes*a.copies {
+		return 0
+	}
+	return a.arrival
+}
 
 // Lacked reports whether an attempt failed with cause because no memory was free. A write may be
 // retried only if it failed for this reason, which it does before it has any effect.
@@ -100,13 +116,11 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 		r.mu.Unlock()
 		return nil, cause
 	}
-	w := &waiter{answer: s.Copies(a.copies), want: a.wanted, ready: make(chan struct{})}
-	w.answer.counted.Store(true)
-	place := s.waiting.PushBack(w)
-	if w.answer.Urgent = a.Urgent; a.passesLocked() {
-		s.waiting.MoveToFront(place)
-	}
-	r.mu.queued[s] = struct{}{}
+	a.arriveLocked()
+	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival}
+	next.counted.Store(true)
+	w := &waiter{answer: next, want: a.wanted, rank: a.rankLocked(), ready: make(chan struct{})}
+	place := s.enqueueLocked(w)
 	r.grantLocked()
 	r.mu.Unlock()
 	select {

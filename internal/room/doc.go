@@ -7,7 +7,8 @@
 // step while it is read ([Answer.Take]) and never waits there, because a reader holds snapshots and
 // latches. If no memory is left, the response is discarded. The request then waits, holding
 // nothing, for twice the size it had reached ([Answer.Again]), and is evaluated again. A request
-// that holds memory never waits for more, so there is no deadlock. A response larger than the whole
+// that holds memory never waits for more, so there is no deadlock. It keeps its place in the queue
+// across attempts, and may grow while younger requests wait. A response larger than the whole
 // [Room] is rejected.
 //
 // The first megabyte of a response is exempt, so that small responses do not wait behind large

@@ -62,14 +62,16 @@ type Share struct {
 	used, exempt int64
 	aborted      uint64
 	closed       bool
-	// waiting holds *waiter, in arrival order.
-	waiting list.List
+	// waiting holds *waiter, by rank. arrivals counts the requests that have needed memory.
+	waiting  list.List
+	arrivals uint64
 }
 
 // waiter is a request that waits for memory.
 type waiter struct {
 	answer *Answer
 	want   int64
+	rank   uint64
 	ready  chan struct{}
 }
 
@@ -179,8 +181,18 @@ func (s *Share) exemptLeftLocked() int64 {
 	return min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
 }
 
-// first returns the request that has waited longest in a queued share.
+// first returns the next request of a queued share.
 func (s *Share) first() *waiter { return s.waiting.Front().Value.(*waiter) }
+
+func (s *Share) enqueueLocked(w *waiter) *list.Element {
+	s.room.mu.queued[s] = struct{}{}
+	for e := s.waiting.Back(); e != nil; e = e.Prev() {
+		if e.Value.(*waiter).rank <= w.rank {
+			return s.waiting.InsertAfter(w, e)
+		}
+	}
+	return s.waiting.PushFront(w)
+}
 
 func (s *Share) dequeueLocked(place *list.Element) {
 	if s.waiting.Remove(place); s.waiting.Len() == 0 {

@@ -136,6 +136,32 @@ func TestWaitInOrder(t *testing.T) {
 	})
 }
 
+// A request that went to the back of the queue whenever it had to grow would be evaluated again for
+// each doubling of its size.
+func TestOlderResponseGrowsWhileYoungerOnesWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(16 * mega).Share()
+		blocker, older := stall(t, s, 5), s.Answer()
+		require.NoError(t, older.Take(Size{Kept: 2 * mega}))
+		order := make(chan string, 2)
+		queue := func(name string, a *Answer, more int64) {
+			go func() {
+				a, _ := a.Again(t.Context(), a.Take(Size{Kept: more}))
+				order <- name
+				a.Release()
+			}()
+			synctest.Wait()
+		}
+		queue("younger", s.Answer(), 14*mega)
+		require.NoError(t, older.Take(Size{Kept: 8 * mega}))
+		queue("older", older, 5*mega)
+		require.Equal(t, 2, s.Stats().Waiting)
+		blocker.Release()
+		require.Equal(t, "older", <-order)
+		require.Equal(t, "younger", <-order)
+	})
+}
+
 func TestStalledTenantLeavesMemoryToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(128 * mega)
