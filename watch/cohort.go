@@ -135,6 +135,13 @@ func (g *group) closeGapLocked(to int64, out *outcome) bool {
 // position, so it cannot change meanwhile.
 func (g *group) readOn(out *outcome) {
 	h := g.hub
+	if g.bulk && h.cfg.AwaitTurn != nil {
+		release, err := h.cfg.AwaitTurn(h.ctx)
+		if err != nil {
+			return // the hub is closing
+		}
+		defer release()
+	}
 	g.mu.Lock()
 	segs, pos, to := g.mu.segments, g.pos.Load(), g.nearestLocked()-1
 	frontier := minResolved(segs)
@@ -150,6 +157,7 @@ func (g *group) readOn(out *outcome) {
 	ctx, cancel := context.WithTimeout(h.ctx, readTimeout)
 	entries, upto, err := h.readMerged(ctx, segs, g.span, pos+1, to, h.cfg.WindowBytes)
 	cancel()
+	g.bulk = upto < to
 	var compacted *mvcc.CompactedError
 	switch {
 	case errors.As(err, &compacted):

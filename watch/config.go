@@ -114,6 +114,9 @@ type Config struct {
 
 	// Memory is the budget of a tenant, which pays for watches and queued events. It may be nil.
 	Memory *room.Budget
+	// AwaitTurn is called before each further step of a long catch-up, and returns the function that
+	// ends the step. It lets the tenants of a host share the CPUs, and may be nil.
+	AwaitTurn func(context.Context) (release func(), err error)
 
 	// manual is for tests: no timers are set, tasks run in drain, and goroutines go through spawn.
 	manual bool

@@ -46,6 +46,8 @@ type group struct {
 	task *task
 	// pos is the position. It changes under mu only.
 	pos atomic.Int64
+	// bulk is set if a cohort's last read stopped before its end. Only the task uses it.
+	bulk bool
 
 	mu struct {
 		sync.Mutex

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -54,6 +55,32 @@ func TestQueuedEventsKeepToTheBudget(t *testing.T) {
 		require.EqualValues(t, last+1, next)
 	}
 	require.Zero(t, budget.Events.Bytes())
+}
+
+func TestOnlyLongCatchUpsTakeTurns(t *testing.T) {
+	var taken, released int
+	w := newWorld(t, Config{WindowBytes: 64 << 10, AwaitTurn: func(context.Context) (func(), error) {
+		taken++
+		return func() { released++ }, nil
+	}})
+	t.Cleanup(w.close)
+	w.addShard(1, "", "")
+	w.openReplica(1, 0)
+	const last = 20
+	value := strings.Repeat("v", 40<<10)
+	for rev := int64(2); rev <= last; rev++ {
+		w.write(rev, map[string]*string{"k": &value})
+	}
+	w.apply(1, last)
+
+	require.NoError(t, w.stream("short").s.Create(t.Context(), createRequest(1, "k", "", last)))
+	w.dispatch()
+	require.Zero(t, taken)
+
+	require.NoError(t, w.stream("long").s.Create(t.Context(), createRequest(1, "k", "", 2)))
+	w.dispatch()
+	require.Greater(t, taken, 5)
+	require.Equal(t, taken, released)
 }
 
 func TestWatchesKeepToTheBudget(t *testing.T) {

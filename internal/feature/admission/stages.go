@@ -46,7 +46,7 @@ const (
 	ForwardedRead
 	// StreamMessage is a large message of a watch, a range stream or a snapshot.
 	StreamMessage
-	// StreamRead is the reading of a stream's next chunk of keys, after a large one.
+	// StreamRead is the reading of a stream's next chunk of keys or past events, after a large one.
 	StreamRead
 	// Scan is a call that reads or rewrites all of the tenant's data.
 	Scan

@@ -136,6 +136,12 @@ func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) 
 	return turn, nil
 }
 
+// AwaitStreamRead is Await for the stage StreamRead, for packages that do not know this one.
+func (t *Tenant) AwaitStreamRead(ctx context.Context) (release func(), err error) {
+	turn, err := t.Await(ctx, StreamRead, 1)
+	return turn.Release, err
+}
+
 // try returns a turn if one is free, and nil otherwise.
 func (t *Tenant) try(s Stage, cost int64) *Turn {
 	turn, granted := t.enqueue(s, cost)

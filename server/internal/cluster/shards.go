@@ -45,7 +45,7 @@ func (c *Cluster) openShards() (err error) {
 		MemberID: self, Stores: &c.replicas, Resolver: c.Router, Revisions: c.Placement, Peers: c.Mesh,
 		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Fenced: c.Fenced,
 		ProgressInterval: c.Config.WatchProgressNotifyInterval, RingBytes: c.WatchRingBytes, Memory: c.Memory,
-		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("watch"),
+		AwaitTurn: c.Admission.AwaitStreamRead, Election: c.Config.ElectionTimeout, Logger: c.Log.Named("watch"),
 	})
 	c.OnClose(c.Hub.Close)
 	c.Hub.RegisterFeed(c.Mesh.Registrar())
