@@ -66,7 +66,7 @@ const (
 	OwnName
 	// ForeignName is the name of another tenant, or of a tenant that does not exist.
 	ForeignName
-	// UnservedName is below the tenant domain of other members, which this member was not given.
+	// UnservedName is below a tenant domain that other members have, or that this member had before.
 	UnservedName
 )
 
@@ -77,7 +77,7 @@ const misdirected = "kvd: this connection was not made for the name in the reque
 // rejections are the responses to requests for names that this cluster must not serve.
 var rejections = map[Name]string{
 	ForeignName:  misdirected,
-	UnservedName: "kvd: this member cannot serve tenants by name because its --tenant-domain differs from that of the other members",
+	UnservedName: "kvd: this member cannot serve tenants by name because its --tenant-domain differs from the domain of this host name",
 }
 
 func (t Tenancy) whose(host string) Name {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup/datadir"
@@ -28,10 +29,14 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	if err != nil {
 		return serving.Hosted{}, err
 	}
+	former, err := tenants.RecordDomain(h.Config.DataDir, h.Config.Tenants.Domain)
+	if err != nil { // a full disk must not keep the member from starting
+		h.Log.Warn("this member may not recognize the tenants' names if --tenant-domain changes", zap.Error(err))
+	}
 	clientTLS = tenants.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
 	return serving.Hosted{TLS: clientTLS, Tenants: tenants.New(tenants.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
-		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports,
+		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
 		Read: func(ctx context.Context) error {
 			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
 			return err

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Config holds the dependencies of Tenants. All fields except TLS are required.
+// Config holds the dependencies of Tenants. All fields except TLS and FormerDomains are required.
 type Config struct {
 	// Host is this member's ID in the host cluster, and HostCluster its placement node there.
 	Host        uint64
@@ -25,6 +25,8 @@ type Config struct {
 	Dir   string
 	Flags *config.Config
 	Ports *PortLedger
+	// FormerDomains are the values that --tenant-domain had in earlier runs.
+	FormerDomains []string
 	// TLS configures the client port.
 	TLS *tls.Config
 	// Overloaded reports whether Raft is falling behind.

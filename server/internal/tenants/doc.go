@@ -13,6 +13,7 @@
 //	door.go, conns.go        on each host: routing client connections to seats
 //	ports.go, portledger.go  on each host: the tenants' ports, and keeping them across restarts
 //	domains.go               detecting hosts whose tenant flags differ
+//	formerdomains.go         remembering the tenant domains of earlier runs
 //	survey.go, status.go     tenant health; stalled.go: operations without progress
 //	safety.go                how stopping a host affects the tenants
 //

@@ -54,22 +54,23 @@ func (d *domains) learn(h *kvdpb.HostFacts) {
 	d.byHost.Store(&next)
 }
 
-// BelowOtherDomain reports whether a host name is below the tenant domain of another member, but
-// not of this one. The host cluster must not serve it: all tenants would share the host cluster's
-// keys.
+// BelowOtherDomain reports whether a host name is below the tenant domain of another member but not
+// of this one, or is a tenant's name in a former domain. The host cluster must not serve it: all
+// tenants would share the host cluster's keys.
 func (t *Tenants) BelowOtherDomain(name string) bool {
-	cfg := t.supervisor.cfg
+	cfg, other := t.supervisor.cfg, false
 	for host, domain := range t.supervisor.domains.all() {
-		if domain == cfg.Flags.Tenants.Domain {
-			continue
-		}
-		if _, below := (&config.Tenants{Domain: domain}).Below(name); below && cfg.HostCluster.View().Member(host) != nil {
-			name, _, _ := strings.Cut(name, ":")
-			return !slices.ContainsFunc(cfg.Flags.AdvertiseClientURLs,
-				func(own url.URL) bool { return strings.EqualFold(own.Hostname(), name) })
+		if domain != cfg.Flags.Tenants.Domain {
+			_, below := (&config.Tenants{Domain: domain}).Below(name)
+			other = other || (below && cfg.HostCluster.View().Member(host) != nil)
 		}
 	}
-	return false
+	for _, domain := range cfg.FormerDomains {
+		tenant, below := (&config.Tenants{Domain: domain}).Below(name)
+		other = other || (below && cfg.HostCluster.View().TenantNamed(tenant) != nil)
+	}
+	name, _, _ = strings.Cut(name, ":")
+	return other && !slices.ContainsFunc(cfg.Flags.AdvertiseClientURLs, func(own url.URL) bool { return strings.EqualFold(own.Hostname(), name) })
 }
 
 // flagProblems reports hosts that cannot route all tenants because their flags differ.

@@ -50,6 +50,21 @@ func TestMemberWithoutDomain(t *testing.T) {
 	}
 }
 
+// TestChangedDomain checks that the clients of a tenant do not reach the host cluster after all
+// members got another --tenant-domain.
+func TestChangedDomain(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{Members: 1})
+	h.run("tenant create a")
+	m := h.Members[0]
+	for _, domain := range []string{"other.example", ""} {
+		h.restart(m, "--tenant-domain="+domain)
+		_, err := h.client("a", nil, m).Put(h.ctx, "k", "")
+		require.ErrorContains(t, err, "--tenant-domain differs")
+		require.Empty(t, h.run("get k"))
+	}
+}
+
 // TestRecoverWithoutHostShard loses the host cluster's only shard. A host that never had a replica
 // of that shard must still be able to recover the tenant that it runs.
 func TestRecoverWithoutHostShard(t *testing.T) {
