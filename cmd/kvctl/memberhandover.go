@@ -21,8 +21,10 @@ const handoverInterval = 250 * time.Millisecond
 // for the operator, or empty if the member can be stopped.
 func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (note string) {
 	const advice = "keep it running until it exits, or the cluster has fewer copies of that data for a while"
+	running := false
 	for range tick.Every(ctx, handoverInterval) {
-		replicas, tenants, err := heldBy(ctx, conn, member)
+		replicas, tenants, err := heldBy(ctx, conn, member, running)
+		running = true // otherwise it holds nothing, which ends the wait
 		switch {
 		case status.Code(err) == codes.Unimplemented, err == nil && replicas+tenants == 0:
 			return ""
@@ -36,8 +38,9 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 	return note
 }
 
-// heldBy counts the shard replicas and tenants on a member. It counts none if the member is down.
-func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (replicas, tenants int, err error) {
+// heldBy counts the shard replicas and tenants on a member. It counts none if the member is down. A
+// member that is known to run can be too busy to report on its tenants.
+func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64, running bool) (replicas, tenants int, err error) {
 	shards, err := kvdpb.NewShardAdminClient(conn).List(ctx, &kvdpb.ShardListRequest{})
 	if err != nil {
 		return 0, 0, err
@@ -55,7 +58,7 @@ func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (
 	}
 	for _, t := range list.GetTenants() {
 		for _, seat := range t.Seats {
-			if seat.Host == member && seat.Report != nil {
+			if seat.Host == member && (running || seat.Report != nil) {
 				tenants++
 			}
 		}

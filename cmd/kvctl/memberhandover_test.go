@@ -30,7 +30,11 @@ func (l *leavingTenant) List(context.Context, *kvdpb.TenantListRequest) (*kvdpb.
 	if l.calls.Add(-1) < 0 {
 		return &kvdpb.TenantListResponse{}, nil
 	}
-	return &kvdpb.TenantListResponse{Tenants: []*kvdpb.TenantStatus{{Seats: []*kvdpb.SeatStatus{l.seat}}}}, nil
+	seat := l.seat
+	if l.calls.Load() == 0 { // the host misses one report
+		seat = &kvdpb.SeatStatus{Host: seat.Host}
+	}
+	return &kvdpb.TenantListResponse{Tenants: []*kvdpb.TenantStatus{{Seats: []*kvdpb.SeatStatus{seat}}}}, nil
 }
 
 func TestMemberRemoveAwaitsHandover(t *testing.T) {
