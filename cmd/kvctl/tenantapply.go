@@ -84,10 +84,7 @@ default value. If one tenant fails, apply continues with the others, deletes not
 				return &codedError{cobrautl.ExitBadArgs, err}
 			}
 			for _, one := range wanted {
-				if quota := one.Limits.GetBytes(); quota > 0 && quota < smallQuota {
-					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the quota of tenant %s is only %s. Is a unit such as GiB missing?\n",
-						one.Name, many(quota, "byte"))
-				}
+				warnIfUnitIsMissing(cmd, "the quota of tenant "+one.Name, one.Limits.GetBytes())
 			}
 			return t.withFleet(cmd, func(f provision.Fleet, asJSON bool) error {
 				current, err := f.Read(cmd.Context(), func(name string) bool {
@@ -192,5 +189,11 @@ func showTenantSteps(w io.Writer, steps []*provision.Step, dryRun bool) {
 		fmt.Fprintln(w, "No changes: the tenants match the file.")
 	case dryRun:
 		fmt.Fprintln(w, "Dry run: nothing was changed.")
+	}
+}
+
+func warnIfUnitIsMissing(cmd *cobra.Command, what string, quota uint64) {
+	if quota > 0 && quota < smallQuota {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s is only %s. Is a unit such as GiB missing?\n", what, many(quota, "byte"))
 	}
 }
