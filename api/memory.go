@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/tap"
 
@@ -155,7 +156,7 @@ func (c *unaryCall) receive(req any) error {
 	if err := c.decode(req); err != nil {
 		return err
 	}
-	if c.holds == feature.HoldsList {
+	if ttl, _ := req.(*pb.LeaseTimeToLiveRequest); c.holds == feature.HoldsList && (ttl == nil || ttl.Keys) {
 		return c.ReserveResponse(c.ctx, listBytes)
 	}
 	return c.AwaitUnread(c.ctx)
@@ -167,6 +168,9 @@ func (c *unaryCall) decode(req any) error {
 	m, conn := c.memory, connOf(c.ctx)
 	if call := httpCallOf(c.ctx); call != nil && call.reserved != nil {
 		return c.dec(req) // the HTTP request holds the memory
+	}
+	if conn != nil {
+		c.Flow = &conn.backlog.flow
 	}
 	if m.receivers.Add(1) <= freeReceivers {
 		defer m.receivers.Add(-1)

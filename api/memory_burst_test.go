@@ -41,32 +41,52 @@ func TestBurstOfSmallRequestsWaitsForMemory(t *testing.T) {
 	f.awaitMemory("all memory is released", isZero)
 }
 
-func TestBacklogRejectsCallsWhoseBytesDoNotFit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const calls = 1000
-		account := &room.NewPools(256 << 20).Open().Sessions
-		ctx, cancel := context.WithCancel(t.Context())
-		var b backlog
-		var rejected atomic.Int64
-		for range calls {
-			go func() {
-				if b.during(ctx, account, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }) == room.ErrExhausted {
-					rejected.Add(1)
-				}
-			}()
+func TestBacklogRejectsOnlyCallsThatDoNotFit(t *testing.T) {
+	for name, c := range map[string]struct{ calls, bytesPerCall, minKept int64 }{
+		"large requests":                     {calls: 1000, bytesPerCall: tenantWindow, minKept: 300},
+		"tiny requests that fill the budget": {calls: 2048, bytesPerCall: 100, minKept: 2000},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			account := &room.NewPools(256 << 20).Open().Sessions // it can hold 32 MiB
+			ctx, cancel := context.WithCancel(t.Context())
+			var b backlog
+			var rejected atomic.Int64
+			for range c.calls {
+				account.Add(callBytes)
+				go func() {
+					defer account.Add(-callBytes)
+					if b.during(ctx, account, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }) == room.ErrExhausted {
+						rejected.Add(1)
+					}
+				}()
+			}
+			synctest.Wait()
+			require.Equal(t, c.calls*callBytes, account.Bytes(), name)
+			for left := c.calls * c.bytesPerCall; left > 0; left -= 32 << 10 {
+				b.received(32 << 10)
+				synctest.Wait()
+			}
+			require.LessOrEqual(t, account.Bytes(), int64(33<<20), name)
+			require.Positive(t, rejected.Load(), name)
+			require.GreaterOrEqual(t, c.calls-rejected.Load(), c.minKept, name)
+			cancel()
+			synctest.Wait()
+			require.Zero(t, account.Bytes(), name)
+		})
+	}
+}
+
+func TestTimeToLiveDoesNotWaitForLists(t *testing.T) {
+	f, _, conn := smallTenant(t, nil)
+	for {
+		a, _ := f.server.room.Reserve(listBytes, nil)
+		if a == nil {
+			break
 		}
-		synctest.Wait()
-		require.Zero(t, account.Bytes())
-		for range calls {
-			b.received(tenantWindow)
-		}
-		synctest.Wait()
-		require.InDelta(t, 32<<20, account.Bytes(), 1<<20)
-		require.Equal(t, (calls-rejected.Load())*tenantWindow, account.Bytes())
-		cancel()
-		synctest.Wait()
-		require.Zero(t, account.Bytes())
-	})
+		defer a.Release()
+	}
+	_, err := pb.NewLeaseClient(conn).LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 1})
+	require.NoError(t, err)
 }
 
 func TestLargeJSONRequestsWaitForMemory(t *testing.T) {

@@ -20,6 +20,8 @@ type backlog struct {
 	unread atomic.Int64
 	// active is set while calls are waiting.
 	active atomic.Bool
+	// flow lets the connection take turns with others in the queue for memory.
+	flow room.Flow
 
 	mu      sync.Mutex
 	account *room.Account
@@ -60,20 +62,22 @@ func (b *backlog) during(ctx context.Context, account *room.Account, wait func(c
 	return err
 }
 
-// settleLocked updates the charge, and rejects the newest calls until it fits.
+// settleLocked updates the charge, and rejects the newest calls until it fits. Those calls release
+// their own memory only later, so it counts as freed already.
 func (b *backlog) settleLocked() {
-	for {
+	for freed := int64(0); ; freed += callBytes {
 		windows, unread := int64(b.waiting.Len())*tenantWindow, b.unread.Load()
 		// Calls whose handlers have not started yet can account for another connWindow.
 		b.unread.Add(min(max(unread, 0), windows+connWindow) - unread)
 		more := min(max(unread, 0), windows) - b.charged
-		if more <= 0 {
+		if more <= freed {
 			b.account.Add(more)
 		} else if err := b.account.Charge(more, room.ForCall); err != nil {
 			b.waiting.Remove(b.waiting.Back()).(context.CancelCauseFunc)(err)
 			continue
 		}
 		b.charged += more
+		b.account.MarkCalls(more)
 		b.active.Store(windows > 0)
 		return
 	}

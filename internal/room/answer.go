@@ -30,6 +30,7 @@ type Answer struct {
 	abort                       func()
 	// arrival orders the requests of a share. All attempts of a request have the same.
 	arrival uint64
+	flow    *Flow
 }
 
 // Take implements Taker.
@@ -80,9 +81,16 @@ func (a *Answer) exemptLocked(bytes int64) {
 }
 
 func (a *Answer) arriveLocked() {
-	if a.arrival == 0 {
-		a.share.arrivals++
-		a.arrival = a.share.arrivals
+	switch s := a.share; {
+	case a.arrival != 0:
+		return
+	case a.flow == nil || s.waiting.Len() == 0:
+		a.arrival = s.arrivals + 1
+	default:
+		a.arrival = max(a.flow.lastRank, s.first().rank) + 1
+	}
+	if a.share.arrivals = max(a.share.arrivals, a.arrival); a.flow != nil {
+		a.flow.lastRank = a.arrival
 	}
 }
 

@@ -91,6 +91,8 @@ const (
 type Account struct {
 	pool           *pool
 	used, rejected atomic.Int64
+	// calls is the part of used that short calls hold.
+	calls atomic.Int64
 }
 
 // Bytes returns the memory that the account holds.
@@ -108,8 +110,19 @@ func (a *Account) Add(bytes int64) {
 	a.pool.used.Add(bytes)
 }
 
+// MarkCalls records that some of the account's bytes belong to short calls, or no longer do if bytes
+// is negative. Such bytes count only against other calls, so a burst rejects nothing else.
+func (a *Account) MarkCalls(bytes int64) { a.calls.Add(bytes) }
+
 // Full reports whether the account holds more than is allowed for a purpose.
-func (a *Account) Full(use Use) bool { return a.used.Load() > a.limit(use) }
+func (a *Account) Full(use Use) bool { return a.usedFor(use) > a.limit(use) }
+
+func (a *Account) usedFor(use Use) int64 {
+	if use == ForCall {
+		return a.used.Load()
+	}
+	return a.used.Load() - a.calls.Load()
+}
 
 func (a *Account) limit(use Use) int64 {
 	return max((a.pool.bytes-a.pool.used.Load())/a.pool.ofFree, minAccount) / int64(ForCall) * int64(use)
@@ -118,7 +131,7 @@ func (a *Account) limit(use Use) int64 {
 // Used returns how close the account is to its first rejection, or the pool to being full, if that
 // is closer. It is 1 at that point.
 func (a *Account) Used() float64 {
-	return max(float64(a.used.Load())/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes))
+	return max(float64(a.usedFor(ForState))/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes))
 }
 
 // Charge adds bytes, or returns ErrExhausted if they do not fit.

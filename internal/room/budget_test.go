@@ -2,6 +2,7 @@ package room
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -30,6 +31,36 @@ func TestAccountsShareTheirPool(t *testing.T) {
 		require.GreaterOrEqual(t, fillUp(&pools.Open().Sessions, ForCall), int64(minAccount))
 	}
 	require.EqualValues(t, 2, first.Rejected())
+}
+
+func TestBurstOfCallsRejectsOnlyCalls(t *testing.T) {
+	a := &NewPools(256 << 20).Open().Sessions
+	a.MarkCalls(fillUp(a, ForCall))
+	require.Less(t, a.Used(), 0.5)
+	require.NoError(t, a.Charge(64<<10, ForState))
+	require.ErrorIs(t, a.Charge(64<<10, ForCall), ErrExhausted)
+}
+
+func TestFlowsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(8 * mega).Share()
+		blocker := stall(t, s, 9)
+		var busy, quiet Flow
+		order := make(chan *Flow, 11)
+		for _, flow := range append(slices.Repeat([]*Flow{&busy}, 10), &quiet) {
+			_, wait := s.Reserve(8*mega, flow)
+			go func() {
+				a, _ := wait(t.Context())
+				order <- flow
+				a.Release()
+			}()
+			synctest.Wait()
+		}
+		blocker.Release()
+		require.Contains(t, []bool{<-order == &quiet, <-order == &quiet, <-order == &quiet}, true)
+		synctest.Wait()
+		require.Zero(t, s.Stats())
+	})
 }
 
 func TestReleasedHoldStaysEmpty(t *testing.T) {
@@ -72,10 +103,10 @@ func TestOverdraftEndsWithItsResponse(t *testing.T) {
 		a := s.Answer()
 		a.Resize(32 << 20)
 		require.True(t, s.Overdrawn())
-		require.Nil(t, s.TryReserve(8<<20))
+		_, wait := s.Reserve(8<<20, nil)
 		soon, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := s.Reserve(soon, 8<<20)
+		_, err := wait(soon)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		a.Release()
 		require.False(t, s.Overdrawn())

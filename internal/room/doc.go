@@ -18,8 +18,8 @@
 //
 // Each cluster has a [Share]. While there are several, a share may hold no more than what remains
 // free, except for a single response. So one busy tenant leaves half of the memory to the others,
-// and two leave a quarter or more. Requests of one share wait in arrival order, and the share that
-// holds the least goes first.
+// and two leave a quarter or more. Requests of one share wait in arrival order, except that
+// connections take turns ([Flow]). The share that holds the least goes first.
 //
 // # Clients that do not read
 //

@@ -62,10 +62,14 @@ type Share struct {
 	used, exempt int64
 	aborted      uint64
 	closed       bool
-	// waiting holds *waiter, by rank. arrivals counts the requests that have needed memory.
+	// waiting holds *waiter, by rank. arrivals is the highest rank that a request has had.
 	waiting  list.List
 	arrivals uint64
 }
+
+// Flow is a source of requests to one share, such as a connection. Flows take turns in the queue,
+// so a request does not wait behind the whole backlog of another flow.
+type Flow struct{ lastRank uint64 }
 
 // waiter is a request that waits for memory.
 type waiter struct {
@@ -127,21 +131,16 @@ func (s *Share) Answer() *Answer { return s.Copies(1) }
 // Copies begins a response that will be in memory n times.
 func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
 
-// TryReserve returns a fixed amount of memory, or nil if the caller would have to wait for it.
-func (s *Share) TryReserve(bytes int64) *Answer {
-	a := s.Answer()
-	if a.Take(Size{Kept: min(bytes, s.room.bytes)}) != nil {
-		a.Release()
-		return nil
+// Reserve takes a fixed amount of memory. If none is free, it returns a function that queues for it
+// instead. flow may be nil.
+func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, wait func(context.Context) (*Answer, error)) {
+	a, want := &Answer{share: s, copies: 1, flow: flow}, min(bytes, s.room.bytes)
+	if a.Take(Size{Kept: want}) == nil {
+		return a, nil
 	}
-	return a
-}
-
-// Reserve queues for a fixed amount of memory.
-func (s *Share) Reserve(ctx context.Context, bytes int64) (*Answer, error) {
-	a := s.Answer()
-	a.wanted = min(bytes, s.room.bytes)
-	return a.Again(ctx, errFull)
+	a.Release()
+	a.wanted = want
+	return nil, func(ctx context.Context) (*Answer, error) { return a.Again(ctx, errFull) }
 }
 
 // Overdrawn reports whether the share holds much memory that did not fit. The caller should then

@@ -148,7 +148,7 @@ func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 	failed := r.Response
 	if r.Response = nil; failed != nil && failed.Lacked(cause) {
 		// A response that fits is never rejected, however long the responses before it take.
-		defer r.Tenant.waited(ResponseMemory, time.Now())
+		defer r.Tenant.countWait(ResponseMemory, time.Now())()
 		r.Response, err = failed.Again(ctx, cause)
 		return r.Tenant.clientError(ctx, ResponseMemory, err)
 	}

@@ -22,6 +22,9 @@ func (t *Tenant) Owner() room.Admitter {
 		f := &forwarded{write: mayWrite(m)}
 		f.flight.begin(t, size < LargeMessage)
 		f.reading = reading{flight: &f.flight, stage: ForwardedRead, cost: 1}
+		if f.write {
+			f.stage = ForwardedWrite
+		}
 		return f
 	}
 }
@@ -50,7 +53,7 @@ func (f *forwarded) Await(ctx context.Context) error {
 	if turn != nil { // another part of the attempt was luckier
 		return nil
 	}
-	turn, err := f.flight.tenant.Await(ctx, ForwardedRead, 1)
+	turn, err := f.flight.tenant.Await(ctx, f.stage, 1)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.turn = turn

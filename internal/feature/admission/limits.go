@@ -55,7 +55,7 @@ func (c *Control) Pace(ctx context.Context, bytes int) error {
 	for {
 		queued, err := c.Limiter.Admit(ctx, c.Traffic(bytes), 0, time.Hour)
 		if !queued.IsZero() {
-			c.Tenant.waited(Traffic, queued)
+			c.Tenant.countWait(Traffic, queued)()
 		}
 		if err == nil || !pause.For(ctx, limit.Patience) { // otherwise the queue was full
 			return c.Tenant.clientError(ctx, Traffic, err)
@@ -66,7 +66,7 @@ func (c *Control) Pace(ctx context.Context, bytes int) error {
 func (c *Control) wait(ctx context.Context, s Stage, bill limit.Bill, size int, timeout time.Duration) error {
 	queued, err := c.Limiter.Admit(ctx, bill, size, timeout)
 	if !queued.IsZero() {
-		c.Tenant.waited(s, queued)
+		c.Tenant.countWait(s, queued)()
 	}
 	return c.Tenant.clientError(ctx, s, err)
 }

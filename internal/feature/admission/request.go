@@ -20,9 +20,12 @@ type Request struct {
 	// Throttled is how long the request has waited for rate limits and for Concurrency.
 	Throttled time.Duration
 
-	// charged is the number of bytes that Charge has charged.
-	charged int64
-	flight  flight
+	// Flow is the call's connection in the queue for request memory. It may be nil.
+	Flow *room.Flow
+
+	// charged is the number of bytes that Charge has charged, and forCall the part that is for a call.
+	charged, forCall int64
+	flight           flight
 }
 
 type requestKey struct{}
@@ -45,7 +48,10 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	} else if err := r.Memory.Sessions.Charge(bytes, use); err != nil {
 		return err
 	}
-	r.charged += bytes
+	if r.charged += bytes; use == room.ForCall {
+		r.forCall += bytes
+		r.Memory.Sessions.MarkCalls(bytes)
+	}
 	return nil
 }
 
@@ -54,13 +60,13 @@ type Holder func(ctx context.Context, wait func(context.Context) error) error
 
 // ReserveBody passes the stage RequestMemory. holder may be nil.
 func (r *Request) ReserveBody(ctx context.Context, bytes int64, holder Holder) (err error) {
-	r.Body, err = r.reserve(ctx, RequestMemory, r.Memory.Requests, bytes, holder)
+	r.Body, err = r.reserve(ctx, RequestMemory, r.Memory.Requests, r.Flow, bytes, holder)
 	return err
 }
 
 // ReserveResponse passes the stage ResponseMemory, for a response that needs a fixed amount.
 func (r *Request) ReserveResponse(ctx context.Context, bytes int64) (err error) {
-	r.Response, err = r.reserve(ctx, ResponseMemory, r.Responses, bytes, nil)
+	r.Response, err = r.reserve(ctx, ResponseMemory, r.Responses, nil, bytes, nil)
 	return err
 }
 
@@ -71,20 +77,21 @@ func (r *Request) AwaitUnread(ctx context.Context) error {
 	if !r.Responses.Overdrawn() || UnreadResponses.Exempt(ctx, nil) {
 		return nil
 	}
-	probe, err := r.reserve(ctx, UnreadResponses, r.Responses, probeBytes, nil)
+	probe, err := r.reserve(ctx, UnreadResponses, r.Responses, nil, probeBytes, nil)
 	probe.Release()
 	return err
 }
 
-func (r *Request) reserve(ctx context.Context, s Stage, from *room.Share, bytes int64, holder Holder) (a *room.Answer, err error) {
-	if a = from.TryReserve(bytes); a != nil {
+func (r *Request) reserve(ctx context.Context, s Stage, from *room.Share, flow *room.Flow, bytes int64, holder Holder) (*room.Answer, error) {
+	a, queue := from.Reserve(bytes, flow)
+	if a != nil {
 		return a, nil
 	}
 	wait := func(ctx context.Context) (err error) {
-		a, err = from.Reserve(ctx, bytes)
+		a, err = queue(ctx)
 		return err
 	}
-	err = r.Tenant.wait(ctx, s, func(ctx context.Context) error {
+	err := r.Tenant.wait(ctx, s, func(ctx context.Context) error {
 		if holder != nil {
 			return holder(ctx, wait)
 		}
@@ -107,6 +114,7 @@ func (r *Request) End() {
 	r.Response.Release()
 	if r.charged != 0 {
 		r.Memory.Sessions.Add(-r.charged)
+		r.Memory.Sessions.MarkCalls(-r.forCall)
 	}
-	r.Turn, r.Body, r.Response, r.charged = nil, nil, nil, 0
+	r.Turn, r.Body, r.Response, r.charged, r.forCall = nil, nil, nil, 0, 0
 }

@@ -41,9 +41,10 @@ const (
 	Concurrency
 	LargeWrite
 	LargeRead
-	// ForwardedRead is a large read on a shard's owner. The gateway may hold a turn of LargeRead
-	// meanwhile, so two hosts could deadlock if both used the same stage.
+	// ForwardedRead and ForwardedWrite are requests that read much on a shard's owner. The gateway may
+	// hold a turn meanwhile, so two hosts could deadlock if both used the same stage.
 	ForwardedRead
+	ForwardedWrite
 	// StreamMessage is a large message of a watch, a range stream or a snapshot.
 	StreamMessage
 	// StreamRead is the reading of a stream's next chunk of keys or past events, after a large one.
@@ -88,6 +89,7 @@ var stages = [stageCount]struct {
 	LargeWrite:      {reason: "large-write", advice: busyAdvice},
 	LargeRead:       {reason: "large-read", advice: busyAdvice},
 	ForwardedRead:   {reason: "large-read", advice: busyAdvice},
+	ForwardedWrite:  {reason: "large-write", advice: busyAdvice},
 	StreamMessage:   {reason: "stream", exemptsAdministrators: true},
 	StreamRead:      {reason: "stream", exemptsAdministrators: true},
 	Scan:            {reason: "scan", exemptsAdministrators: true},
@@ -112,17 +114,18 @@ func (t *Tenant) wait(ctx context.Context, s Stage, block func(context.Context) 
 		waiting, cancel = context.WithTimeout(ctx, maxWait)
 		defer cancel()
 	}
-	began := time.Now()
-	err := block(waiting)
-	t.waited(s, began)
-	return t.clientError(ctx, s, err)
+	defer t.countWait(s, time.Now())()
+	return t.clientError(ctx, s, block(waiting))
 }
 
-func (t *Tenant) waited(s Stage, since time.Time) {
-	if t != nil {
-		t.counts[s].waits.Add(1)
-		t.counts[s].nanoseconds.Add(uint64(time.Since(since)))
+// countWait counts a wait at once, so that operators see those that never end. The result adds its
+// duration.
+func (t *Tenant) countWait(s Stage, since time.Time) (end func()) {
+	if t == nil {
+		return func() {}
 	}
+	t.counts[s].waits.Add(1)
+	return func() { t.counts[s].nanoseconds.Add(uint64(time.Since(since))) }
 }
 
 // Rejected counts a request that a stage has rejected. t may be nil.

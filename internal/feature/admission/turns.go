@@ -64,7 +64,7 @@ func NewHost(cpus int) *Host {
 	h, all := &Host{origin: time.Now()}, int64(cpus)
 	// Twice as many reads as CPUs keep the CPUs busy while some reads wait for a disk or a peer.
 	most := max(all-max(all/4, 1), 1)
-	for _, s := range []Stage{LargeRead, ForwardedRead, Scan} {
+	for _, s := range []Stage{LargeRead, ForwardedRead, ForwardedWrite, Scan} {
 		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
 	}
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes), expiry: turnExpiry, perTenant: true}

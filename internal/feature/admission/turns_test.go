@@ -306,6 +306,28 @@ func TestCanceledRequestsHoldNothing(t *testing.T) {
 	})
 }
 
+func TestForwardedWritesDoNotWaitBehindForwardedReads(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		admit, scan := m.tenant().Tenant.Owner(), room.Size{Skipped: largeRead}
+		for range 2 * cpus {
+			require.NoError(t, admit(listAll, 10).Take(scan))
+		}
+		require.ErrorIs(t, admit(listAll, 10).Take(scan), errNoTurn)
+		require.NoError(t, admit(put, 10).Take(scan))
+	})
+}
+
+func TestWaitIsCountedBeforeItEnds(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		tenant := m.tenant().Tenant
+		for range 2 {
+			m.clients.Go(func() { _, _ = tenant.Await(m.ctx, Snapshot, 1) })
+		}
+		synctest.Wait()
+		require.EqualValues(t, 1, tenant.counts[Snapshot].waits.Load())
+	})
+}
+
 func TestRejectionsAreCountedByReason(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		c := m.tenant()
