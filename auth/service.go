@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/noquorum"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -200,7 +201,8 @@ func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx con
 
 func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
 	until := s.cfg.Now().Add(s.cfg.RequestTimeout)
-	for wait := recheckFirst; ; wait = min(2*wait, recheckMax) {
+	delay := backoff.New(recheckFirst, recheckMax)
+	for {
 		changed := s.News()
 		rules := s.Rules()
 		user, err := s.permit(ctx, rules, check)
@@ -226,7 +228,7 @@ func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx 
 		if s.cfg.Now().After(until) {
 			return rpctypes.ErrGRPCTimeout
 		}
-		if err := s.await(ctx, changed, wait); err != nil {
+		if err := s.await(ctx, changed, delay.Next()); err != nil {
 			return err
 		}
 	}

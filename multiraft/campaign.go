@@ -3,6 +3,7 @@ package multiraft
 import (
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
@@ -59,7 +60,7 @@ func (r *replica) campaign(l *leadership) error {
 // timeouts have passed. It does not resume if that leader is deposed.
 func (h *Host) campaignAtStart(r *replica) {
 	deadline := time.Now().Add(10 * h.cfg.Election)
-	pause := minCampaignBackoff
+	delay := backoff.New(minCampaignBackoff, h.cfg.Election/2)
 	var step func()
 	step = func() {
 		if r.elected.Load() || h.ctx.Err() != nil || h.replica(r.shard) != r || time.Now().After(deadline) {
@@ -67,8 +68,7 @@ func (h *Host) campaignAtStart(r *replica) {
 		}
 		wait := campaignPoll
 		if r.ready.Load() && r.campaign(r.leader.Load()) == nil {
-			wait = pause
-			pause = min(2*pause, h.cfg.Election/2)
+			wait = delay.Next()
 		}
 		time.AfterFunc(wait, step)
 	}
@@ -88,7 +88,7 @@ func (h *Host) retryTransfer(shard uint64) {
 		return
 	}
 	deadline := time.Now().Add(h.cfg.Election / 2)
-	retry(minCampaignBackoff, h.cfg.Election, func() (again bool) {
+	retry(backoff.New(minCampaignBackoff, h.cfg.Election), func() (again bool) {
 		return r.leader.Load() == before && h.ctx.Err() == nil && h.replica(shard) == r &&
 			time.Now().Before(deadline) && r.campaign(before) == nil
 	})

@@ -3,6 +3,8 @@ package multiraft
 import (
 	"math"
 	"sync"
+
+	"github.com/kvd-io/kvd/internal/backoff"
 )
 
 // After a restart, a host starts thousands of tenants' replicas. Two measures keep that short.
@@ -51,7 +53,7 @@ func (h *Host) announceRestarts() {
 // at most two election timeouts.
 func (h *Host) reclaimLeadership(r *replica, term uint64) {
 	deadline := h.clock.ticks.Load() + 2*h.cfg.electionTicks()
-	retry(h.cfg.tick()/8, h.cfg.tick(), func() (again bool) {
+	retry(backoff.New(h.cfg.tick()/8, h.cfg.tick()), func() (again bool) {
 		now := h.clock.ticks.Load()
 		if l := r.leader.Load(); r.elected.Load() || l != nil && l.Term > term || r.stopped.Load() || now > deadline {
 			return false

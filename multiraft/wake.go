@@ -3,6 +3,8 @@ package multiraft
 import (
 	"slices"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/backoff"
 )
 
 const (
@@ -13,7 +15,7 @@ const (
 // wakeUntilReady wakes the apply workers of new replicas until the replicas are open or have
 // stopped. A worker that is busy with another group can miss a start.
 func (h *Host) wakeUntilReady(started ...*replica) {
-	retry(minWakeInterval, maxWakeInterval, func() (again bool) {
+	retry(backoff.New(minWakeInterval, maxWakeInterval), func() (again bool) {
 		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.stopped.Load() })
 		if len(started) == 0 || h.enter() != nil {
 			return false
@@ -33,10 +35,10 @@ func shardsOf(all []*replica) []uint64 {
 }
 
 // retry calls step after a pause, and again with exponential backoff while step returns true.
-func retry(pause, maxPause time.Duration, step func() (again bool)) {
-	time.AfterFunc(pause, func() {
+func retry(delay backoff.Backoff, step func() (again bool)) {
+	time.AfterFunc(delay.Next(), func() {
 		if step() {
-			retry(min(2*pause, maxPause), maxPause, step)
+			retry(delay, step)
 		}
 	})
 }

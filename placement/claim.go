@@ -68,7 +68,7 @@ type claimant struct {
 // Each step rereads the applied state and raft's leader, so the history does not matter: a claim
 // with an unknown outcome, a former leader's late claim, or a claim that lost to another.
 func (c *claimant) runOwnership() {
-	p := newBackoff(sequencer.Soon, sequencer.Later)
+	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	var again <-chan time.Time
 	last := ""

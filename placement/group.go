@@ -104,7 +104,7 @@ type groupKeeper struct {
 // run reconciles the group's raft membership with the cluster state while this member is the
 // sequencer.
 func (k *groupKeeper) run() {
-	p := newBackoff(sequencer.Later, time.Second)
+	p := newRetryTimer(sequencer.Later, time.Second)
 	defer p.stop()
 	var done *clusterstate.Map
 	var again <-chan time.Time

@@ -36,7 +36,7 @@ type historyKeeper struct {
 // run records timestamps every second while revisions are being assigned. In an idle cluster it
 // wakes only to raise the history floor.
 func (h *historyKeeper) run() {
-	timer := newBackoff(timestampInterval, timestampInterval)
+	timer := newRetryTimer(timestampInterval, timestampInterval)
 	defer timer.stop()
 	active := func(v *clusterstate.View) bool {
 		return v.Level() >= version.Level3 && v.Standby() == nil && h.Serving()

@@ -45,7 +45,7 @@ func (w *leaderWatch) checkLeader() {
 
 // run checks after every view change. A non-voting member also checks periodically.
 func (w *leaderWatch) run() {
-	again := newBackoff(w.cfg.Election, w.cfg.Election)
+	again := newRetryTimer(w.cfg.Election, w.cfg.Election)
 	defer again.stop()
 	for {
 		changed := w.Changed()

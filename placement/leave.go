@@ -214,7 +214,7 @@ func (n *Node) Release(ctx context.Context) error {
 func (l *leaving) runGreeting() {
 	frame := sequencer.AppendLeave(nil, sequencer.Leave{Stage: sequencer.Staying, Incarnation: l.cfg.Incarnation})
 	greeted := map[uint64]bool{l.cfg.Member: true}
-	p := newBackoff(sequencer.Soon, time.Second)
+	p := newRetryTimer(sequencer.Soon, time.Second)
 	defer p.stop()
 	for {
 		changed := l.Changed()

@@ -87,7 +87,7 @@ func (l *local) Barrier(ctx context.Context) error {
 // retry calls try with exponential backoff until try reports done. If ctx ends first, retry returns
 // the context's error joined with the last error from try.
 func (l *local) retry(ctx context.Context, try func(context.Context) (done bool, err error)) error {
-	delay := newBackoff(sequencer.Soon, sequencer.Later)
+	delay := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer delay.stop()
 	for {
 		changed := l.Changed()

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -160,7 +161,7 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 
 // run raises the cluster's level when it can, while this member is the sequencer.
 func (r *raiser) run() {
-	again := newBackoff(raiseFirst, raiseEvery)
+	again := newRetryTimer(raiseFirst, raiseEvery)
 	defer again.stop()
 	held := ""
 	// Wake when the level has risen or may rise. With raise-level off, ask once, to log the reason.
@@ -170,7 +171,7 @@ func (r *raiser) run() {
 		}
 		return v.Level() >= r.cfg.RaiseTo || r.Serving() && (held != raiseOff || clusterstate.RaisesLevel(v.Settings))
 	}
-	for {
+	for attempt := 1; ; attempt++ {
 		select {
 		case <-r.ctx.Done():
 			return
@@ -180,7 +181,7 @@ func (r *raiser) run() {
 			return
 		}
 		why, err := r.raise(r.ctx)
-		if again.next < raiseEvery && why != raiseOff {
+		if backoff.Delay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
 			continue // members that are still starting are not worth a log message
 		}
 		if err != nil {

@@ -60,7 +60,7 @@ func (s *scheduler) run() {
 	if s.cfg.Alive == nil {
 		return
 	}
-	again := newBackoff(scheduleEvery, scheduleEvery)
+	again := newRetryTimer(scheduleEvery, scheduleEvery)
 	defer again.stop()
 	var lostAt time.Time
 	for {

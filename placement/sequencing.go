@@ -128,7 +128,7 @@ func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 
 // runRenewal performs the ReadIndexes that the sequencer asks for.
 func (s *sequencing) runRenewal() {
-	p := newBackoff(sequencer.Soon, sequencer.Later)
+	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	for {
 		select {
@@ -174,9 +174,9 @@ func (s *sequencing) readIndex() error {
 // runWindow proposes the window extensions that the sequencer requests, and shrinks windows that
 // have become too large.
 func (s *sequencing) runWindow() {
-	p := newBackoff(sequencer.Soon, sequencer.Later)
+	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
-	idle := newBackoff(sequencer.WindowIdle, sequencer.WindowIdle)
+	idle := newRetryTimer(sequencer.WindowIdle, sequencer.WindowIdle)
 	defer idle.stop()
 	// shrinkCheck is set while the window is larger than an idle sequencer's.
 	var shrinkCheck <-chan time.Time

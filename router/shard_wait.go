@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/backoff"
 )
 
 const (
@@ -59,7 +61,7 @@ func (n *shardWaits) wait(ctx context.Context, at queue, attempt int) error {
 	s, probe := n.enter(at)
 	pause := n.idle
 	if probe {
-		pause = min(minProbeDelay<<min(attempt, 10), maxProbeDelay)
+		pause = backoff.Delay(minProbeDelay, maxProbeDelay, attempt)
 	}
 	timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
 	defer timer.Stop()

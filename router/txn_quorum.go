@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -19,7 +20,7 @@ const maxBackoff = 200 * time.Millisecond
 // the release of the attempt's own latches.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
-		pause.For(ctx, min(minProbeDelay<<min(attempt, 10), maxBackoff))
+		pause.For(ctx, backoff.Delay(minProbeDelay, maxBackoff, attempt))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/joining"
@@ -26,7 +27,7 @@ const (
 // no shards left. Raft does not always deliver the final entry to the removed member, whose clients
 // would then wait in vain.
 func (m *Member) awaitRemoval(ctx context.Context) {
-	id, wait := m.host.Identity, minRemovalRetry
+	id, probes := m.host.Identity, 0
 	for {
 		changed := m.cluster.Placement.Changed()
 		v := m.cluster.Placement.View()
@@ -39,9 +40,9 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 					m.cluster.Membership.MarkRemoved()
 					return
 				}
-				wait = min(2*wait, maxRemovalRetry)
+				probes++
 			}
-			again = time.After(wait)
+			again = time.After(backoff.Delay(minRemovalRetry, maxRemovalRetry, probes))
 		}
 		select {
 		case <-again:

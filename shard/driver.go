@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -116,17 +116,16 @@ func (d *driver) drive(ctx context.Context) {
 	if !d.catchUp(ctx) {
 		return
 	}
-	delay := driveRetryFirst
+	delay := backoff.New(driveRetryFirst, driveRetryMax)
 	for ctx.Err() == nil {
 		changed := d.r.changes()
 		acted, err := d.step(ctx)
 		if err != nil {
 			d.log.Debug("ownership", zap.Error(err))
-			pause.For(ctx, delay)
-			delay = min(2*delay, driveRetryMax)
+			delay.Wait(ctx)
 			continue
 		}
-		delay = driveRetryFirst
+		delay.Reset()
 		if acted {
 			continue
 		}
@@ -140,7 +139,8 @@ func (d *driver) drive(ctx context.Context) {
 // catchUp waits until this replica has applied all committed entries, so that its claim names the
 // current epoch.
 func (d *driver) catchUp(ctx context.Context) bool {
-	for delay := catchUpFirst; ctx.Err() == nil; delay = min(2*delay, driveRetryMax) {
+	delay := backoff.New(catchUpFirst, driveRetryMax)
+	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, d.cfg.scaled(catchUpTimeout))
 		err := d.cfg.Raft.ReadIndex(attempt)
 		cancel()
@@ -148,7 +148,7 @@ func (d *driver) catchUp(ctx context.Context) bool {
 			return true
 		}
 		d.log.Debug("waiting to catch up before claiming", zap.Error(err))
-		pause.For(ctx, delay)
+		delay.Wait(ctx)
 	}
 	return false
 }

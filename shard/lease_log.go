@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -174,19 +175,20 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	// result becomes ErrSpanMoving if an empty command replaces c.
 	var result error
 	encoded, unsure := c.encoded, false
+	delays := backoff.New(driveRetryFirst, driveRetryMax)
 	// inTurn means that the last copy was proposed after all earlier numbers were used.
-	for inTurn, delay := previous == nil, driveRetryFirst; ; inTurn, delay = true, min(2*delay, driveRetryMax) {
+	for inTurn := previous == nil; ; inTurn = true {
 		var rejected *RejectedError
-		isRejected, backoff := errors.As(err, &rejected), delay
+		isRejected, delay := errors.As(err, &rejected), delays.Next()
 		switch {
 		case err == nil, isRejected && rejected.Rejection == shardstate.OutOfSequence && inTurn:
 			s.markUsed(c)
 			return result
 		case isRejected && rejected.Rejection == shardstate.OutOfSequence:
-			backoff = 0
+			delay = 0
 		case isRejected && rejected.Rejection == shardstate.OutsideSpan:
 			// A split applied first and moved the records to another shard.
-			result, encoded, backoff = ErrSpanMoving, s.encode(c.seq, nil), 0
+			result, encoded, delay = ErrSpanMoving, s.encode(c.seq, nil), 0
 		case isRejected:
 			return s.over(c, result, unsure, err)
 		case !errors.As(err, new(*notAppendedError)):
@@ -195,7 +197,7 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 		s.mu.Lock()
 		s.mu.resending = true
 		s.mu.Unlock()
-		if previous != nil && !previous.used || s.t.Over() || !pause.For(s.t.ctx, backoff) {
+		if previous != nil && !previous.used || s.t.Over() || !pause.For(s.t.ctx, delay) {
 			return s.over(c, result, unsure, err)
 		}
 		err = s.propose(encoded)()

@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -109,7 +110,7 @@ func (s *incomingSlot) release() {
 // accept takes connections from one listener until it is closed.
 func (m *Mesh) accept(l net.Listener) {
 	defer m.wg.Done()
-	pause := 5 * time.Millisecond
+	delay := backoff.New(5*time.Millisecond, time.Second)
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -118,17 +119,12 @@ func (m *Mesh) accept(l net.Listener) {
 			}
 			// Out of descriptors, most likely: try again, but do not spin.
 			m.log.Warn("accepting a peer connection failed", zap.Error(err))
-			t := time.NewTimer(pause)
-			select {
-			case <-t.C:
-			case <-m.ctx.Done():
-				t.Stop()
+			if !delay.Wait(m.ctx) {
 				return
 			}
-			pause = min(2*pause, time.Second)
 			continue
 		}
-		pause = 5 * time.Millisecond
+		delay.Reset()
 		if m.cfg.Admit != nil && !m.cfg.Admit(m.tracked()) {
 			_ = conn.Close()
 			continue

@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/notify"
 )
 
@@ -313,7 +314,7 @@ func (o *outgoing) breakConn(cause error) {
 // run dials, serves and dials again until the mesh is closed or the member has no address any more.
 func (o *outgoing) run() {
 	defer o.m.wg.Done()
-	backoff := minBackoff
+	delay := backoff.New(minBackoff, maxBackoff)
 	search := o.searchRelay()
 	defer func() { search.stop() }()
 	for o.m.ctx.Err() == nil {
@@ -325,17 +326,16 @@ func (o *outgoing) run() {
 			err = o.serve(conn, incarnation, via)
 			search = o.searchRelay()
 			if time.Since(began) > maxBackoff {
-				backoff = minBackoff
+				delay.Reset()
 			}
 		}
 		if o.m.ctx.Err() != nil {
 			break
 		}
 		o.fail(err)
-		if !o.pause(backoff) {
+		if !o.pause(delay.Next()) {
 			break
 		}
-		backoff = min(2*backoff, maxBackoff)
 		if errors.Is(err, errNoAddress) && o.stopIfUnlisted() {
 			return
 		}

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -75,7 +76,8 @@ func (s *Safety) RecheckWhenPromoted(ctx context.Context) {
 // without a quorum are no reason to wait, because they cannot replicate to this member.
 func (s *Safety) BecomeReady(ctx context.Context) {
 	began, told, said := time.Now(), time.Now(), false
-	for wait := readyPollFirst; ; wait = min(2*wait, readyPollMax) {
+	delay := backoff.New(readyPollFirst, readyPollMax)
+	for {
 		s.ready.asLearner.Store(s.learner())
 		lacks := s.lacks(ctx)
 		if lacks == nil || !s.othersReady(ctx) {
@@ -90,7 +92,7 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 				zap.Duration("for", time.Since(began).Round(time.Second)), zap.Error(lacks))
 			said, told = true, time.Now()
 		}
-		if !pause.For(ctx, wait) {
+		if !delay.Wait(ctx) {
 			return
 		}
 	}

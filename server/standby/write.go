@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -233,7 +234,8 @@ func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 
 // retry retries an idempotent step of a session until it succeeds or fails permanently.
 func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
-	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
+	delay := backoff.New(retryFirst, retryMax)
+	for {
 		if err := s.checkSession(ctx, session); err != nil {
 			return err
 		}
@@ -254,12 +256,7 @@ func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context
 		case err != nil && !isTemporary(err):
 			return err
 		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-		}
+		delay.Wait(ctx)
 	}
 }
 

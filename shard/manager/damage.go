@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/multiraft"
@@ -235,7 +236,7 @@ func (m *Manager) waitsFor(id uint64, now time.Time) time.Duration {
 	if r.n == 0 {
 		return 0
 	}
-	return r.last.Add(min(repairFirst<<min(r.n-1, 16), maxRepairDelay)).Sub(now)
+	return r.last.Add(backoff.Delay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
 }
 
 // lose publishes a replica that failed to start, so that its status shows the error.

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -129,7 +130,7 @@ const (
 // failedHandOver records the failed hand-overs to one replica.
 type failedHandOver struct {
 	to    uint64
-	delay time.Duration
+	delay backoff.Backoff
 	again time.Time
 }
 
@@ -149,10 +150,9 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 			}
 			f := &r.failed
 			if f.to != to.Replica {
-				*f = failedHandOver{to: to.Replica}
+				*f = failedHandOver{to: to.Replica, delay: backoff.New(handOverFirst, maxHandOverDelay)}
 			}
-			f.delay = min(max(2*f.delay, handOverFirst), maxHandOverDelay)
-			f.again = time.Now().Add(f.delay)
+			f.again = time.Now().Add(f.delay.Next())
 		})
 		if err != nil {
 			m.log.Warn("could not hand a shard over", zap.Uint64("shard", id), zap.Error(err))
@@ -328,7 +328,8 @@ func (m *Manager) bestSuccessor(ctx context.Context, owner *shard.Replica, d *kv
 
 // applies waits until a replica reaches an index or ctx ends, and returns its applied index.
 func (m *Manager) applies(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) (applied uint64) {
-	for delay := askRetryFirst; ; delay = min(2*delay, askRetryMax) {
+	delay := backoff.New(askRetryFirst, askRetryMax)
+	for {
 		status, err := m.cfg.Ask(ctx, r.Member, id)
 		if err != nil || status.GetReplica() != r.Replica {
 			return applied
@@ -336,7 +337,7 @@ func (m *Manager) applies(ctx context.Context, id uint64, r *kvdpb.Replica, inde
 		if applied = status.GetAppliedIndex(); applied >= index {
 			return applied
 		}
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return applied
 		}
 	}

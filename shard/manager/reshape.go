@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -218,7 +219,8 @@ func (m *Manager) ask(ctx context.Context, owner *shard.Replica, r *kvdpb.Replic
 
 // reaches waits until a replica has applied a raft index.
 func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) progress {
-	for delay := askRetryFirst; ; delay = min(2*delay, askRetryMax) {
+	delay := backoff.New(askRetryFirst, askRetryMax)
+	for {
 		status, err := m.cfg.Ask(ctx, r.Member, id)
 		switch {
 		case err != nil:
@@ -230,7 +232,7 @@ func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, inde
 		case status.GetAppliedIndex() >= index:
 			return caughtUp
 		}
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return behind
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/internal/whole"
@@ -216,12 +217,13 @@ func (r *round) newClient(m *member) *traffic.Client {
 // retry repeats try until it succeeds or the timeout has passed, and returns its last error.
 func retry(timeout time.Duration, try func(context.Context) error) error {
 	end := time.Now().Add(timeout)
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	delay := backoff.New(50*time.Millisecond, time.Second)
+	for {
 		err := within(callTimeout, try)
 		if err == nil || time.Now().After(end) {
 			return err
 		}
-		time.Sleep(pause)
+		time.Sleep(delay.Next())
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"
@@ -38,7 +38,8 @@ func awaitOwners(
 ) {
 	served := func(info router.ShardInfo) bool { return shard.Phase(info.Status.GetPhase()).Serves() }
 	down := func(r *kvdpb.Replica) bool { return !alive(r.Member) }
-	for wait := firstRetry; ; wait *= 2 {
+	delay := backoff.New(firstRetry, handoverTimeout/5)
+	for {
 		var at []int
 		var again []*kvdpb.Descriptor
 		for i, info := range infos {
@@ -46,7 +47,7 @@ func awaitOwners(
 				at, again = append(at, i), append(again, info.Descriptor)
 			}
 		}
-		if len(again) == 0 || !pause.For(ctx, min(wait, handoverTimeout/5)) {
+		if len(again) == 0 || !delay.Wait(ctx) {
 			return
 		}
 		for i, info := range ask(again) {

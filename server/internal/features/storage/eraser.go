@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
@@ -66,14 +67,15 @@ func (e *eraser) start(ctx context.Context) error {
 		ctx, cancel = context.WithDeadlineCause(ctx, deadline.Add(-min(half, responseMargin)), errStillErasing)
 		defer cancel()
 	}
-	for began, delay := time.Now(), firstObstacleRetry; ; delay *= 2 {
+	began, delays := time.Now(), backoff.New(firstObstacleRetry, obstacleTimeout)
+	for {
 		e.failures.Store(0)
 		done, _ := e.request()
 		e.await(ctx, done)
 		if err := cmp.Or(context.Cause(ctx), e.ctx.Err()); err != nil {
 			return err
 		}
-		err := *e.outcome.Load()
+		err, delay := *e.outcome.Load(), delays.Next()
 		if err == nil || errors.Is(err, errUnavailable) || time.Since(began)+delay > retryFor || !pause.For(ctx, delay) {
 			return err
 		}
@@ -92,7 +94,7 @@ func (e *eraser) try(ctx context.Context) {
 		e.log.Warn("could not erase discarded history; to erase a secret, fix the cause and run defrag again", zap.Error(err))
 		return
 	}
-	delay := firstEraseRetry << (failures - 1)
+	delay := backoff.Delay(firstEraseRetry, time.Hour, int(failures)-1)
 	e.log.Info("could not erase discarded history yet; will retry", zap.Duration("delay", delay), zap.Error(err))
 	e.retry = time.AfterFunc(delay, func() { e.request() })
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -178,7 +179,8 @@ func (e *erasure) awaitApplied(ctx context.Context, member, id, index uint64) er
 	if err != nil {
 		return err
 	}
-	for delay := floorPoll; delay < floorTimeout/2; delay *= 2 {
+	delays := backoff.New(floorPoll, floorTimeout/2)
+	for delay := delays.Next(); delay < floorTimeout/2; delay = delays.Next() {
 		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: []uint64{id}, Brief: true})
 		if err != nil || len(resp.Replicas) == 1 && resp.Replicas[0].AppliedIndex >= index {
 			return err

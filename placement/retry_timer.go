@@ -3,29 +3,25 @@ package placement
 import (
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/notify"
 )
 
-// backoff is a timer whose delay doubles from first up to last.
-type backoff struct {
-	timer       *time.Timer
-	next        time.Duration
-	first, last time.Duration
+// retryTimer is a reusable timer with exponential backoff, for retry loops that use select.
+type retryTimer struct {
+	timer *time.Timer
+	delay backoff.Backoff
 }
 
-func newBackoff(first, last time.Duration) *backoff {
-	return &backoff{next: first, first: first, last: last}
+func newRetryTimer(first, limit time.Duration) *retryTimer {
+	return &retryTimer{delay: backoff.New(first, limit)}
 }
 
 // after returns a channel that gets a value after the next wait.
-func (b *backoff) after() <-chan time.Time {
-	d := b.next
-	b.next = min(2*b.next, b.last)
-	return b.in(d)
-}
+func (b *retryTimer) after() <-chan time.Time { return b.in(b.delay.Next()) }
 
 // in returns a channel that gets a value after d; never if d is zero.
-func (b *backoff) in(d time.Duration) <-chan time.Time {
+func (b *retryTimer) in(d time.Duration) <-chan time.Time {
 	if d <= 0 {
 		return nil
 	}
@@ -38,9 +34,9 @@ func (b *backoff) in(d time.Duration) <-chan time.Time {
 }
 
 // reset returns to the first delay.
-func (b *backoff) reset() { b.next = b.first }
+func (b *retryTimer) reset() { b.delay.Reset() }
 
-func (b *backoff) stop() {
+func (b *retryTimer) stop() {
 	if b.timer != nil {
 		b.timer.Stop()
 	}
