@@ -39,8 +39,8 @@
 // dependencies when it is constructed. A call in the other direction is registered before the
 // cluster starts (cluster/hooks.go, host/residents.go). The host cluster and the tenants run the
 // same code; cluster/options.go lists what differs. Package forcenew implements
-// --force-new-cluster. The packages under features have the features that need the member's
-// internals: health, storage and backups.
+// --force-new-cluster. The features are declared in internal/feature. Packages health, storage and
+// backups implement the parts that need the member's internals.
 //
 // # Lock order across packages
 //

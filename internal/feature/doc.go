@@ -1,19 +1,19 @@
 // Package feature defines how an operator feature plugs into a member. A feature is one package
-// with a constructor that takes its dependencies and returns a [Feature]. The packages below this
-// one are features, except admission.
+// with a constructor that takes its dependencies and returns a [Feature]. All features are in the
+// packages below this one. Package admission is not a feature; features use it.
 //
 // # Adding a feature
 //
 //  1. Define the service in proto/kvdpb, with a name that ends in Admin, and run make generate.
-//  2. Create a package in server/internal/features, with a constructor like the one below.
-//  3. Add scrub.New(c.Cluster) to the list in server/internal/serving/features.go. If tenants must
+//  2. Create a package below this one, with a constructor like the one below.
+//  3. Add scrub.New(c.Router) to the list in server/internal/serving/features.go. If tenants must
 //     not have the feature, add it to the list in server/internal/serving/role.go instead.
 //  4. Start a member and call /v3/scrubadmin/start. The JSON gateway translates the method.
 //
 // The constructor takes what the feature needs:
 //
-//	func New(c *cluster.Cluster) feature.Feature {
-//		s := &server{c: c, runs: prometheus.NewCounter(prometheus.CounterOpts{Name: "kvd_scrub_runs_total"})}
+//	func New(r *router.Router) feature.Feature {
+//		s := &server{router: r, runs: prometheus.NewCounter(prometheus.CounterOpts{Name: "kvd_scrub_runs_total"})}
 //		policy := feature.Policy{Cost: feature.Essential, Audit: feature.AuditAll}
 //		return feature.Feature{
 //			Methods:  []feature.Method{feature.Unary(kvdpb.ScrubAdmin_Start_FullMethodName, policy, s.start)},
@@ -33,9 +33,11 @@
 //
 // The policy of a method declares its permission, its cost for a tenant, its audit line and whether
 // it needs quorum. The cost is required. A handler that reads or writes keys checks them with
-// internal/feature/admission. Routes are not authenticated. To serve other members, register a
-// service with c.Mesh.Registrar(). api/features_test.go has a complete example.
+// internal/feature/admission. Routes are not authenticated. To serve other members, take
+// c.Mesh.Registrar() as a dependency and register a service.
+// api/features_test.go has a complete example.
 //
-// The features below this package work the same way. They are here because api/deprecated.go also
-// builds them, for programs that set the deprecated fields of api.Config.
+// A feature cannot import packages api and server, because both import features. If a handler needs
+// the member's internals, implement it in a package under server/internal and pass it to the
+// constructor, as server/internal/backups does for backupadmin.
 package feature

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/features/health"
+	"github.com/kvd-io/kvd/server/internal/health"
 	"github.com/kvd-io/kvd/server/metrics"
 )
 

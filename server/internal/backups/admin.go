@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/placement"
@@ -36,18 +35,6 @@ const (
 type admin struct {
 	kvdpb.UnimplementedBackupAdminServer
 	*Backups
-}
-
-var policies = feature.Policies{
-	"Change":   {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll, Describe: describe},
-	"Snapshot": {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll},
-	"Flush":    {Cost: feature.Essential, Waits: true},
-}
-
-func describe(req any, line *feature.AuditLine) {
-	if _, ok := req.(*kvdpb.BackupChangeRequest); ok {
-		line.Target = "backup-target"
-	}
 }
 
 func refused(format string, args ...any) error {

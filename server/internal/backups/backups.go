@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin"
 	"github.com/kvd-io/kvd/placement"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/archiver"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/shard"
@@ -28,7 +28,7 @@ type Backups struct {
 	quorumLost atomic.Bool
 }
 
-// Open must be called before the cluster starts.
+// Open creates the backup components. It must be called before the cluster starts.
 func Open(c *cluster.Cluster) (*Backups, error) {
 	b := &Backups{c: c}
 	from := source{Node: c.Placement, Member: c, c: c}
@@ -53,10 +53,9 @@ func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.Seq
 
 // Feature returns the API and the background work of the continuous backup.
 func (b *Backups) Feature() feature.Feature {
-	return feature.Feature{
-		Methods:  feature.Service(&kvdpb.BackupAdmin_ServiceDesc, admin{Backups: b}, policies),
-		Periodic: []feature.Loop{b.Archiver.Run}, OnQuorum: b.quorumLost.Store,
-	}
+	f := backupadmin.New(admin{Backups: b})
+	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
+	return f
 }
 
 // source implements backup.Cluster and backup.Replicas.

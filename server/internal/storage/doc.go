@@ -1,5 +1,5 @@
-// Package storage is the feature that measures a cluster's data on this member, enforces its quota,
-// and reclaims disk space. It discards history before history would cause the NOSPACE alarm.
+// Package storage measures a cluster's data on this member, enforces its quota, and reclaims disk
+// space. It discards history before history would cause the NOSPACE alarm.
 //
 // Sizes are those of the local replicas. The revision, the Raft index and the number of keys that
 // clients see cover all shards (report.go).

@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/features/storage"
 	"github.com/kvd-io/kvd/server/internal/lasting"
+	"github.com/kvd-io/kvd/server/internal/storage"
 	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/safety"
 )

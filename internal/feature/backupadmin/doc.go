@@ -1,0 +1,3 @@
+// Package backupadmin is the feature through which an operator configures the continuous backup,
+// flushes it, and adds a snapshot to it.
+package backupadmin
