@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
+	grpcbackoff "google.golang.org/grpc/backoff"
 
 	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -33,7 +33,7 @@ const (
 	callTimeout = 10 * time.Second
 )
 
-// round is a plan that is being played.
+// round is the state of a running plan.
 type round struct {
 	*plan
 	*whole.World
@@ -44,7 +44,8 @@ type round struct {
 	traffic  *traffic.Traffic
 	watchers *traffic.Watchers
 	clients  int
-	// stop ends the workloads. working waits for them and for bursts, operating for operations.
+	// stop ends the workloads. working tracks the workloads and bursts, and operating tracks the
+	// operations.
 	stop               chan struct{}
 	working, operating sync.WaitGroup
 	// changingMembers is set while a member joins or leaves.
@@ -64,7 +65,7 @@ type member struct {
 	*whole.Machine
 	// cli is connected to the store under test: the host cluster, or a tenant.
 	cli *clientv3.Client
-	// mayExit is set while the member may exit by itself, after which it is restarted.
+	// mayExit is set while an exit of the member is expected. The round then restarts the member.
 	mayExit bool
 	// leaving is set once the member's removal has been requested.
 	leaving bool
@@ -87,7 +88,7 @@ func (p *plan) play(w *whole.World) {
 		}
 	}
 	if r.founders == 1 {
-		r.join(r.members[0]) // a sole voter with a learner: how a cluster of one begins to grow
+		r.join(r.members[0]) // a cluster that grows from one member starts with one voter and a learner
 		r.awaitReady("after a learner was added")
 	}
 	r.placeOwners()
@@ -125,7 +126,7 @@ func (r *round) startCluster() {
 func (r *round) newMember() *member {
 	m := &member{Machine: r.AddMachine()}
 	m.Flags = []string{
-		// Short logs, so that a member that was away needs a snapshot.
+		// Keep the Raft logs short, so that a member that was down needs a snapshot.
 		"--snapshot-count=100", "--snapshot-catchup-entries=10",
 		"--watch-progress-notify-interval=1s", "--block-cache-bytes=16777216", "--bcrypt-cost=4",
 	}
@@ -176,7 +177,7 @@ func (r *round) exited(machine *whole.Machine, err error) {
 func (r *round) connect(url, token string) *clientv3.Client {
 	quick := grpc.ConnectParams{
 		MinConnectTimeout: 2 * time.Second,
-		Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, MaxDelay: 500 * time.Millisecond},
+		Backoff:           grpcbackoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, MaxDelay: 500 * time.Millisecond},
 	}
 	options := []grpc.DialOption{grpc.WithNoProxy(), grpc.WithConnectParams(quick)}
 	if token != "" {
@@ -203,7 +204,7 @@ func (m *member) admin() kvdpb.ShardAdminClient {
 	return kvdpb.NewShardAdminClient(m.cli.ActiveConnection())
 }
 
-// newRand returns a generator for a goroutine of its own.
+// newRand returns a random number generator for use by a single goroutine.
 func (r *round) newRand() *rand.Rand { return rand.New(rand.NewPCG(r.rng.Uint64(), 3)) }
 
 // newClient returns a client whose requests are recorded in the history.
@@ -233,8 +234,8 @@ func within(timeout time.Duration, do func(context.Context) error) error {
 	return do(ctx)
 }
 
-// until is retry that fails the round. A violation in the history so far is reported too, because
-// it is often the cause.
+// until is like retry, but fails the round on timeout. It also reports any violation in the history
+// so far, because that is often the cause.
 func (r *round) until(timeout time.Duration, what string, try func(context.Context) error) {
 	err := retry(timeout, try)
 	if err == nil {
