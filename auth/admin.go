@@ -81,7 +81,7 @@ func describeChange(cmd *kvdpb.AuthCommand) string {
 	return "none"
 }
 
-// Turn turns auth on or off.
+// Turn enables or disables authentication.
 func (s *Service) Turn(ctx context.Context, on bool) error {
 	change := &kvdpb.AuthSwitch{On: on}
 	if on {
@@ -93,7 +93,7 @@ func (s *Service) Turn(ctx context.Context, on bool) error {
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_Switch{Switch: change}})
 }
 
-// AddUser adds a user. A hash in the request is ignored: only members of etcd send
+// AddUser adds a user. A password hash in the request is ignored, because only etcd's members send
 // one, to each other.
 func (s *Service) AddUser(ctx context.Context, r *pb.AuthUserAddRequest) error {
 	u := &kvdpb.AuthPutUser{Name: r.Name, NoPassword: r.Options.GetNoPassword()}
@@ -111,7 +111,7 @@ func (s *Service) AddUser(ctx context.Context, r *pb.AuthUserAddRequest) error {
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_AddUser{AddUser: u}})
 }
 
-// ChangePassword gives a user another password.
+// ChangePassword changes a user's password.
 func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) error {
 	if err := s.Run(ctx, (*Caller).ChangeAsRoot, func(context.Context) error { return nil }); err != nil {
 		return err
@@ -126,7 +126,7 @@ func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswo
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_ChangePassword{ChangePassword: u}})
 }
 
-// Look calls look with the linearizable auth state, if check permits the caller.
+// Look calls look with the current auth state, read linearizably, if check permits the caller.
 func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.State) error) error {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()

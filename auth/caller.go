@@ -42,8 +42,8 @@ func (s *Service) caller(ctx context.Context, rules *Rules) (*Caller, error) {
 	return &Caller{rules: rules, name: name, revision: revision}, nil
 }
 
-// tokenOf returns the token of a request: etcd's clients send it as "token", curl
-// at the gateway as "authorization".
+// tokenOf returns the token of a request. etcd's clients send it in the header "token", and HTTP
+// clients of the gateway in "authorization".
 func tokenOf(ctx context.Context) (string, bool) {
 	for _, key := range []string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
 		if v := metadata.ValueFromIncomingContext(ctx, key); len(v) > 0 {

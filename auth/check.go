@@ -15,7 +15,7 @@ import (
 // Each check returns nil or etcd's error. While authentication is disabled, the checks reject only
 // the requests that a standby does not serve.
 
-// off reports whether auth is off.
+// off reports whether authentication is disabled.
 func (c *Caller) off() bool { return !c.rules.state.Enabled() }
 
 // Root checks that the caller has the root role.
@@ -46,7 +46,7 @@ func (c *Caller) User() error {
 // Anybody permits every caller. It is the check for requests that need no authentication.
 func (c *Caller) Anybody() error { return nil }
 
-// Self permits a query about the caller's own user.
+// Self checks that the caller is the given user or has the root role.
 func (c *Caller) Self(user string) error {
 	if err := c.Root(); err != nil && (c.name == "" || c.name != user) {
 		return err
@@ -54,7 +54,7 @@ func (c *Caller) Self(user string) error {
 	return nil
 }
 
-// Has permits a query about a role that the caller has.
+// Has checks that the caller has the given role or the root role.
 func (c *Caller) Has(role string) error {
 	if err := c.Root(); err != nil && !authstate.HasRole(c.rules.state.User(c.name), role) {
 		return err
@@ -163,7 +163,7 @@ func (c *Caller) checkCurrentRevision() error {
 	return nil
 }
 
-// reads reports whether a transaction consists of nothing but ranges.
+// reads reports whether a transaction contains only range requests.
 func reads(m *pb.TxnRequest) bool {
 	write := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
 	return !slices.ContainsFunc(m.Success, write) && !slices.ContainsFunc(m.Failure, write)

@@ -115,7 +115,7 @@ func TestKVRequestPermissions(t *testing.T) {
 }
 
 // Around never widens the range to keys that the caller has no permission for.
-func TestAroundReturnsPermittedRange(t *testing.T) {
+func TestAroundReturnsOnlyPermittedKeys(t *testing.T) {
 	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.role("role")

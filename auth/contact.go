@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// contact records what this member has heard from the sequencer about its rules.
+// contact tracks the sequencer's confirmations that this member's rules are current.
 type contact struct {
 	mu sync.Mutex
 	// confirmed is the start of the last request in which the sequencer confirmed the rules.
@@ -54,8 +54,8 @@ func (c *contact) announceLocked() {
 	c.changed = make(chan struct{})
 }
 
-// Isolated reports whether auth is on and this member cannot have its rules confirmed. The channel
-// is closed when that changes.
+// Isolated reports whether authentication is enabled and this member cannot reach the sequencer to
+// confirm its rules. The channel is closed when that changes.
 func (s *Service) Isolated() (isolated bool, changed <-chan struct{}) {
 	c := s.contact
 	c.mu.Lock()

@@ -67,7 +67,7 @@ func (f *fakePlacement) ChangeAuth(_ context.Context, cmd *kvdpb.AuthCommand) er
 	return err
 }
 
-// catchUp has the member apply everything.
+// catchUp makes the member apply all committed changes.
 func (f *fakePlacement) catchUp() { _ = f.Barrier(context.Background()) }
 
 func (f *fakePlacement) setCut(cut bool) {

@@ -27,7 +27,7 @@ func (p waitingPlacement) Current(ctx context.Context) (ownership.Grant, error) 
 	return g, err
 }
 
-func TestOwnRulesDecideOnlyMarkedRequestsWithoutQuorum(t *testing.T) {
+func TestOnlyMarkedRequestsUseLocalRulesWithoutQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, func(c *Config) {
 			c.Placement, c.RequestTimeout = waitingPlacement{c.Placement.(*fakePlacement)}, time.Minute
@@ -47,7 +47,8 @@ func TestOwnRulesDecideOnlyMarkedRequestsWithoutQuorum(t *testing.T) {
 		require.Equal(t, rpctypes.ErrGRPCUserEmpty, run(noquorum.Allow(t.Context()), read))
 		require.Equal(t, rpctypes.ErrGRPCTimeout, run(root, (*Caller).Root))
 
-		// With the sequencer back, a revocation that this member has missed is not ignored.
+		// Once the sequencer is reachable again, a revocation that this member has missed is
+		// enforced.
 		w.revoke("r", "k", "")
 		w.f.setCut(false)
 		time.Sleep(2 * confirmInterval)

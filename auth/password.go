@@ -21,7 +21,8 @@ type hasher struct {
 	cost int
 	// slots and waiting are semaphores for running and for admitted computations.
 	slots, waiting chan struct{}
-	// decoy is compared for an unknown user, so that the response time does not reveal that.
+	// decoy is the hash that is compared for an unknown user, so that the response time does not
+	// reveal whether a user exists.
 	decoy []byte
 }
 

@@ -7,10 +7,10 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// interval is a range of user keys. A nil end is above all keys.
+// interval is a range of user keys. A nil end means no upper bound.
 type interval struct{ start, end []byte }
 
-// intervalOf translates etcd's key and range end.
+// intervalOf converts etcd's key and range end to an interval.
 func intervalOf(key, rangeEnd []byte) interval {
 	switch {
 	case len(rangeEnd) == 0:
@@ -21,7 +21,7 @@ func intervalOf(key, rangeEnd []byte) interval {
 	return interval{key, rangeEnd}
 }
 
-// compareEnds orders ends: nil is the largest.
+// compareEnds compares two interval ends. nil sorts last.
 func compareEnds(a, b []byte) int {
 	switch {
 	case a == nil && b == nil:
@@ -34,7 +34,7 @@ func compareEnds(a, b []byte) int {
 	return bytes.Compare(a, b)
 }
 
-// ranges is a set of keys: intervals that neither overlap nor touch, in order.
+// ranges is a set of keys, stored as sorted intervals that neither overlap nor touch.
 type ranges []interval
 
 // newRanges merges intervals that overlap or touch, so that two adjacent permissions cover a

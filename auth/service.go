@@ -40,7 +40,7 @@ const (
 type Placement interface {
 	// Auth is the state as this member has applied it.
 	Auth() *authstate.State
-	// Current asks the sequencer, whose stamp has the current auth version.
+	// Current queries the sequencer. The returned stamp has the current auth version.
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier returns once every change that had finished is applied here.
 	Barrier(ctx context.Context) error
@@ -102,7 +102,7 @@ type Service struct {
 		sync.Mutex
 		// changed is closed and replaced when there may be newer rules.
 		changed chan struct{}
-		// on is whether auth was on at the last call of Changed.
+		// on records whether authentication was enabled at the last call of Changed.
 		on bool
 	}
 
@@ -156,7 +156,8 @@ func (s *Service) Rules() *Rules {
 		return r
 	}
 	next := NewRules(state)
-	// A slower goroutine must not put back older rules, which would then be rebuilt.
+	// Use compare-and-swap, so that a slower goroutine cannot restore older rules, which would have
+	// to be rebuilt.
 	s.known.CompareAndSwap(r, next)
 	return next
 }

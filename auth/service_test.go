@@ -40,7 +40,7 @@ func (w *fixture) ask(ctx context.Context, check Check) (version uint64, err err
 
 // A member that has not applied a permission change yet must not decide any request by the old
 // rules.
-func TestStaleRulesNeitherPermitNorDeny(t *testing.T) {
+func TestRequestsAreNotDecidedByStaleRules(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	alice := w.token("alice", "alicepw")
@@ -94,7 +94,7 @@ func TestDisabledAuthNeedsNoSequencer(t *testing.T) {
 }
 
 // Locally served requests continue without a sequencer, but not with rules that are known to lag.
-func TestFreshRejectsOnlyLaggingRules(t *testing.T) {
+func TestLocalReadsAreRejectedOnlyIfRulesLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
 		defer w.s.Close()
@@ -153,7 +153,7 @@ func TestPasswordHashingDoesNotBlockOtherRequests(t *testing.T) {
 	wg.Wait()
 }
 
-func TestAdministration(t *testing.T) {
+func TestUserAdministrationRequiresRoot(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	root, alice := w.token("root", "rootpw"), w.token("alice", "alicepw")
@@ -183,7 +183,7 @@ func TestAdministration(t *testing.T) {
 	require.NoError(t, w.s.Turn(context.Background(), true))
 }
 
-func TestCommonName(t *testing.T) {
+func TestCertificateCommonNameIdentifiesUser(t *testing.T) {
 	w := newFixture(t, func(c *Config) { c.ClientCertAuth = true })
 	w.enableWithUsers()
 	chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: "alice"}}}

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// Errors of --auth-token; their texts are etcd's.
+// Errors for an invalid --auth-token. Their messages match etcd's.
 var (
 	ErrInvalidAuthOpts   = errors.New("auth: invalid auth options")
 	ErrInvalidAuthMethod = errors.New("auth: invalid auth signature method")

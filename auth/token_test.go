@@ -92,7 +92,7 @@ func TestSimpleTokens(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestSimpleTokensAreBounded(t *testing.T) {
+func TestTrackedSimpleTokensAreLimited(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	clock := &manualClock{now: time.Unix(1000, 0)}

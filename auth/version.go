@@ -27,7 +27,7 @@ func markOf(ctx context.Context) mark {
 	return m
 }
 
-// Exempt marks a request of kvd itself, which needs no permission.
+// Exempt marks one of kvd's own requests, which needs no permission.
 func Exempt(ctx context.Context) context.Context {
 	return withMark(ctx, mark{version: ownership.AuthExempt})
 }
