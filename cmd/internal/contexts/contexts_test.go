@@ -28,7 +28,7 @@ func saved(t *testing.T, text string) string {
 	return path
 }
 
-func TestFileIsReadAndEditedAsPeopleSaveIt(t *testing.T) {
+func TestFileWithEditorEncodingsIsReadAndEdited(t *testing.T) {
 	t.Setenv("HOME", "/home/me")
 	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(sample)
 	require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestFileIsReadAndEditedAsPeopleSaveIt(t *testing.T) {
 	}
 }
 
-func TestMistakesAreNamedAndNothingIsOverwritten(t *testing.T) {
+func TestInvalidFileIsReportedAndNotOverwritten(t *testing.T) {
 	for text, want := range map[string]string{
 		strings.Replace(sample, "cacert", "ca-cert", 1):  `line 6: unknown key "ca-cert"`,
 		strings.Replace(sample, "    key", "\tkey", 1):   "line 8 is indented with a tab",
@@ -71,7 +71,7 @@ func TestMistakesAreNamedAndNothingIsOverwritten(t *testing.T) {
 	}
 }
 
-func TestConcurrentEditsThroughALink(t *testing.T) {
+func TestConcurrentEditsThroughSymlink(t *testing.T) {
 	link := filepath.Join(t.TempDir(), "link")
 	target := saved(t, sample)
 	require.NoError(t, os.Symlink(target, link))
