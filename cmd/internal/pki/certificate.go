@@ -66,7 +66,7 @@ func createPair(base string, template *x509.Certificate, ca *pair) (*pair, error
 	return p, p.certify(base, template, ca)
 }
 
-// certify replaces the pair's certificate, in memory and on disk.
+// certify replaces the pair's certificate with a newly signed one, in memory and on disk.
 func (p *pair) certify(base string, template *x509.Certificate, ca *pair) error {
 	if ca == nil {
 		ca = &pair{template, p.key}

@@ -82,7 +82,7 @@ func Create(path string, settings Settings, members []Member, validity time.Dura
 			return nil, fmt.Errorf("invalid SAN %q: there is no member named %s", san, name)
 		}
 	}
-	// The random part tells clusters with the same names and addresses apart.
+	// The random part distinguishes clusters with the same names and addresses.
 	token := "kvd-" + strings.ToLower(rand.Text()[:12])
 	d := &Directory{Settings: settings, Members: members}
 	err := createDir(path, func(staging string) (err error) {
@@ -157,7 +157,7 @@ func (d *Directory) list(kind string) (names []string, err error) {
 	return names, err
 }
 
-// MemberDir returns the directory that belongs on a member's machine.
+// MemberDir returns the directory that must be copied to a member's machine.
 func (d *Directory) MemberDir(name string) string { return d.join(membersDir, name) }
 
 // UserFiles returns the values of --cacert, --cert and --key for a user of the directory at path.
@@ -271,7 +271,8 @@ func (d *Directory) memberLeaves(m Member) []leaf {
 		}
 	}
 	return []leaf{
-		// The server certificate is no client certificate, so a member's name is never a user name.
+		// The server certificate is not valid as a client certificate, so a member's name is never
+		// a user name.
 		{serverPair, clientCAFile, d.clientCA, m.Name, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
 		{peerPair, peerCAFile, d.peerCA, m.Name, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
 	}

@@ -26,7 +26,7 @@ type Member struct {
 }
 
 var (
-	// validName also keeps a name from leaving its directory.
+	// validName also prevents path traversal through a name.
 	validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 	// validDNSName requires a letter in the last label, so that it rejects a mistyped IP address.
 	validDNSName = regexp.MustCompile(`^(?i)([a-z0-9_-]{1,63}\.)*[a-z0-9-]*[a-z][a-z0-9-]*$`)
@@ -145,8 +145,9 @@ func (m *Member) joinList(all []Member) (urls types.URLs) {
 	return urls
 }
 
-// configFile returns the configuration of m, which is one of all. With a token, all are the initial
-// members. These get a join list too, so that a replaced member can start with the same file.
+// configFile returns the configuration file of m, which is one of the members in all. If there is a
+// token, all lists the initial members. They get a join list too, so that a replaced member can
+// start with the same file.
 func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, error) {
 	files := func(base, ca string) portFiles {
 		return portFiles{path.Join(s.ConfigDir, base+".crt"), path.Join(s.ConfigDir, base+".key"), path.Join(s.ConfigDir, ca), true}

@@ -136,7 +136,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	require.Equal(t, before, contents(t, d.Path))
 }
 
-func TestRenewedFilesWorkWithOldOnes(t *testing.T) {
+func TestRenewedCertificatesWorkWithOldOnes(t *testing.T) {
 	for _, validity := range []time.Duration{year, MaxValidity} {
 		d := prepared(t)
 		d.SANs = append(d.SANs, "*.tenants.example")
