@@ -38,7 +38,7 @@ func Read(path string, v any) (text []byte, err error) {
 	return text, nil
 }
 
-// These match the parts of the YAML library's errors that name Go types.
+// These patterns match the parts of the YAML library's errors that name Go types.
 var (
 	unknownKey = regexp.MustCompile(`field (.*) not found in type .*`)
 	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
