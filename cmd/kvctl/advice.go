@@ -27,15 +27,16 @@ type advice struct {
 	prompt io.Writer
 }
 
-// promptly prints advice as it arrives, for a command that exits the process itself.
-func (a *advice) promptly(to io.Writer) {
+// printImmediately makes advice print as it arrives. It is for commands that exit the process
+// themselves.
+func (a *advice) printImmediately(to io.Writer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.prompt = to
 }
 
-// hear records the advice in a call's error.
-func (a *advice) hear(err error) {
+// record records the advice that is attached to a call's error.
+func (a *advice) record(err error) {
 	s := status.Convert(err)
 	for _, detail := range s.Details() {
 		m, ok := detail.(*errdetails.LocalizedMessage)
@@ -91,7 +92,7 @@ func (p listeningPicker) Pick(info balancer.PickInfo) (balancer.PickResult, erro
 	picked, err := p.Picker.Pick(info)
 	done := picked.Done
 	picked.Done = func(end balancer.DoneInfo) {
-		serverAdvice.hear(end.Err)
+		serverAdvice.record(end.Err)
 		if done != nil {
 			done(end)
 		}

@@ -29,9 +29,9 @@ func TestServerAdviceIsPrintedOnce(t *testing.T) {
 
 	shown.Reset()
 	prompt := &advice{words: map[string]string{}}
-	prompt.promptly(&shown)
-	prompt.hear(refusal.Err())
-	prompt.hear(refusal.Err()) // a retried read gets the same advice again
+	prompt.printImmediately(&shown)
+	prompt.record(refusal.Err())
+	prompt.record(refusal.Err()) // a retried read gets the same advice again
 	prompt.explain(&shown, refusal.Err())
 	require.Equal(t, "Note: what to do\n", shown.String())
 }

@@ -32,7 +32,7 @@ func (b *bundle) redactMessage(m protoreflect.Message) {
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case field.IsMap():
-			m.Clear(field) // no response has a map yet, whose keys would need redaction too
+			m.Clear(field) // no response has a map yet; its keys would need redaction too
 		case field.Kind() == protoreflect.BytesKind && !b.keyNames:
 			m.Clear(field)
 		case field.IsList():

@@ -61,7 +61,7 @@ func TestFailedBundleChangesNoFile(t *testing.T) {
 		"between 0 and 300": {filepath.Join(dir, "new.zip"), "--cpu-profile-seconds=-1"},
 		"cannot connect":    {filepath.Join(dir, "new.zip")},
 	} {
-		_, errs, code := kvctl(append([]string{"--endpoints", nobody, "support-bundle"}, args...)...)
+		_, errs, code := kvctl(append([]string{"--endpoints", unreachableEndpoint, "support-bundle"}, args...)...)
 		require.NotZero(t, code)
 		require.Contains(t, errs, want)
 	}

@@ -30,7 +30,7 @@ func newCertCommand(global *command.GlobalFlags) *cobra.Command {
 	return rejectUnknownSubcommands(cmd)
 }
 
-// withValidity gives a command the flag --days, and runs it with that value.
+// withValidity adds the flag --days to a command, and runs the command with its value.
 func withValidity(cmd *cobra.Command, run func(args []string, validity time.Duration) error) *cobra.Command {
 	const day = 24 * time.Hour
 	days := cmd.Flags().Int("days", 365, "validity of the certificates")
@@ -233,7 +233,7 @@ as root, and creates the user and a role with the same name. Repeat it to grant 
 	})
 }
 
-// grantAsRoot connects to the directory's cluster, whatever the flags and the context select.
+// grantAsRoot connects as root to the directory's cluster, regardless of the flags and the context.
 func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.User) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)

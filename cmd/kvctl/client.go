@@ -55,7 +55,7 @@ func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.C
 	return config, identify(config, global)
 }
 
-// identify adds the credentials to a client configuration.
+// identify adds the user's credentials to a client configuration.
 func identify(config *clientv3.Config, global *command.GlobalFlags) error {
 	auth, err := identity(global)
 	if err != nil {

@@ -100,10 +100,10 @@ func TestContextPrecedence(t *testing.T) {
 	require.Equal(t, local, connectionOf(""))
 }
 
-func TestAdviceForAnEmptyTenantLeadsToTheHostCluster(t *testing.T) {
+func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	ownContexts(t)
-	mustRun(t, "context set host --endpoints "+nobody)
-	mustRun(t, "context set team --tenant a --endpoints "+nobody)
+	mustRun(t, "context set host --endpoints "+unreachableEndpoint)
+	mustRun(t, "context set team --tenant a --endpoints "+unreachableEndpoint)
 	mustRun(t, "context use team")
 	said := func(flags string) string {
 		_, errs, code := kvctl(strings.Fields("shard list --tenant= " + flags)...)
@@ -112,7 +112,7 @@ func TestAdviceForAnEmptyTenantLeadsToTheHostCluster(t *testing.T) {
 	}
 	require.Contains(t, said(""), "omit the flag and use a context without a tenant (context team selects tenant a)\n")
 	require.Contains(t, said("--context host"), "To use the host cluster, omit the flag\n")
-	require.Contains(t, said("--endpoints "+nobody), "To use the host cluster, omit the flag\n")
+	require.Contains(t, said("--endpoints "+unreachableEndpoint), "To use the host cluster, omit the flag\n")
 	t.Setenv("KVCTL_TENANT", "b")
 	require.Contains(t, said("--context host"), "omit the flag and unset KVCTL_TENANT\n")
 	t.Setenv("ETCDCTL_TENANT", "b")
@@ -152,10 +152,10 @@ func TestCertInitKeepsTheContextOfAnotherCluster(t *testing.T) {
 
 func TestStatusWarnsIfItsAdviceWouldReachAnotherCluster(t *testing.T) {
 	ownContexts(t)
-	mustRun(t, "context set prod --endpoints "+nobody)
-	mustRun(t, "context set test --endpoints "+nobody)
+	mustRun(t, "context set prod --endpoints "+unreachableEndpoint)
+	mustRun(t, "context set test --endpoints "+unreachableEndpoint)
 	mustRun(t, "context use prod")
-	for flags, want := range map[string]bool{"": false, "--context prod": false, "--context test": true, "--endpoints " + nobody: true} {
+	for flags, want := range map[string]bool{"": false, "--context prod": false, "--context test": true, "--endpoints " + unreachableEndpoint: true} {
 		_, errs, _ := kvctl(strings.Fields("status --command-timeout=100ms " + flags)...)
 		require.Equal(t, want, strings.Contains(errs, "the current context is prod"), "%s: %s", flags, errs)
 	}
@@ -169,7 +169,7 @@ func TestContextListReportsAnUnknownCurrentContext(t *testing.T) {
 	require.Contains(t, errs, `has no context "Prod"`)
 }
 
-func TestConsoleKeepsItsAbbreviation(t *testing.T) {
+func TestConAbbreviationStillMeansConsole(t *testing.T) {
 	cmd, _, err := newRoot().Find([]string{"con"})
 	require.NoError(t, err)
 	require.Equal(t, "console", cmd.Name())

@@ -25,7 +25,7 @@ const (
 	appliedContext = "applied-context"
 )
 
-// globalSetting returns what the command line or the environment says about a global flag.
+// globalSetting returns a global flag's value from the command line or the environment.
 func globalSetting(cmd *cobra.Command, name string) (value string, given bool) {
 	flag := cmd.Root().PersistentFlags().Lookup(name)
 	if !flag.Changed {
@@ -89,7 +89,7 @@ func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err er
 	case typed(contextFlag) && !typed("endpoints") && !typed("discovery-srv"):
 		return "", nil, fmt.Errorf("--context %s conflicts with the endpoints in the environment: "+
 			"unset the ENDPOINTS and DISCOVERY_SRV variables of ETCDCTL and KVCTL", name)
-	case c.Tenant != "" && !anyGiven(cmd, tenantFlag): // the command would change the host cluster's keys
+	case c.Tenant != "" && !anyGiven(cmd, tenantFlag): // without the tenant, the command would change the host cluster's keys
 		return "", nil, fmt.Errorf("context %s selects tenant %s, but does not list the given endpoints: "+
 			"use one of %s, or omit the context", name, c.Tenant, strings.Join(c.Endpoints, ","))
 	}
@@ -140,7 +140,7 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 // checkEmptyTenant rejects an empty --tenant, which usually comes from an unset shell variable. Its
 // advice depends on what the command would select without the flag.
 func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
-	if _, overrides := flag.Value.(pinnedValue); overrides { // scripts may rely on this
+	if _, overrides := flag.Value.(pinnedValue); overrides { // only warn, because scripts may rely on this
 		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --tenant is empty and overrides %s, so this command uses the host cluster\n",
 			flags.FlagToEnv(etcdctlPrefix, tenantFlag))
 	}

@@ -43,7 +43,7 @@ func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 				return &codedError{cobrautl.ExitBadConnection, err}
 			}
 			causes[i] = defragment(cmd, client, endpoint, global.CommandTimeOut)
-			_ = client.Close() // the outcome is known
+			_ = client.Close() // the defragmentation's result is already known
 		}
 		if err := errors.Join(causes...); err != nil {
 			cmd.SilenceErrors = true // the errors were printed above, but not the members' advice

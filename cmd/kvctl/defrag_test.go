@@ -16,7 +16,7 @@ import (
 )
 
 func TestDefragReportsRejections(t *testing.T) {
-	serverAdvice.promptly(nil) // another test may have run an etcdctl command
+	serverAdvice.printImmediately(nil) // another test may have run an etcdctl command
 	busy, err := status.Convert(rpctypes.ErrGRPCRequestTooManyRequests).WithDetails(&errdetails.LocalizedMessage{Message: "try later"})
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -27,7 +27,7 @@ func TestDefragReportsRejections(t *testing.T) {
 		}
 		return busy.Err()
 	}))
-	go func() { _ = server.Serve(listener) }() // ends with Stop
+	go func() { _ = server.Serve(listener) }() // Serve returns when Stop is called
 	defer server.Stop()
 	defrag := func(args ...string) error {
 		root := newRoot()

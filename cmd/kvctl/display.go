@@ -87,8 +87,8 @@ func memberName(name string, id uint64) string {
 	return cmp.Or(name, strconv.FormatUint(id, 16))
 }
 
-// showSize writes bytes with three digits and a decimal unit, as etcdctl writes the size of a
-// database.
+// showSize formats a size with three digits and a decimal unit, as etcdctl formats the database
+// size.
 func showSize(size int64) string {
 	if size < 0 {
 		return "?"
@@ -155,7 +155,7 @@ func showTable(w io.Writer, shards []*kvdpb.ShardInfo) error {
 	return err
 }
 
-// memberJSON names a member. Ids are numbers, as etcdctl writes them in JSON.
+// memberJSON identifies a member. IDs are numbers, as in etcdctl's JSON output.
 type memberJSON struct {
 	MemberID uint64 `json:"member_id"`
 	Name     string `json:"name"`
@@ -195,7 +195,7 @@ type shardJSON struct {
 	Explanation   string        `json:"explanation,omitempty"`
 }
 
-// showJSON writes an array of objects. What is not known is null.
+// showJSON writes an array of objects. Unknown values are null.
 func showJSON(w io.Writer, shards []*kvdpb.ShardInfo) error {
 	all := make([]shardJSON, len(shards))
 	for i, shard := range shards {

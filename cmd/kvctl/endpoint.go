@@ -96,7 +96,7 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 			return nil, err
 		}
 	}
-	return config, unpinned(cluster.Value).Set("false") // the members are known
+	return config, unpinned(cluster.Value).Set("false") // the members are now listed as endpoints
 }
 
 // unpinned returns a flag's settable value, even after pinFlags.

@@ -25,7 +25,7 @@ func (fakeMaintenance) Status(context.Context, *etcdserverpb.StatusRequest) (*et
 	return &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: 0xabc}, Version: "3.7.3", DbSize: 1}, nil
 }
 
-func TestEndpointsThatDoNotAnswer(t *testing.T) {
+func TestEndpointCommandsReportUnreachableEndpoints(t *testing.T) {
 	serveHealth := func(alarms ...*etcdserverpb.AlarmMember) string {
 		return serveAlso(t, nil, func(s *grpc.Server) {
 			etcdserverpb.RegisterKVServer(s, fakeKV{})
@@ -33,7 +33,7 @@ func TestEndpointsThatDoNotAnswer(t *testing.T) {
 		})
 	}
 	sound, full := serveHealth(), serveHealth(&etcdserverpb.AlarmMember{Alarm: etcdserverpb.AlarmType_NOSPACE})
-	all := []string{"--endpoints", sound + "," + nobody + "," + full}
+	all := []string{"--endpoints", sound + "," + unreachableEndpoint + "," + full}
 
 	out, _, code := kvctl(append(all, "endpoint", "health", "-w", "json")...)
 	require.Equal(t, cobrautl.ExitError, code)
@@ -46,14 +46,14 @@ func TestEndpointsThatDoNotAnswer(t *testing.T) {
 	}
 	require.Equal(t, []health{
 		{Endpoint: sound, Healthy: true},
-		{Endpoint: nobody, Error: "connection refused: no member is listening at this address"},
+		{Endpoint: unreachableEndpoint, Error: "connection refused: no member is listening at this address"},
 		{Endpoint: full, Error: "Active Alarm(s): NOSPACE "},
 	}, healths)
 
 	out, errs, code := kvctl(append(all, "endpoint", "health")...)
 	require.Equal(t, cobrautl.ExitError, code)
 	require.Contains(t, out, sound+" is healthy: successfully committed proposal: took = ")
-	require.Contains(t, errs, nobody+" is unhealthy: failed to commit proposal: connection refused")
+	require.Contains(t, errs, unreachableEndpoint+" is unhealthy: failed to commit proposal: connection refused")
 	_, errs, code = kvctl("--endpoints", sound, "endpoint", "health", "-w", "fields")
 	require.Zero(t, code, errs)
 

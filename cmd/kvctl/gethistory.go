@@ -129,7 +129,7 @@ func throughSocket(cmd *cobra.Command, global *command.GlobalFlags, kv *pastKV, 
 	kv.connected = func() { _ = os.RemoveAll(dir) }
 	server := grpc.NewServer()
 	pb.RegisterKVServer(server, kv)
-	go func() { _ = server.Serve(l) }() // ends with Stop
+	go func() { _ = server.Serve(l) }() // Serve returns when Stop is called
 	defer server.Stop()
 	was := *global
 	defer func() { *global = was }()

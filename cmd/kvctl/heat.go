@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	// heatRows and heatColumns fit a terminal of 80 columns and 24 lines with the keys beside them.
+	// heatRows and heatColumns make the map and its keys fit a terminal of 80 columns and 24 lines.
 	heatRows, heatColumns = 18, 50
-	// heatKeyWidth is how much of a key is shown.
+	// heatKeyWidth is the number of characters shown of each key.
 	heatKeyWidth = 26
 	maxSince     = 14 * 24 * time.Hour
-	// heatClients is how many clients are named.
+	// heatClients is the number of clients that are listed.
 	heatClients = 5
 )
 

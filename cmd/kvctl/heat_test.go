@@ -49,7 +49,7 @@ func TestShowHeatNamesHotKeysInFull(t *testing.T) {
 	require.Contains(t, out.String(), "\n  (following keys) ")
 }
 
-func TestHelpIsAbbreviated(t *testing.T) {
+func TestHelpCommandCanBeAbbreviated(t *testing.T) {
 	for _, args := range []string{"h", "he", "hel"} {
 		cmd, _, err := newRoot().Find([]string{args})
 		require.NoError(t, err)

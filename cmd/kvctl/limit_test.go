@@ -34,7 +34,7 @@ m2 is not included: it is down
 	require.Contains(t, out.String(), "(no limits)")
 }
 
-func TestFlagsOfLimits(t *testing.T) {
+func TestLimitSetFlags(t *testing.T) {
 	read := func(args ...string) (*kvdpb.LimitSetRequest, error) {
 		var f limitFlags
 		cmd := newLimitSetCommand(nil, &f)

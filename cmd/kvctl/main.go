@@ -26,7 +26,7 @@ func exitCode(err error) int {
 	}
 }
 
-// codedError carries the exit code that etcdctl has for a kind of failure.
+// codedError is an error with etcdctl's exit code for its kind of failure.
 type codedError struct {
 	code int
 	err  error

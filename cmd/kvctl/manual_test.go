@@ -23,8 +23,8 @@ func asMarkdown(cmd *cobra.Command) {
 	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { f.Usage = escape(f.Usage) })
 }
 
-// TestManual: each command has a man page, that of kvctl itself has the global flags, and there are
-// completions for each shell.
+// TestManual checks that each command has a man page, that kvctl's own page lists the global flags,
+// and that there are completions for each shell.
 func TestManual(t *testing.T) {
 	dir := *manual
 	if dir == "" {

@@ -80,7 +80,7 @@ func (f *fakeCluster) register(s *grpc.Server) {
 
 func TestMemberCommandsAcceptNameOrID(t *testing.T) {
 	cluster := &fakeCluster{}
-	endpoints := nobody + "," + serveAlso(t, nil, cluster.register)
+	endpoints := unreachableEndpoint + "," + serveAlso(t, nil, cluster.register)
 	for _, row := range []struct {
 		called string
 		want   uint64
@@ -88,7 +88,7 @@ func TestMemberCommandsAcceptNameOrID(t *testing.T) {
 		{"m1", 0xabc},
 		{"789", 0x789},
 		{"cafe", 0x789},
-		{"abc", 0xabc},   // the id wins over the name
+		{"abc", 0xabc},   // an ID takes precedence over a name
 		{"beef", 0xbeef}, // an unknown ID is passed on to the cluster
 	} {
 		for _, line := range []string{"member remove", "member promote", "member update --peer-urls=http://127.0.0.1:9", "move-leader"} {

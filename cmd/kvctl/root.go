@@ -14,8 +14,8 @@ import (
 
 const name = "kvctl"
 
-// newRoot builds etcdctl's command tree under our name, and adds our commands. It follows etcdctl's
-// own ctlv3 package, whose root is private to it.
+// newRoot builds etcdctl's command tree under the name kvctl, and adds kvd's own commands. It
+// mirrors etcdctl's package ctlv3, which does not export its root command.
 func newRoot() *cobra.Command {
 	cobra.EnablePrefixMatching = true
 	global := &command.GlobalFlags{}
@@ -131,7 +131,7 @@ func addGlobalFlags(root *cobra.Command, global *command.GlobalFlags) {
 	flags.StringVarP(&global.DNSClusterServiceName, "discovery-srv-name", "", "", "service name to query when using DNS discovery")
 }
 
-// newVersionCommand adds our version to etcdctl's.
+// newVersionCommand adds kvctl's version to the output of etcdctl's version command.
 func newVersionCommand() *cobra.Command {
 	cmd := command.NewVersionCommand()
 	etcdctl := cmd.Run

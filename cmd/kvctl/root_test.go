@@ -13,7 +13,7 @@ import (
 const etcdctlCommands = "alarm auth check compaction completion defrag del downgrade elect endpoint get help lease lock " +
 	"make-mirror member move-leader options put role snapshot txn user version watch"
 
-func TestEveryCommandOfEtcdctlIsMounted(t *testing.T) {
+func TestEveryEtcdctlCommandExists(t *testing.T) {
 	root := newRoot()
 	root.InitDefaultHelpCmd()
 	mounted := make(map[string]bool)
@@ -50,7 +50,7 @@ func TestUsageIsPrintedOnlyForUsageErrors(t *testing.T) {
 		"member remove --none": true,
 		"snapshot save":        true,
 	} {
-		out, errs, code := kvctl(append([]string{"--endpoints", nobody, "--dial-timeout=1s"}, strings.Fields(args)...)...)
+		out, errs, code := kvctl(append([]string{"--endpoints", unreachableEndpoint, "--dial-timeout=1s"}, strings.Fields(args)...)...)
 		require.NotZero(t, code, args)
 		require.Equal(t, typing, strings.Contains(out+errs, "Usage:"), "%s: %s", args, errs)
 	}

@@ -124,15 +124,15 @@ func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, erro
 	return firstWithMajority(ctx, q.statusQuery, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 		answer, err := kvdpb.NewShardAdminClient(conn).SafeToStop(ctx, q.req)
 		if status.Code(err) == codes.Unimplemented {
-			return q.askFormer(ctx, conn)
+			return q.askOlderRelease(ctx, conn)
 		}
 		return answer, err
 	}, func(r *kvdpb.SafeToStopResponse) (bool, uint32) { return r.Majority, 0 })
 }
 
-// askFormer supports the first step of an upgrade, when members can report only the cluster's
+// askOlderRelease supports the first step of an upgrade, when members can report only the cluster's
 // status. One member is safe to stop if the cluster is healthy and has at least three voters.
-func (q *safeQuestion) askFormer(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
+func (q *safeQuestion) askOlderRelease(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 	s, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
 	if err != nil {
 		return nil, err

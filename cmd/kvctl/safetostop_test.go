@@ -10,7 +10,7 @@ import (
 )
 
 // At the start of a rolling upgrade, all members may run a release without the SafeToStop RPC.
-func TestFormerMembersTellWhoMayStop(t *testing.T) {
+func TestSafeToStopWorksWithOlderRelease(t *testing.T) {
 	for _, row := range []struct {
 		change func(*kvdpb.StatusResponse)
 		args   []string

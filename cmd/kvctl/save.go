@@ -103,7 +103,7 @@ func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], t
 	return path, version, durable.SyncDir(filepath.Dir(path))
 }
 
-// download copies the stream, verifies it against its trailing checksum, and returns that.
+// download copies the stream, verifies it against its trailing checksum, and returns the checksum.
 func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w io.Writer, progress io.Writer) (version string, checksum []byte, err error) {
 	var bar *pb.ProgressBar
 	if terminal(progress) {

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// savingMember sends a snapshot and has a status.
+// savingMember is a fake member that serves a snapshot and a status.
 type savingMember struct {
 	etcdserverpb.UnimplementedMaintenanceServer
 	status  *etcdserverpb.StatusResponse
@@ -50,11 +50,11 @@ func statusOf(member, leader uint64, revision int64) *etcdserverpb.StatusRespons
 	return &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: member, Revision: revision}, Leader: leader}
 }
 
-func TestSnapshotSaveTakesTheBestEndpoint(t *testing.T) {
+func TestSnapshotSaveUsesBestEndpoint(t *testing.T) {
 	leader := (&savingMember{status: statusOf(1, 1, 100), content: "leader"}).serve(t)
 	follower := (&savingMember{status: statusOf(2, 1, 99), content: "follower"}).serve(t)
 	file := filepath.Join(t.TempDir(), "store.db")
-	out, errs, code := kvctl("--endpoints", nobody+","+leader+","+follower, "snapshot", "save", file)
+	out, errs, code := kvctl("--endpoints", unreachableEndpoint+","+leader+","+follower, "snapshot", "save", file)
 	require.Zero(t, code, errs)
 	require.Equal(t, "Snapshot saved at "+file+"\nServer version 3.7.0\n", out)
 	require.Equal(t, "Taking the snapshot from "+follower+" (selected from 3 endpoints)\n", errs)
@@ -67,7 +67,7 @@ func TestSnapshotSaveTakesTheBestEndpoint(t *testing.T) {
 	require.Empty(t, errs)
 }
 
-func TestChooseAnEndpoint(t *testing.T) {
+func TestChooseEndpointPrefersHealthyFollower(t *testing.T) {
 	answer := func(endpoint string, status *etcdserverpb.StatusResponse) candidate {
 		return candidate{endpoint: endpoint, status: (*clientv3.StatusResponse)(status)}
 	}

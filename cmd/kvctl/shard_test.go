@@ -93,7 +93,7 @@ func serveAlso(t *testing.T, admin kvdpb.ShardAdminServer, more func(*grpc.Serve
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = server.Serve(listener) // ends with Stop
+		_ = server.Serve(listener) // Serve returns when Stop is called
 	}()
 	t.Cleanup(func() {
 		server.Stop()
@@ -216,9 +216,9 @@ func TestShardErrors(t *testing.T) {
 	}
 }
 
-func TestEnvironmentReachesShardCommands(t *testing.T) {
+func TestShardCommandsReadEnvironmentVariables(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
-	t.Setenv("ETCDCTL_ENDPOINTS", "") // restored, whatever the command sets
+	t.Setenv("ETCDCTL_ENDPOINTS", "") // the test restores it, even if the command changes it
 	t.Setenv("ETCDCTL_WRITE_OUT", "json")
 	t.Setenv("KVCTL_ENDPOINTS", address)
 	out, errs, code := kvctl("shard", "list")
@@ -235,7 +235,7 @@ func TestShardCommandsOverTLS(t *testing.T) {
 	dir := t.TempDir()
 	info, err := transport.SelfCert(zap.NewNop(), dir, []string{"127.0.0.1:0"}, 1)
 	require.NoError(t, err)
-	info.TrustedCAFile = "" // no client certificate is asked for
+	info.TrustedCAFile = "" // do not request a client certificate
 	config, err := info.ServerConfig()
 	require.NoError(t, err)
 	address := serve(t, &fakeAdmin{shards: twoShards()}, grpc.Creds(credentials.NewTLS(config)))

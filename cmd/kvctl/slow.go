@@ -72,7 +72,7 @@ WatchesResponse.`,
 	return cmd
 }
 
-// seconds writes a duration with about three digits.
+// seconds formats a duration with about three significant digits.
 func seconds(s float64) string {
 	d := time.Duration(s * float64(time.Second))
 	for _, unit := range []time.Duration{time.Second, time.Millisecond, time.Microsecond} {

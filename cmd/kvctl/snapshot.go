@@ -45,7 +45,7 @@ storage version. The output formats (-w) are simple, table, json and fields.`,
 			if err != nil {
 				return err
 			}
-			defer func() { _ = r.Close() }() // it was only read
+			defer func() { _ = r.Close() }() // the file was only read
 			s, err := r.Status(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
@@ -62,7 +62,7 @@ func exactlyOneFile(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// showStatus prints what etcdutl prints.
+// showStatus prints a snapshot's status in etcdutl's format.
 func showStatus(cmd *cobra.Command, format string, s etcdfile.Status) error {
 	out := cmd.OutOrStdout()
 	size := humanize.Bytes(uint64(s.TotalSize))

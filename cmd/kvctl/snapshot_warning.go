@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/internal/crossshard"
 )
 
-// snapshotWarning explains what the server's version says about a snapshot. It is empty for a
-// snapshot that was saved with quorum.
+// snapshotWarning returns a warning if the server's version string marks a snapshot as saved
+// without quorum. Otherwise it is empty.
 func snapshotWarning(version string) string {
 	if !strings.HasSuffix(version, "+one-member-without-majority") {
 		return ""

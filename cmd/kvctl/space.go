@@ -71,7 +71,7 @@ func checkLimit(limit int) error {
 	return nil
 }
 
-// readPrefix reads the only argument, which may be missing or empty.
+// readPrefix parses the optional prefix argument.
 func readPrefix(args []string) ([]byte, error) {
 	if len(args) == 0 || args[0] == "" {
 		return nil, nil

@@ -117,7 +117,7 @@ func showMessage(out io.Writer, m proto.Message) error {
 		return err
 	}
 	var line bytes.Buffer
-	if err := json.Compact(&line, text); err != nil { // protojson's blanks differ from build to build
+	if err := json.Compact(&line, text); err != nil { // protojson's whitespace differs between builds
 		return err
 	}
 	line.WriteByte('\n')

@@ -28,7 +28,7 @@ type statusQuery struct {
 	limit  time.Duration
 }
 
-// newStatusQuery reads flags and environment.
+// newStatusQuery creates a statusQuery from the flags and the environment.
 func newStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*statusQuery, error) {
 	cmd.SilenceUsage = true // later errors are not usage errors
 	if err := readEnvironment(cmd, global, nil); err != nil {
@@ -44,7 +44,7 @@ func newStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*statusQue
 	return &statusQuery{config: *config, limit: global.CommandTimeOut}, nil
 }
 
-type opinion[T any] struct {
+type endpointResult[T any] struct {
 	answer T
 	err    error
 }
@@ -72,11 +72,11 @@ func firstWithMajority[T any](ctx context.Context, a *statusQuery, ask func(cont
 	*grpc.ClientConn) (*T, error), reaches func(*T) (majority bool, members uint32)) (*T, error) {
 	asked, cancel := context.WithTimeout(ctx, a.limit)
 	defer cancel()
-	answers := make(chan opinion[*T], len(a.config.Endpoints))
+	answers := make(chan endpointResult[*T], len(a.config.Endpoints))
 	for _, endpoint := range a.config.Endpoints {
 		go func() {
 			answer, err := askOne(asked, a.config, endpoint, ask)
-			answers <- opinion[*T]{answer, err}
+			answers <- endpointResult[*T]{answer, err}
 		}()
 	}
 	var best *T
@@ -120,7 +120,7 @@ func askOne[T any](ctx context.Context, config clientv3.Config, endpoint string,
 	return ask(ctx, client.ActiveConnection())
 }
 
-// refusedError is a permanent error.
+// refusedError is an error that a retry cannot fix.
 type refusedError struct{ error }
 
 // explain returns the most informative of the failures.

@@ -46,7 +46,7 @@ func showCondition(w io.Writer, s *kvdpb.StatusResponse) error {
 	return err
 }
 
-// nextStep writes advice, and the command for it on a line of its own.
+// nextStep writes a piece of advice, with its command on a separate line.
 func nextStep(advice, command string) string {
 	if command == "" {
 		return fmt.Sprintf("  next: %s\n", oneLine(advice))
@@ -141,7 +141,7 @@ func countShards(c *kvdpb.ShardCounts) string {
 	return strings.Join(parts, ", ")
 }
 
-// showScheduler writes what is in progress, and what the cluster decided recently.
+// showScheduler writes the operations in progress and the recent automatic decisions.
 func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	var lines []string
 	for _, o := range s.Operations {

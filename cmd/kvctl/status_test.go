@@ -47,14 +47,14 @@ func healthy() *kvdpb.StatusResponse {
 }
 
 // Endpoints of different clusters are an error, because the status would cover only one of them.
-func TestStatusOfSeveralClusters(t *testing.T) {
+func TestStatusRejectsEndpointsOfDifferentClusters(t *testing.T) {
 	start := func(cluster uint64) string {
 		member := &savingMember{status: statusOf(1, 1, 1)}
 		member.status.Header.ClusterId = cluster
 		return serveAlso(t, &fakeStatus{answer: healthy()}, func(s *grpc.Server) { etcdserverpb.RegisterMaintenanceServer(s, member) })
 	}
 	one, same, other := start(0xa), start(0xa), start(0xb)
-	_, errs, code := kvctl("--endpoints", one+","+same+","+nobody, "status")
+	_, errs, code := kvctl("--endpoints", one+","+same+","+unreachableEndpoint, "status")
 	require.Zero(t, code, errs)
 	out, errs, code := kvctl("--endpoints", one+","+other, "status")
 	require.Equal(t, cobrautl.ExitBadConnection, code)
@@ -186,7 +186,7 @@ func TestEtcdctlAbbreviationsStillWork(t *testing.T) {
 	require.Equal(t, "txn", cmd.Name())
 }
 
-func TestStatusOfZones(t *testing.T) {
+func TestStatusShowsZones(t *testing.T) {
 	s := healthy()
 	for _, show := range []func(io.Writer, *kvdpb.StatusResponse) error{showCondition, showConditionJSON} {
 		var out strings.Builder
@@ -211,7 +211,7 @@ west   78       nothing
 `)
 }
 
-func TestAdviceOfOlderMembersSelectsTheTenant(t *testing.T) {
+func TestCommandsSuggestedByOlderMembersSelectTheTenant(t *testing.T) {
 	shown := func(s *kvdpb.StatusResponse) string {
 		var out strings.Builder
 		require.NoError(t, forOlderMembers("a", showCondition)(&out, s))

@@ -19,8 +19,8 @@ type snapshotFlags struct {
 	skipHashCheck bool
 }
 
-// bumpAbove returns the bump that puts the restored revision provision.RestoreBump above both the
-// snapshot's revision and the current one.
+// bumpAbove returns the revision bump that puts the restored revision provision.RestoreBump above
+// both the snapshot's revision and the current revision.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
@@ -54,7 +54,7 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 	if err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
 	}
-	_ = snapshot.Close() // it was only read
+	_ = snapshot.Close() // the file was only read
 	m.BumpRevision, m.SkipHashCheck = f.bump, f.skipHashCheck
 	return provision.Upload(ctx, admin, m, f.path, tempDir())
 }

@@ -149,7 +149,7 @@ func redirect(cmd *cobra.Command, global *command.GlobalFlags, endpoint string) 
 		flag := cmd.Flag(name)
 		flag.Value, flag.Changed = pinnedValue{flag.Value}, false
 	}
-	for _, name := range []string{"cert", "key", "cacert"} { // etcdctl refuses these if they are set and empty
+	for _, name := range []string{"cert", "key", "cacert"} { // etcdctl rejects these if they are set but empty
 		cmd.Flag(name).Changed = false
 		if err := os.Unsetenv(flags.FlagToEnv(etcdctlPrefix, name)); err != nil {
 			return err

@@ -24,7 +24,7 @@ func (t tenantCommands) list() *cobra.Command {
 		Short: "Lists tenants with their size, revision, request rate and clients",
 		Long:  "Lists tenants, unhealthy ones first. With -w json, it prints the TenantListResponse message of kvd's API.",
 		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return t.tell(cmd, req, showTenants) },
+		RunE:  func(cmd *cobra.Command, _ []string) error { return t.showList(cmd, req, showTenants) },
 	}
 	cmd.Flags().BoolVar(&req.Deleted, "deleted", false, "include deleted tenants")
 	return cmd
@@ -34,12 +34,12 @@ func (t tenantCommands) show() *cobra.Command {
 	return &cobra.Command{
 		Use: "show <name>", Short: "Shows a tenant's URLs, limits and members", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return t.tell(cmd, &kvdpb.TenantListRequest{Name: args[0], Deleted: true}, showEachTenant)
+			return t.showList(cmd, &kvdpb.TenantListRequest{Name: args[0], Deleted: true}, showEachTenant)
 		},
 	}
 }
 
-func (t tenantCommands) tell(cmd *cobra.Command, req *kvdpb.TenantListRequest, show func(io.Writer, []*kvdpb.TenantStatus)) error {
+func (t tenantCommands) showList(cmd *cobra.Command, req *kvdpb.TenantListRequest, show func(io.Writer, []*kvdpb.TenantStatus)) error {
 	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := admin.List(ctx, req)
 		switch {

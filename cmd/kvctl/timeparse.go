@@ -87,7 +87,7 @@ func readAgo(text string) (ago time.Duration, ok bool) {
 		if m[2] == "ms" {
 			unit = time.Millisecond
 		}
-		number, _ := strconv.ParseFloat(m[1], 64) // the pattern has checked it
+		number, _ := strconv.ParseFloat(m[1], 64) // the pattern has validated the number
 		total += number * float64(unit)
 		if text = text[len(m[0])-len(m[3]):]; text == "" {
 			return time.Duration(total), total < math.MaxInt64

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxTop is the largest --limit; servers refuse more.
+// maxTop is the largest --limit that servers accept.
 const maxTop = 1000
 
 func newTopCommand(global *command.GlobalFlags) *cobra.Command {

@@ -113,7 +113,7 @@ func showMinCount(n int64, atLeast bool) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// aboutSize writes a size, with a tilde if it is estimated.
+// aboutSize formats a size, with a tilde if it is an estimate.
 func aboutSize(size int64, estimated bool) string {
 	if estimated {
 		return "~" + showSize(size)

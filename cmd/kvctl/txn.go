@@ -52,7 +52,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 			return err
 		}
 		return withInput(func(w io.Writer) {
-			_, _ = io.WriteString(w, lines.String()) // etcdctl stops reading where it fails
+			_, _ = io.WriteString(w, lines.String()) // the write fails if etcdctl has stopped reading
 		}, func() { run(cmd, args) })
 	}
 	return txn
@@ -68,7 +68,7 @@ func withInput(write func(io.Writer), run func()) error {
 	os.Stdin = r
 	defer func() {
 		os.Stdin = own
-		_ = r.Close() // it was only read
+		_ = r.Close() // the pipe was only read
 	}()
 	go func() {
 		defer w.Close()

@@ -80,7 +80,7 @@ func TestTxnInputEncodings(t *testing.T) {
 		canonical(t, "\nput k -- -1\nput --ignore-value k\ndelete k"))
 }
 
-func TestTxnRefusesWhatItWouldMisread(t *testing.T) {
+func TestTxnRejectsInputThatEtcdctlWouldMisread(t *testing.T) {
 	for input, want := range map[string]string{
 		"":                           "the input is empty",
 		"\nput k one two":            "line 2: put has 3 arguments but takes 2",
@@ -187,7 +187,7 @@ func TestTxnAndPutSendExactValues(t *testing.T) {
 	_, errs, code := kvctl("put", "k", "one", "two", endpoint)
 	require.Equal(t, cobrautl.ExitBadArgs, code)
 	require.Equal(t, "Error: put takes a key and a value: quote the value if it contains spaces\n", errs)
-	_, errs, code = kvctlProcess(t, "\nput k one two\n", "txn", "--endpoints", nobody)
+	_, errs, code = kvctlProcess(t, "\nput k one two\n", "txn", "--endpoints", unreachableEndpoint)
 	require.Equal(t, cobrautl.ExitInvalidInput, code, "the input is looked at before anybody is asked")
 	require.Contains(t, errs, "line 2: put has 3 arguments")
 	require.Empty(t, kv.takePuts())

@@ -225,7 +225,7 @@ func (t *txnReader) request(text string) (string, error) {
 	}
 	if count < least || count > most {
 		return "", fmt.Errorf("%s has %d arguments but takes %s: quote arguments that contain spaces",
-			words[0], count, takes(least, most))
+			words[0], count, argumentCount(least, most))
 	}
 	for i := range words {
 		words[i] = strconv.Quote(words[i])
@@ -233,14 +233,14 @@ func (t *txnReader) request(text string) (string, error) {
 	return strings.Join(words, " "), nil
 }
 
-func takes(least, most int) string {
+func argumentCount(least, most int) string {
 	if least == most {
 		return strconv.Itoa(least)
 	}
 	return fmt.Sprintf("%d or %d", least, most)
 }
 
-// blanks separate words.
+// blanks are the characters that separate words.
 const blanks = " \t\n\f\r"
 
 // word splits off the first word of text: a Go string in double quotes, a literal in single quotes

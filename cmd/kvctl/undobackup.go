@@ -105,7 +105,7 @@ func (u *backupUndo) begin(ctx context.Context, step kvdpb.UndoFromBackupRequest
 		return nil, err
 	}
 	call := &backupCall{stream, u.past}
-	return call, call.say(&kvdpb.UndoFromBackupRequest{Step: step, Request: req})
+	return call, call.send(&kvdpb.UndoFromBackupRequest{Step: step, Request: req})
 }
 
 // backupCall is a FromBackup stream, on which the server requests pages of the backup's keys.
@@ -114,7 +114,7 @@ type backupCall struct {
 	past pager
 }
 
-func (c *backupCall) say(m *kvdpb.UndoFromBackupRequest) error {
+func (c *backupCall) send(m *kvdpb.UndoFromBackupRequest) error {
 	if err := c.Send(m); !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -130,7 +130,7 @@ func (c *backupCall) answer() (*kvdpb.UndoFromBackupResponse, error) {
 		}
 		keys, err := c.past.Page(m.GetWanted().First)
 		if err == nil {
-			err = c.say(&kvdpb.UndoFromBackupRequest{Keys: keys})
+			err = c.send(&kvdpb.UndoFromBackupRequest{Keys: keys})
 		}
 		if err != nil {
 			return nil, err

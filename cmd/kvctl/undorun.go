@@ -63,7 +63,8 @@ func (u *undoRun) asks() bool {
 	if !ok || !terminal(f) {
 		return u.person
 	}
-	// A job's input is often the null device, which looks like a terminal.
+	// A background job's input is often the null device, which is a character device like a
+	// terminal.
 	given, err := f.Stat()
 	null, nullErr := os.Stat(os.DevNull)
 	return err == nil && (nullErr != nil || !os.SameFile(given, null))
@@ -154,7 +155,7 @@ func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 	// A read cannot be interrupted, and with --from, Ctrl-C only cancels ctx.
 	answered := make(chan string, 1)
 	go func() {
-		answer, _ := bufio.NewReader(u.in).ReadString('\n') // an unreadable answer is no "yes"
+		answer, _ := bufio.NewReader(u.in).ReadString('\n') // a read error counts as "no"
 		answered <- answer
 	}()
 	answer := ""

@@ -80,7 +80,7 @@ func changeKeys(n int64) string {
 	return many(n, "key") + " change"
 }
 
-// showActions says in words what each column of the plan will do.
+// showActions describes what each column of the plan means.
 func showActions(out *strings.Builder, total *kvdpb.UndoCount) {
 	for _, action := range []struct {
 		keys int64
@@ -101,7 +101,7 @@ func showDirectories(out *strings.Builder, plan *kvdpb.UndoPlan) {
 	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(columns, "BACK\tCHANGED\tDELETED\t")
 	line := func(c *kvdpb.UndoCount, name string) {
-		// What follows the last tab is not aligned.
+		// tabwriter does not align the text after the last tab.
 		fmt.Fprintf(columns, "%d\t%d\t%d\t  %s\n", c.Back, c.Changed, c.Deleted, name)
 	}
 	for _, c := range plan.Directories {

@@ -52,7 +52,8 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	case until.Revision < to.Revision:
 		return nil, &codedError{cobrautl.ExitBadArgs, errors.New("--until is before --to")}
 	}
-	// The cluster compares with its present state, which has to stay the same for all steps.
+	// The cluster then compares with its current state. Pin that revision, so that all steps use
+	// the same one.
 	until.Prefix, u.until, u.req.Until, u.untilStored = to.Prefix, "", reach.Newest.GetRevision(), until.Revision
 	return &until, nil
 }
@@ -84,12 +85,12 @@ func (p *presentPages) Page(first bool) (keys []*kvdpb.HistoryKey, _ error) {
 	return keys, err
 }
 
-// keptSince is the state to restore if --until is older than the cluster's history: each key as it
-// was at --to, unless it has changed since --until.
+// keptSince computes the state to restore if --until is older than the cluster's history. Each key
+// gets its value at --to, unless it has changed since --until.
 type keptSince struct {
-	// states are those at --to, at --until and now.
+	// states holds the key states at --to, at --until and now.
 	states [3]cursor
-	// kept counts the keys that would be undone if they had not changed since.
+	// kept counts the keys that are left alone because they have changed since --until.
 	kept int
 }
 

@@ -15,7 +15,8 @@ import (
 // moveTimeout replaces the default of --command-timeout, because a move copies a whole shard.
 const moveTimeout = 10 * time.Minute
 
-// allow sets the timeout of a long-running command, unless --command-timeout was given.
+// allow sets the default timeout of a long-running command. An explicit --command-timeout takes
+// precedence.
 func allow(cmd *cobra.Command, global *command.GlobalFlags, timeout time.Duration) {
 	if !cmd.Flags().Changed("command-timeout") {
 		global.CommandTimeOut = timeout

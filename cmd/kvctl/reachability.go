@@ -47,7 +47,7 @@ const clientDebug = "ETCD_CLIENT_DEBUG"
 // prepareForEtcdctl prepares for an etcdctl command, which exits the process on failure. It prints
 // the members' advice immediately, and silences the client's log line for each retry.
 func prepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
-	serverAdvice.promptly(cmd.ErrOrStderr())
+	serverAdvice.printImmediately(cmd.ErrOrStderr())
 	if _, wanted := os.LookupEnv(clientDebug); wanted || global.Debug {
 		return nil
 	}
@@ -66,7 +66,7 @@ func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	pinFlags(cmd) // etcdctl reads the environment again
 	if relayed(global) {
-		return nil // the tenant has answered
+		return nil // the relay has already reached the tenant
 	}
 	return reach(cmd.Context(), *config, reachTimeout(global))
 }

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// nobody is an endpoint where no member listens.
-const nobody = "127.0.0.1:1"
+// unreachableEndpoint is an endpoint on which no member listens.
+const unreachableEndpoint = "127.0.0.1:1"
 
 // serveTLS starts a server with a self-signed certificate for host. It returns the server's address
 // and certificate.
@@ -37,7 +37,7 @@ func serveTLS(t *testing.T, host string, clients tls.ClientAuthType) (address, c
 	return serve(t, &fakeAdmin{shards: twoShards()}, grpc.Creds(credentials.NewTLS(config))), filepath.Join(dir, "cert.pem")
 }
 
-func TestCausesOfFailedConnections(t *testing.T) {
+func TestConnectionErrorsNameTheirCause(t *testing.T) {
 	plain := serve(t, &fakeAdmin{shards: twoShards()})
 	secure, authority := serveTLS(t, "127.0.0.1", tls.NoClientCert)
 	named, namedAuthority := serveTLS(t, "localhost", tls.NoClientCert)
@@ -48,7 +48,7 @@ func TestCausesOfFailedConnections(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--endpoints", nobody}, "cannot connect to 127.0.0.1:1: connection refused"},
+		{[]string{"--endpoints", unreachableEndpoint}, "cannot connect to 127.0.0.1:1: connection refused"},
 		{[]string{"--endpoints", "127.0.0.1"}, "missing port in address"},
 		{[]string{"--endpoints", "https://" + plain}, "does not use TLS"},
 		{[]string{"--endpoints", plain, "--cacert", authority}, "does not use TLS"},
@@ -63,7 +63,7 @@ func TestCausesOfFailedConnections(t *testing.T) {
 		{[]string{"--endpoints", "https://" + strict, "--cacert", strictAuthority}, "certificate required"},
 		{[]string{"--endpoints", "https://" + strict, "--cacert", strictAuthority, "--cert", authority, "--key", key(authority)},
 			"requires a valid client certificate"},
-		{[]string{"--endpoints", nobody + ",https://" + secure},
+		{[]string{"--endpoints", unreachableEndpoint + ",https://" + secure},
 			"cannot connect to any endpoint:\n  127.0.0.1:1: connection refused: no member is listening at this address\n  https://"},
 	} {
 		begin := time.Now()
@@ -91,7 +91,7 @@ func TestConnectionAdviceNamesSourceFlags(t *testing.T) {
 	require.Equal(t, cobrautl.ExitBadConnection, coded.code)
 }
 
-func TestNoEndpoint(t *testing.T) {
+func TestEmptyEndpointsFlagIsRejected(t *testing.T) {
 	_, errs, code := kvctl("--endpoints", "", "get", "x")
 	require.Equal(t, cobrautl.ExitBadArgs, code)
 	require.Contains(t, errs, "no endpoints specified")
@@ -127,7 +127,7 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return
 		}
-		_, errs, code := kvctl(append(path, "--endpoints", nobody)...)
+		_, errs, code := kvctl(append(path, "--endpoints", unreachableEndpoint)...)
 		require.NotZero(t, code, path)
 		require.Contains(t, errs, "connection refused", path)
 		seen++
@@ -149,7 +149,7 @@ func (fakeKV) Range(_ context.Context, request *etcdserverpb.RangeRequest) (*etc
 
 func TestCommandSucceedsWithOneEndpointDown(t *testing.T) {
 	address := serveAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
-	for _, endpoints := range []string{nobody + "," + address, address + "," + nobody} {
+	for _, endpoints := range []string{unreachableEndpoint + "," + address, address + "," + unreachableEndpoint} {
 		out, errs, code := kvctlProcess(t, "", "--endpoints", endpoints, "get", "x")
 		require.Zero(t, code, errs)
 		require.Equal(t, "x\nhere\n", out)
@@ -159,7 +159,7 @@ func TestCommandSucceedsWithOneEndpointDown(t *testing.T) {
 // Global flags take precedence over environment variables, in every kind of command.
 func TestFlagsOverrideEnvironment(t *testing.T) {
 	address := serveAlso(t, &fakeAdmin{shards: twoShards()}, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
-	t.Setenv("ETCDCTL_ENDPOINTS", nobody)
+	t.Setenv("ETCDCTL_ENDPOINTS", unreachableEndpoint)
 	t.Setenv("ETCDCTL_COMMAND_TIMEOUT", "1ns")
 	t.Setenv("ETCDCTL_CACERT", "")
 	t.Setenv("ETCDCTL_WRITE_OUT", "json")
@@ -167,7 +167,7 @@ func TestFlagsOverrideEnvironment(t *testing.T) {
 	out, errs, code := kvctlProcess(t, "", append(flags, "get", "x")...)
 	require.Zero(t, code, errs)
 	require.Equal(t, "x\nhere\n", out)
-	require.Equal(t, nobody, os.Getenv("ETCDCTL_ENDPOINTS"), "what lock and watch start sees the caller's variables")
+	require.Equal(t, unreachableEndpoint, os.Getenv("ETCDCTL_ENDPOINTS"), "what lock and watch start sees the caller's variables")
 
 	out, errs, code = kvctl(append(flags, "shard", "list")...)
 	require.Zero(t, code, errs)
@@ -175,12 +175,12 @@ func TestFlagsOverrideEnvironment(t *testing.T) {
 
 	_, errs, code = kvctl("--command-timeout=5s", "get", "x")
 	require.Equal(t, cobrautl.ExitBadConnection, code)
-	require.Contains(t, errs, nobody, "without the flag the variable holds")
+	require.Contains(t, errs, unreachableEndpoint, "without the flag the variable holds")
 }
 
 func TestMirrorReportsUnreachableDestination(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
-	_, errs, code := kvctl("--endpoints", address, "make-mirror", nobody)
+	_, errs, code := kvctl("--endpoints", address, "make-mirror", unreachableEndpoint)
 	require.Equal(t, cobrautl.ExitBadConnection, code)
 	require.Equal(t,
 		"Error: destination cluster: cannot connect to 127.0.0.1:1: connection refused: no member is listening at this address\n",
