@@ -22,14 +22,14 @@ const (
 	dryRunFlag   = "dry-run"
 )
 
-// checking holds the options of a configuration check.
-type checking struct {
+// checkOptions holds the options of a configuration check.
+type checkOptions struct {
 	// dryRun is --dry-run, which requests a check without the check subcommand.
 	dryRun, all bool
 	format      string
 }
 
-func (c *checking) flags(set *flag.FlagSet) {
+func (c *checkOptions) flags(set *flag.FlagSet) {
 	set.BoolVar(&c.dryRun, dryRunFlag, false, "")
 	set.BoolVar(&c.all, "all", false, "")
 	set.StringVar(&c.format, "w", "text", "")
@@ -44,13 +44,14 @@ func asksForCheck(args []string) bool {
 	if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(strings.TrimLeft(arg, "-"), dryRunFlag) }) {
 		return false
 	}
-	// The word may be another flag's value. The later parse reports any error.
-	var c checking
+	// "--dry-run" may be another flag's value, so parse the flags. The later parse reports any
+	// error.
+	var c checkOptions
 	_, _ = config.Inspect(args, nil, c.flags)
 	return c.dryRun
 }
 
-// runCheck prints a configuration's meaning and problems. It changes nothing.
+// runCheck prints a summary of a configuration and its problems. It changes nothing.
 func runCheck(p *process) int {
 	args := p.args
 	if len(args) > 0 && args[0] == checkCommand {
@@ -58,7 +59,7 @@ func runCheck(p *process) int {
 			args = append([]string{"--config-file"}, args...)
 		}
 	}
-	var c checking
+	var c checkOptions
 	invocation, err := config.Inspect(args, p.environ, c.flags)
 	var usage *config.UsageError
 	switch {
@@ -77,13 +78,13 @@ func runCheck(p *process) int {
 	if invocation != nil && invocation.Config != nil {
 		report.describe(invocation.Config)
 	}
-	report.blame(err)
+	report.addProblems(err)
 	if invocation != nil && invocation.Config != nil {
 		report.checkMachine(invocation.Config, err == nil)
 	}
 	report.Starts = len(report.Problems) == 0
 	if invocation != nil && invocation.Config != nil {
-		report.doubt(invocation.Config)
+		report.addSecurityProblems(invocation.Config)
 	}
 	report.OK = len(report.Problems) == 0
 	write := report.text
@@ -96,7 +97,8 @@ func runCheck(p *process) int {
 	return exitStopped
 }
 
-// checkReport is what a check finds. Its JSON form is for scripts: fields are added, never changed.
+// checkReport is the result of a check. Scripts use its JSON form, so fields may be added but never
+// changed.
 type checkReport struct {
 	// OK means that there are no problems, and Starts that a member would start. A member ignores
 	// unknown keys, but they are problems here if they look like security settings.
@@ -124,7 +126,7 @@ type checkFinding struct {
 	Text    string `json:"text"`
 }
 
-// checkSetting is a setting with its value, and where that comes from.
+// checkSetting is a setting with its value and the source of that value.
 type checkSetting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
@@ -153,17 +155,17 @@ func (r *checkReport) describe(cfg *config.Config) {
 	}
 }
 
-// doubt reports ignored keys as problems if they look like security settings.
-func (r *checkReport) doubt(cfg *config.Config) {
+// addSecurityProblems reports ignored keys as problems if they look like security settings.
+func (r *checkReport) addSecurityProblems(cfg *config.Config) {
 	for _, warning := range cfg.Warnings {
 		if problem := cfg.Doubt(warning); problem != nil {
-			r.blame(problem)
+			r.addProblems(problem)
 		}
 	}
 }
 
-// blame adds the problems that an error lists.
-func (r *checkReport) blame(err error) {
+// addProblems adds the problems that an error lists.
+func (r *checkReport) addProblems(err error) {
 	if err == nil {
 		return
 	}

@@ -177,7 +177,7 @@ func (l *demoLayout) close() error {
 	return os.RemoveAll(l.dir)
 }
 
-// args is the command line of a member.
+// args returns a member's command line.
 func (l *demoLayout) args(p demoPlace) []string {
 	cluster := make([]string, len(l.Members))
 	for i, m := range l.Members {

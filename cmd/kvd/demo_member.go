@@ -25,7 +25,7 @@ type demoMember struct {
 	process *os.Process
 }
 
-// demoEvent is something that happened to a member.
+// demoEvent is a change in a member's state.
 type demoEvent struct {
 	member *demoMember
 	kind   demoEventKind
@@ -36,9 +36,9 @@ type demoEvent struct {
 type demoEventKind int
 
 const (
-	demoReady demoEventKind = iota // it serves clients
-	demoEnded                      // its process has ended
-	demoDue                        // it is time to start it again
+	demoReady demoEventKind = iota // the member serves clients
+	demoEnded                      // the member's process has exited
+	demoDue                        // the member is due for a restart
 )
 
 func (d *demo) tell(ctx context.Context, e demoEvent) {
@@ -93,7 +93,7 @@ func serves(life context.Context, url string) bool {
 			return false
 		}
 		if answer, err := client.Do(request); err == nil {
-			_ = answer.Body.Close() // it is not read
+			_ = answer.Body.Close() // the body is not read
 			if answer.StatusCode == http.StatusOK {
 				return true
 			}
@@ -124,7 +124,7 @@ func logTail(path string) string {
 	defer f.Close()
 	const most = 8 << 10
 	if size, err := f.Seek(0, io.SeekEnd); err == nil {
-		_, _ = f.Seek(max(0, size-most), io.SeekStart) // if it fails, nothing is read
+		_, _ = f.Seek(max(0, size-most), io.SeekStart) // after a failure, the read below returns nothing
 	}
 	content, err := io.ReadAll(io.LimitReader(f, most))
 	if err != nil {

@@ -56,7 +56,7 @@ func actAsMember(how string, args []string) int {
 	return exitFailed
 }
 
-// screen is what a demo has printed so far.
+// screen holds a demo's output so far.
 type screen struct {
 	mu      sync.Mutex
 	text    strings.Builder
@@ -170,7 +170,7 @@ func TestDemoRejectsInvalidDirectories(t *testing.T) {
 	}
 }
 
-func TestDemoWithoutDirectoryLeavesNothing(t *testing.T) {
+func TestDemoRemovesItsTemporaryDirectory(t *testing.T) {
 	layout, err := openDemoLayout("")
 	require.NoError(t, err)
 	require.DirExists(t, layout.dir)

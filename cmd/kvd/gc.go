@@ -68,8 +68,9 @@ func (t *gcTuner) adjust() {
 	debug.SetGCPercent(percent)
 }
 
-// percentWithStore is percentFor for a heap that includes store bytes of memtables and cached
-// blocks. Those have no pointers and cost a collection almost nothing, so they earn no growth.
+// percentWithStore is like percentFor, for a heap in which store bytes are memtables and cached
+// blocks. Those have no pointers and cost a collection almost nothing, so they do not increase the
+// allowed growth.
 func percentWithStore(live, store, growth uint64) int {
 	if live == 0 || store == 0 {
 		return percentFor(live, growth)

@@ -19,7 +19,7 @@ func TestGCPercentDependsOnLiveHeap(t *testing.T) {
 	}
 }
 
-func TestStoreBuffersDoNotMultiply(t *testing.T) {
+func TestStoreBuffersDoNotIncreaseHeapGrowth(t *testing.T) {
 	for _, c := range []struct {
 		liveMiB, storeMiB uint64
 		want              int
@@ -29,7 +29,7 @@ func TestStoreBuffersDoNotMultiply(t *testing.T) {
 }
 
 // GOGC falls when the live heap is large, and rises again when the heap shrinks.
-func TestCollectorIsTuned(t *testing.T) {
+func TestGOGCFollowsLiveHeap(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(defaultGCPercent))
 	tuneGC(16 << 20)
 	setting := func() int {

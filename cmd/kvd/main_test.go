@@ -148,7 +148,7 @@ func TestSignalStopsGracefully(t *testing.T) {
 	require.Contains(t, log, `"msg":"stopped"`)
 }
 
-func TestSecondSignalKills(t *testing.T) {
+func TestSecondSignalForcesExit(t *testing.T) {
 	h := newHarness(t)
 	m := newFakeMember()                               // never closes
 	m.onClose = func() { h.signals <- syscall.SIGINT } // an earlier signal would only cancel Retire
@@ -163,7 +163,7 @@ func TestSecondSignalKills(t *testing.T) {
 
 // If a member is already shutting down, for example because it was removed, the first signal must
 // not force an immediate exit.
-func TestSignalWhileItEndsByItself(t *testing.T) {
+func TestFirstSignalDuringShutdownDoesNotForceExit(t *testing.T) {
 	h := newHarness(t)
 	h.signals <- syscall.SIGTERM
 	require.Equal(t, exitStopped, endWith(&h.process, zap.NewNop(), false, func() {
@@ -176,7 +176,7 @@ func TestSignalWhileItEndsByItself(t *testing.T) {
 	require.Equal(t, 128+int(syscall.SIGTERM), endWith(&h.process, zap.NewNop(), false, func() { select {} }))
 }
 
-func TestSlowStopEndsNevertheless(t *testing.T) {
+func TestProcessExitsIfShutdownTimesOut(t *testing.T) {
 	h := newHarness(t)
 	h.stopTimeout = time.Millisecond
 	h.start = func(context.Context, *config.Config) (member, error) { return newFakeMember(), nil }
@@ -198,7 +198,7 @@ func TestSignalDuringStartCancelsIt(t *testing.T) {
 	require.Contains(t, log, "aborting startup")
 }
 
-func TestBreakdownIsAFailure(t *testing.T) {
+func TestMemberFailureSetsFailureExitCode(t *testing.T) {
 	h := newHarness(t)
 	m := newFakeMember()
 	close(m.mayClose)
@@ -210,7 +210,7 @@ func TestBreakdownIsAFailure(t *testing.T) {
 	require.Contains(t, log, `"error":"disk is gone"`)
 }
 
-func TestSystemdIsToldTheState(t *testing.T) {
+func TestSystemdIsNotified(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	listener, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)

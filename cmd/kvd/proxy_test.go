@@ -39,7 +39,7 @@ func TestProxyCommandLines(t *testing.T) {
 }
 
 // A proxy starts and stops cleanly while its cluster is unreachable.
-func TestProxyStops(t *testing.T) {
+func TestProxyStartsAndStopsWithoutCluster(t *testing.T) {
 	h := newHarness(t)
 	h.args = []string{"proxy", "--from=http://" + loopback.Address(t), "--listen-client-urls=http://" + loopback.Address(t), "--log-outputs=" + h.log}
 	h.signals <- syscall.SIGTERM

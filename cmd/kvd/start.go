@@ -11,7 +11,7 @@ import (
 func startMember(ctx context.Context, cfg *config.Config) (member, error) {
 	running, err := server.Start(ctx, cfg)
 	if err != nil {
-		return nil, err // returning running would make a non-nil interface
+		return nil, err // a nil *server.Member would be a non-nil interface
 	}
 	return running, nil
 }
