@@ -41,8 +41,8 @@ func (policy) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer
 type conn struct {
 	balancer.SubConn
 	ready atomic.Bool
-	// member is the member at this endpoint, or 0 if unknown. mute means that it does not identify
-	// itself, and tried that a request is in flight to find out.
+	// member is the ID of the member at this endpoint, or 0 if unknown. mute is set if the server
+	// does not identify itself. tried is set while a request is in flight to identify it.
 	member      atomic.Uint64
 	mute, tried atomic.Bool
 	// waiting counts the requests in flight. heard is the time of the last response or, if later,
@@ -112,7 +112,7 @@ func (c *conns) UpdateState(s balancer.State) {
 
 // picker chooses the connection of each call.
 type picker struct {
-	// turn is round_robin's picker.
+	// turn is the picker of the round_robin policy.
 	turn  balancer.Picker
 	conns *conns
 }
@@ -194,7 +194,7 @@ func (q *request) leave(answered bool) {
 	q.conn = nil
 }
 
-// ask makes a request ask which member serves it, if the client needs to know.
+// ask adds the served-by query to a request if the client needs to learn or revalidate the route.
 func (q *request) ask(res balancer.PickResult) balancer.PickResult {
 	c := q.conn
 	switch {

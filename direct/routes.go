@@ -25,12 +25,12 @@ type route struct {
 	// An empty end means that the range has no upper bound.
 	start, end []byte
 	owner      uint64
-	// learned is when the route was reported, and asked when a request last checked it.
+	// learned is when the route was reported. asked is when a request last revalidated it.
 	learned time.Duration
 	asked   atomic.Int64
 }
 
-// holds reports whether all keys lie in the range.
+// holds reports whether all keys are in the route's range.
 func (r *route) holds(k keys) bool {
 	return bytes.Compare(r.start, k.first) <= 0 &&
 		(len(r.end) == 0 || !k.endless && bytes.Compare(k.last, r.end) < 0 && bytes.Compare(k.end, r.end) <= 0)
@@ -64,8 +64,8 @@ func firstAfter(all []*route, key []byte) int {
 	return sort.Search(len(all), func(i int) bool { return bytes.Compare(all[i].start, key) > 0 })
 }
 
-// find returns the route that holds the first of the keys, nil if there is none, and whether it
-// holds all of them.
+// find returns the route that holds the first of the keys, or nil if there is none. It also reports
+// whether that route holds all of them.
 func (r *routes) find(k keys) (at *route, whole bool) {
 	all := *r.sorted.Load()
 	i := firstAfter(all, k.first) - 1

@@ -17,8 +17,8 @@ func one(key string) keys {
 	return k
 }
 
-// TestRoutesAgainstMap compares the routes with a map that holds the owner of every key there is.
-func TestRoutesAgainstMap(t *testing.T) {
+// TestRoutesMatchReferenceModel compares the routes with a map that holds the owner of every key.
+func TestRoutesMatchReferenceModel(t *testing.T) {
 	const all = 40
 	name := func(i int) string { return fmt.Sprintf("%02d", i) }
 	for seed := range uint64(200) {
@@ -72,7 +72,7 @@ func TestStaleRouteIsIgnored(t *testing.T) {
 	require.Nil(t, at)
 }
 
-func TestRoutesAreBounded(t *testing.T) {
+func TestRouteCacheIsBounded(t *testing.T) {
 	r := newRoutes()
 	for i := range maxRoutes + 100 {
 		key := fmt.Appendf(nil, "%08d", i)
