@@ -75,7 +75,7 @@ func TestRestartOnNewPortsKeepsData(t *testing.T) {
 }
 
 // Start does not wait for quorum, so one goroutine can start all members of a cluster.
-func TestClusterInOneProgram(t *testing.T) {
+func TestSeveralMembersInOneProcess(t *testing.T) {
 	a, b := loopback.Address(t), loopback.Address(t)
 	var members []*Member
 	for name, peer := range map[string]string{"a": a, "b": b} {
@@ -97,7 +97,7 @@ func TestCloseWhileStarting(t *testing.T) {
 	peer := "http://" + loopback.Address(t)
 	m := started(t, Config{DataDir: t.TempDir(), Flags: []string{
 		"--name=a", "--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer,
-		"--initial-cluster=a=" + peer + ",b=http://" + loopback.Address(t), // b never comes
+		"--initial-cluster=a=" + peer + ",b=http://" + loopback.Address(t), // member b never starts
 	}})
 	m.Close()
 	require.NoError(t, m.Err())
