@@ -12,7 +12,7 @@ import (
 func Delay(first, limit time.Duration, attempt int) time.Duration {
 	attempt = max(attempt, 0)
 	if first > limit>>attempt {
-		return limit // also where the shift would overflow
+		return limit // this also covers a shift that would overflow
 	}
 	return first << attempt
 }
