@@ -274,7 +274,7 @@ func (p *Port) secure(conn net.Conn) (a detectedConn, err error) {
 	a = detectedConn{conn: secure, to: p.HTTP, diverted: below.diverted}
 	switch secure.ConnectionState().NegotiatedProtocol {
 	case "":
-		a.conn, a.to, err = p.look(secure)
+		a.conn, a.to, err = p.detectProtocol(secure)
 	case "h2":
 		if p.GRPC != nil && (below.onlyH2 || p.HTTP == nil) {
 			a.to = p.GRPC
@@ -285,7 +285,7 @@ func (p *Port) secure(conn net.Conn) (a detectedConn, err error) {
 
 // plain detects the protocol and destination of a plaintext connection.
 func (p *Port) plain(conn net.Conn, known func() error) (a detectedConn, err error) {
-	if a.conn, a.to, err = p.look(conn); err != nil || a.to == nil || p.Divert == nil {
+	if a.conn, a.to, err = p.detectProtocol(conn); err != nil || a.to == nil || p.Divert == nil {
 		return a, err
 	}
 	name := ""
@@ -302,8 +302,9 @@ func (p *Port) plain(conn net.Conn, known func() error) (a detectedConn, err err
 	return a, err
 }
 
-// look chooses between gRPC and HTTP by a connection's first bytes, if the port serves both.
-func (p *Port) look(conn net.Conn) (net.Conn, *Conns, error) {
+// detectProtocol chooses between gRPC and HTTP by a connection's first bytes, if the port serves
+// both.
+func (p *Port) detectProtocol(conn net.Conn) (net.Conn, *Conns, error) {
 	switch {
 	case p.GRPC == nil:
 		return conn, p.HTTP, nil
