@@ -59,7 +59,7 @@ type Ledger struct {
 
 type entry struct {
 	Commit
-	// shards have applied their parts, of which there are parts in total.
+	// shards lists the shards that have applied their parts. parts is the total number of parts.
 	shards []uint64
 	parts  int
 }

@@ -18,7 +18,8 @@ type Member interface {
 	ResolvedRevision(ctx context.Context) int64
 }
 
-// MemberOf returns dependency as a Member. If it is not one, the result knows of no problem.
+// MemberOf returns dependency as a Member. If dependency does not implement Member, the result is a
+// stub that reports no problems.
 func MemberOf(dependency any) Member {
 	if m, ok := dependency.(Member); ok {
 		return m

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// SnapshotDefect is what a snapshot that was saved without quorum lacks after a revision. It is
-// part of the version that the server reports, because that is the only text that etcdctl prints.
+// SnapshotDefect describes what is missing, after some revision, from a snapshot that was saved
+// without quorum. It is part of the version that the server reports, because that is the only text
+// that etcdctl prints.
 type SnapshotDefect string
 
 // The defects, from the most to the least severe.
