@@ -8,14 +8,14 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// The suffix allows any bytes in the value.
+// gRPC allows any bytes in the value of a key with the suffix -bin.
 const key = "kvd-erasure-pending-bin"
 
-// Set adds the obstacle to the response of a call.
+// Set adds the reason why erasing is incomplete to the response of a call.
 func Set(ctx context.Context, obstacle error) {
-	// This fails only for a caller that does not use gRPC. The member's log has the obstacle too.
+	// This fails only for a caller that does not use gRPC. The member also logs the reason.
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(key, obstacle.Error()))
 }
 
-// Get returns the obstacle in a trailer, or an empty string.
+// Get returns the reason that Set has stored in a trailer, or an empty string.
 func Get(trailer metadata.MD) string { return strings.Join(trailer.Get(key), "; ") }
