@@ -31,7 +31,8 @@ func MembershipError(ctx context.Context, err error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Optional returns handle, or if that is nil, a handler that reports what is not available.
+// Optional returns handle. If handle is nil, it returns a handler that fails and names the
+// unavailable feature.
 func Optional[Req, Resp any](handle func(context.Context, Req) (*Resp, error), what string) func(context.Context, Req) (*Resp, error) {
 	if handle != nil {
 		return handle
