@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// maxLevelBytes is far more than any request to change the level needs.
+	// maxLevelBytes limits the body of a request to change the log level.
 	maxLevelBytes = 1 << 10
 	// authTimeout is how long a change waits for the sequencer to confirm the caller's permission.
 	authTimeout = 2 * time.Second
