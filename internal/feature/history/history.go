@@ -24,7 +24,8 @@ const (
 
 // Store reads the history of the cluster. Its errors are returned to clients.
 type Store interface {
-	// PastRange and Versions are those of router.Router, except that versions include their time.
+	// PastRange and Versions are like the methods of router.Router, except that versions include
+	// their time.
 	PastRange(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error
 	Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
 	Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error)
