@@ -34,7 +34,7 @@ func TestExplainShard(t *testing.T) {
 	require.NotEmpty(t, shown("unknown", false))
 }
 
-func TestOperationIsShown(t *testing.T) {
+func TestShardInfoDescribesOperationInProgress(t *testing.T) {
 	s := &server{Config: Config{Cluster: twoMembers{}}}
 	d := &kvdpb.Descriptor{Shard: 4, Replicas: []*kvdpb.Replica{{Member: 5, Replica: 1}, {Member: 6, Replica: 2, NonVoting: true, Joining: true, Replaces: 1}}}
 	i := s.info(router.ShardInfo{Descriptor: d, Operation: "move", Status: &kvdpb.ReplicaStatus{AppliedIndex: 340},
