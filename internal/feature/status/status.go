@@ -52,7 +52,8 @@ func (s Sources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb
 	return resp, nil
 }
 
-// caughtUp keeps a rolling restart from moving on to the next member too early.
+// caughtUp is a readiness check. It keeps a rolling restart from moving on to the next member too
+// early.
 func (s Sources) caughtUp(context.Context) error {
 	if s.Ready == nil {
 		return nil
