@@ -56,7 +56,7 @@ var policies = feature.Policies{
 	},
 }
 
-// describe omits the steps of an undo from a backup that only read.
+// describe fills in the audit line of an undo from a backup. It omits the steps that only read.
 func describe(req any, line *feature.AuditLine) {
 	if r, ok := req.(*kvdpb.UndoFromBackupRequest); ok {
 		line.Target, line.Omit = string(r.Request.GetPrefix()), r.Step != kvdpb.UndoFromBackupRequest_WRITE
