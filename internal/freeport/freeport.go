@@ -13,7 +13,7 @@ const (
 	last  = 19999
 )
 
-// tries bounds the search where nearly every port is taken.
+// tries limits the search if nearly every port is taken.
 const tries = 1000
 
 // Find returns one free port for each preferred port in wishes. It picks a random port if the
@@ -22,7 +22,7 @@ func Find(wishes ...int) ([]int, error) {
 	var held []net.Listener
 	defer func() {
 		for _, l := range held {
-			_ = l.Close() // nothing was written
+			_ = l.Close() // nothing was written to the listener
 		}
 	}()
 	found := make([]int, len(wishes))
@@ -31,7 +31,7 @@ func Find(wishes ...int) ([]int, error) {
 			if port != 0 {
 				l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 				if err == nil {
-					held = append(held, l) // so that it is not found twice
+					held = append(held, l) // hold the port, so that it is not picked twice
 					found[i] = port
 					break
 				}
