@@ -43,16 +43,16 @@ func (h *Histogram) Since(began time.Time) { h.Observe(time.Since(began)) }
 
 // Snapshot is a copy of a histogram's counts.
 type Snapshot struct {
-	// Count is the number of all durations, Sum their sum.
+	// Count is the number of observations, and Sum is their total.
 	Count uint64
 	Sum   time.Duration
-	// Bounds are the buckets' upper bounds, and Cumulative how many durations were
-	// not above each.
+	// Bounds holds the buckets' upper bounds. Cumulative holds the number of observations at or
+	// below each bound.
 	Bounds     []time.Duration
 	Cumulative []uint64
 }
 
-// Snapshot reads the histogram. Concurrent observations may be in it or not.
+// Snapshot returns a copy of the counts. It may or may not include concurrent observations.
 func (h *Histogram) Snapshot() Snapshot {
 	if h == nil {
 		return Snapshot{}

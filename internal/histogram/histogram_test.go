@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestBucketsAgainstSearch compares the computed buckets with a linear search of the bounds.
-func TestBucketsAgainstSearch(t *testing.T) {
+// TestBucketsMatchLinearSearch compares the computed buckets with a linear search of the bounds.
+func TestBucketsMatchLinearSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		lowest := time.Duration(rapid.Int64Range(1, int64(time.Second)).Draw(t, "lowest"))
 		n := rapid.IntRange(1, 20).Draw(t, "n")
@@ -39,7 +39,7 @@ func TestBucketsAgainstSearch(t *testing.T) {
 	})
 }
 
-func TestNilCountsNothing(t *testing.T) {
+func TestNilHistogramCountsNothing(t *testing.T) {
 	var h *Histogram
 	h.Observe(time.Second)
 	require.Zero(t, h.Snapshot().Count)
