@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPick(t *testing.T) {
+func TestPickFindsHotKeys(t *testing.T) {
 	counts := slices.Repeat([]Count{{Reads: 1}}, 100)
 	require.Empty(t, Pick(counts, 4), "no key stands out")
 	require.Empty(t, Pick(nil, 4))
