@@ -21,7 +21,7 @@ func open(t *testing.T, dir string) (*FS, *pebble.DB) {
 	return f, db
 }
 
-func TestAccidents(t *testing.T) {
+func TestDeletedMovedAndReplacedFilesAreDetected(t *testing.T) {
 	move := func(path string) error { return os.Rename(path, path+".1") }
 	for _, x := range []struct {
 		name, pattern, want string
@@ -59,7 +59,7 @@ func TestAccidents(t *testing.T) {
 	}
 }
 
-func TestOwnChangesAreNoLoss(t *testing.T) {
+func TestDatabasesOwnChangesAreNotReportedAsLoss(t *testing.T) {
 	f, db := open(t, t.TempDir())
 	done := make(chan struct{})
 	var checking sync.WaitGroup
