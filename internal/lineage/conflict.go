@@ -37,8 +37,8 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		}
 		if known.last().id == h.last().id {
 			if h.member == t.self && h.synced > known.synced {
-				// The process itself went back, in a virtual machine that was restored with its
-				// memory.
+				// This process itself has gone back in time, in a virtual machine that was restored
+				// with its memory.
 				return &Conflict{Member: t.self, Stop: true}
 			}
 			continue

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// run is the time for which one process had a member's log open.
+// run is a period during which one process had a member's log open.
 type run struct {
 	id uint32
 	// start is the run's first position. The run ends where the next one starts.

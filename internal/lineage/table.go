@@ -24,7 +24,8 @@ type Table struct {
 	}
 }
 
-// entry is a history with the versions at which it last changed, and last got a run.
+// entry is a history, with the table versions at which it last changed and at which it last gained
+// a run.
 type entry struct {
 	history
 	version, runsVersion uint64

@@ -61,13 +61,13 @@ func startThree(t *testing.T) (a, b, c *member) {
 	return a, b, c
 }
 
-func TestOlderImageStops(t *testing.T) {
+func TestMemberRestoredFromOlderImageStops(t *testing.T) {
 	a, b, c := startThree(t)
 	image := a.disk
 	replicate(t, c, a, b)
 	a, b = start(t, 1, image), start(t, 2, b.disk)
 	for range 10 {
-		a = start(t, 1, a.disk) // restarts do not help the image to catch up
+		a = start(t, 1, a.disk) // restarting the restored member does not hide the rollback
 	}
 	for _, newer := range []*member{b, c} {
 		before := newer.whole()
@@ -77,7 +77,7 @@ func TestOlderImageStops(t *testing.T) {
 	}
 }
 
-func TestNewestImageStopsAfterAQuorumHasContinued(t *testing.T) {
+func TestNewerMemberStopsOnceQuorumContinuedFromRestoredLog(t *testing.T) {
 	a, b, c := startThree(t)
 	image := a.disk
 	replicate(t, c, a)

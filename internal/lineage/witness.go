@@ -1,7 +1,7 @@
 package lineage
 
-// Witnesses returns the members to hear before merging a peer's whole table. There are none unless
-// the table has a run that this member does not know, and that has not reached a quorum.
+// Witnesses returns the members to consult before merging a peer's whole table. There are none
+// unless the table has a run that this member does not know, and that has not reached a quorum.
 //
 // A member that lags cannot tell such a run from a restart. If the run is a rollback, merging it
 // ties this member to the restored log, and it would have to stop as well.
@@ -25,8 +25,8 @@ func (t *Table) Witnesses(peer uint64, b []byte) (members []uint64) {
 	return members
 }
 
-// Refutes compares the whole tables of two other members. It returns a conflict if the peer will
-// stop when it meets the witness.
+// Refutes compares the whole tables of two other members, a peer and a witness. It returns a
+// conflict if the peer will have to stop when it connects to the witness.
 func Refutes(witness uint64, witnessTable []byte, peer uint64, peerTable []byte) *Conflict {
 	t := New(peer, func(uint64) bool { return false })
 	theirs, err := new(decoder).decode(witnessTable)
