@@ -68,7 +68,7 @@ func TestHelpersStayInTheLowestLayer(t *testing.T) {
 	}
 }
 
-func TestImportsPointDown(t *testing.T) {
+func TestImportsFollowLayerOrder(t *testing.T) {
 	for _, file := range ownFiles(t) {
 		from, layer, ok := layerOf(file.dir)
 		if !ok {

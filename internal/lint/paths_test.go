@@ -108,7 +108,7 @@ func TestCommentsNameFilesThatExist(t *testing.T) {
 	}
 }
 
-func TestTree(t *testing.T) {
+func TestTreeFindsMissingPaths(t *testing.T) {
 	all := newTree([]string{"README.md", "docs/design.md", "shard/read.go", "shard/manager/split.go"})
 	for _, word := range []string{"shard", "shard/manager/", "shard/manager/split.go", "manager/split.go", "read.go", "design.md",
 		"/debug/vars", "shard/<name>.go", "bin/kvd", "go.etcd.io/etcd", "raft.json"} {

@@ -42,7 +42,7 @@ func TestNoUnfinishedWorkMarkers(t *testing.T) {
 
 func TestNoTestSleeps(t *testing.T) {
 	for _, file := range goFiles(t) {
-		// In a bubble of testing/synctest a sleep moves the fake clock and waits for nothing.
+		// In a testing/synctest bubble, a sleep only advances the fake clock.
 		if _, fake := file.imports(t)["testing/synctest"]; fake || !file.test() {
 			continue
 		}
@@ -83,7 +83,7 @@ func TestEveryPackageIsDocumented(t *testing.T) {
 // required matches a direct requirement of go.mod.
 var required = regexp.MustCompile(`(?m)^\t(\S+) v\S+$`)
 
-func TestEveryDependencyHasItsReason(t *testing.T) {
+func TestEveryDependencyIsDocumented(t *testing.T) {
 	top := root(t)
 	mod, err := os.ReadFile(filepath.Join(top, "go.mod"))
 	require.NoError(t, err)
@@ -124,7 +124,7 @@ func TestCommentsWrap(t *testing.T) {
 func tooWide(line string) bool {
 	text := strings.TrimSpace(line)
 	switch {
-	case !strings.HasPrefix(text, "//"), // behind code, or in a block
+	case !strings.HasPrefix(text, "//"), // after code on the same line, or in a block comment
 		strings.HasPrefix(text, "//\t"), // an example
 		!strings.HasPrefix(text, "// "): // a directive
 		return false

@@ -68,7 +68,7 @@ func files(t *testing.T) []string {
 	require.NoError(t, filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			if os.IsNotExist(err) {
-				return nil // removed while we walked: somebody's temporary file
+				return nil // a temporary file that was removed during the walk
 			}
 			return err
 		}
