@@ -80,7 +80,7 @@ func (c core) encode(entry zapcore.Entry, fields ...zapcore.Field) ([]byte, erro
 
 func (c core) dropNotice(lines int) []byte {
 	entry := zapcore.Entry{Level: zapcore.WarnLevel, Time: time.Now(), Message: "dropped log lines because the log output did not accept them"}
-	text, _ := c.encode(entry, zap.Int("lines", lines)) // a number always encodes
+	text, _ := c.encode(entry, zap.Int("lines", lines)) // encoding a number cannot fail
 	return text
 }
 

@@ -62,7 +62,8 @@ type queue struct {
 	// waited is how much of the budget was used since periodStart.
 	waited      time.Duration
 	periodStart time.Time
-	// dropped and failure have not been reported yet.
+	// dropped and failure hold the number of dropped lines and the write error that have not been
+	// reported yet.
 	dropped int
 	failure error
 }
@@ -73,7 +74,8 @@ func newQueue(out zapcore.WriteSyncer, notice func(int) []byte) *queue {
 	return q
 }
 
-// write queues a line and keeps text. An error may be that of an earlier line.
+// write queues a line and takes ownership of text. The returned error may belong to an earlier
+// line.
 func (q *queue) write(text []byte, audit bool) (err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/remote"
 )
 
-// output calls before, if set, ahead of each write.
+// output is a fake log output. It calls the function before, if set, ahead of each write.
 type output struct {
 	before func() error
 	lines  []string
@@ -45,7 +45,7 @@ func newLogger(outputs ...zapcore.WriteSyncer) *zap.Logger {
 
 var kibibyte = strings.Repeat("x", 1023)
 
-func TestHungOutput(t *testing.T) {
+func TestHungOutputDoesNotBlockLogging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 3 * maxBytes >> 10
 		stuck, resume := hung()
