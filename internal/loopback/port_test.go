@@ -6,7 +6,7 @@ import (
 )
 
 // A reserved port can be bound repeatedly, and is never handed out twice.
-func TestReserve(t *testing.T) {
+func TestReservedPortIsUniqueAndReusable(t *testing.T) {
 	seen := map[string]bool{}
 	for range 50 {
 		a := Address(t)
