@@ -11,8 +11,8 @@ import (
 // spareBytes is the disk space that must remain free while files are rewritten.
 const spareBytes = 64 << 20
 
-// CheckSpace fails if the disk of dir has no room for so many more bytes. A file system that cannot
-// report its free space passes.
+// CheckSpace fails if the disk of dir lacks space for the given number of bytes. A file system that
+// cannot report its free space passes.
 func CheckSpace(fs vfs.FS, dir string, bytes int64) error {
 	if disk, err := fs.GetDiskUsage(dir); err == nil && int64(disk.AvailBytes) < bytes+spareBytes {
 		return fmt.Errorf("rewriting %s needs %d MiB of free disk space, but only %d MiB are free", dir, (bytes+spareBytes)>>20, disk.AvailBytes>>20)
@@ -39,7 +39,8 @@ func Tables(db *pebble.DB, comparer *pebble.Comparer, compact func() error) erro
 		if !hidesRows(t) {
 			continue
 		}
-		// Deleting range keys changes no row, but overlaps the table whatever its bounds are.
+		// A range key deletion changes no row, but it overlaps the table, so the compaction
+		// rewrites the table.
 		first, last := comparer.Split.Prefix(t.Smallest.UserKey), comparer.Split.Prefix(t.Largest.UserKey)
 		if err := db.RangeKeyDelete(first, comparer.ImmediateSuccessor(nil, last), pebble.NoSync); err != nil {
 			return err
