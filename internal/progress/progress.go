@@ -27,7 +27,7 @@ func (w *Work) End() {
 	w.running.Add(-1)
 }
 
-// Stands returns how long pending work has made no progress, or 0 if there is none.
+// Stands returns how long pending work has been stalled, or 0 if no work is pending.
 func (w *Work) Stands() time.Duration {
 	if w.running.Load() <= 0 {
 		return 0
