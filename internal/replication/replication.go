@@ -6,8 +6,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Large is the number of voters from which the scaling default rises, and the replica count that it
-// rises to.
+// Large is the number of voters at which the scaling default increases the replica count. It is
+// also the increased count.
 const Large = 5
 
 // scalingMark is stored in the cluster state, so it never changes.
