@@ -63,7 +63,7 @@ type poorFile struct {
 
 func (f *poorFile) Write(b []byte) (int, error) {
 	if err := f.p.fail("write", "file"); err != nil {
-		n, _ := f.File.Write(b[:1]) // a full disk takes what still fits
+		n, _ := f.File.Write(b[:1]) // a full disk accepts a partial write
 		return n, err
 	}
 	return f.File.Write(b)
