@@ -17,7 +17,7 @@ type Difference struct {
 	To    string `json:"to"`
 }
 
-// Change is what makes a tenant match its definition.
+// Change is the update that makes a tenant match its definition.
 type Change struct {
 	Differences []Difference
 	// Record has only the port, client CA and limits that change; nil if none of them does.

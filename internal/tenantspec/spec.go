@@ -47,7 +47,7 @@ func limitFields(l *kvdpb.TenantLimits) []limitField {
 	}
 }
 
-// String is exact, so that exporting and applying changes nothing.
+// String formats the value exactly, so that exporting and applying changes nothing.
 func (f limitField) String() string {
 	for i, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
 		if size := uint64(1) << (40 - 10*i); f.isSize && *f.value != 0 && *f.value%size == 0 {
@@ -192,8 +192,8 @@ func Parse(content []byte, setting SettingParser) (all []*Tenant, err error) {
 	return all, errors.Join(errs...)
 }
 
-// likelyCause names the first mistake of copying and pasting in a file that is not valid, because
-// the YAML parser reports only their effects. It returns an empty string if there is none.
+// likelyCause names the first copy-and-paste mistake in an invalid file, because the YAML parser
+// reports only the effects of such mistakes. It returns an empty string if it finds none.
 func likelyCause(content []byte) string {
 	for i, line := range strings.Split(string(content), "\n") {
 		text := strings.TrimLeft(line, " ")
