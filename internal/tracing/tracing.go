@@ -12,7 +12,7 @@ import (
 
 var current atomic.Pointer[trace.Tracer]
 
-// Enable makes the process trace with t; nil turns tracing off.
+// Enable sets the process's tracer. nil disables tracing.
 func Enable(t trace.Tracer) {
 	if t == nil {
 		current.Store(nil)
@@ -21,7 +21,7 @@ func Enable(t trace.Tracer) {
 	current.Store(&t)
 }
 
-// On reports whether the process traces at all.
+// On reports whether tracing is enabled.
 func On() bool { return current.Load() != nil }
 
 // Sampled reports whether tracing is enabled and the request is sampled.
