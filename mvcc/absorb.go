@@ -262,7 +262,7 @@ func (s *staging) publish(b *Batch, sweeps []sweep) {
 		g.counters.unstage()
 		g.counters.absorb(s.span, b.meta.last, b.meta.drops)
 		g.collected.Store(min(g.collected.Load(), s.begin))
-		g.harvest = harvest{}
+		g.gcGroup = gcGroup{}
 	}
 	if s.step == stageBegins || s.step == stageContinues {
 		now := s.staged

@@ -14,12 +14,12 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// passes copies a span's history from right to left as a merge does: in several passes, each from a
-// new snapshot.
+// passes copies a span's history from the right store to the left store as a merge does: in several
+// passes, each from a new snapshot.
 type passes struct {
 	left, right *Store
 	span        keyspace.Span
-	// cut is how many versions a batch stages.
+	// cut is the number of versions that one batch stages.
 	cut     int
 	begun   bool
 	through int64
@@ -114,14 +114,15 @@ func (p *passes) send(t require.TestingT, versions int) (wentOn bool) {
 	return wentOn
 }
 
-// absorb makes what was staged part of the left store; the right one has not changed since.
+// absorb makes the staged history part of the left store. The right store must not have changed
+// since the last pass.
 func (p *passes) absorb(t require.TestingT) {
 	b := p.left.NewBatch()
 	b.Absorb(p.span, p.right.CompactRevision(), p.right.LastRevision())
 	require.NoError(t, b.Commit())
 }
 
-// absorb makes right's span of keys part of left.
+// absorb merges a span of the right store into the left store.
 func absorb(t require.TestingT, left, right *Store, span keyspace.Span) {
 	p := &passes{left: left, right: right, span: span, cut: 2}
 	p.pass(t)

@@ -11,19 +11,19 @@ import (
 	"go.uber.org/zap"
 )
 
-// keeperInterval is how often idle stores are checked for background work.
-const keeperInterval = 250 * time.Millisecond
+// idleCheckInterval is how often idle stores are checked for background work.
+const idleCheckInterval = 250 * time.Millisecond
 
 // background runs an engine's maintenance, one step of one store at a time. It garbage-collects
 // history, refines and saves the live-key counters, and flushes early when the memtables of all
 // stores exceed their budget. Two more goroutines reclaim disk space and look for lost files.
 type background struct {
-	engine *Engine
-	tempo  tempo
-	poke   chan struct{}
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	engine   *Engine
+	throttle throttle
+	poke     chan struct{}
+	ctx      context.Context
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
 }
 
 func newKeeper(e *Engine) *background {
@@ -38,19 +38,19 @@ func (k *background) start() {
 	k.wg.Go(k.fileCheckLoop)
 }
 
-// stop ends the background work and waits for the step that is under way.
+// stop ends the background work and waits for the current step.
 func (k *background) stop() {
 	k.cancel()
 	k.wg.Wait()
 }
 
 func (k *background) run() {
-	for round := 0; k.rest(keeperInterval); round++ {
-		k.tempo.begin(time.Now())
+	for round := 0; k.rest(idleCheckInterval); round++ {
+		k.throttle.begin(time.Now())
 		for busy := true; busy; {
 			busy = false
 			for _, s := range k.engine.stores() {
-				if s.flushedLately(round) {
+				if s.flushedRecently(round) {
 					s.freeSpareMemtable(time.Now())
 				}
 				more, ok := k.work(s)
@@ -63,18 +63,18 @@ func (k *background) run() {
 	}
 }
 
-// work runs one step for a store, and further steps while garbage collection has a part of the
+// work runs one step for a store. It runs further steps while garbage collection has a part of the
 // revision index in memory. more reports whether work remains, and ok is false on shutdown.
 func (k *background) work(s *Store) (more, ok bool) {
-	for again := true; again && s.needsWork(); again = s.harvesting() {
+	for again := true; again && s.needsWork(); again = s.hasGCGroup() {
 		began := time.Now()
 		more = k.step(s)
 		now := time.Now()
-		rest := k.tempo.rest(now, now.Sub(began))
+		rest := k.throttle.rest(now, now.Sub(began))
 		if !k.rest(rest) {
 			return more, false
 		}
-		k.tempo.rested(time.Since(now) - rest)
+		k.throttle.rested(time.Since(now) - rest)
 	}
 	return more, true
 }
@@ -96,7 +96,7 @@ func (k *background) rest(d time.Duration) bool {
 	}
 }
 
-// step does one step for a store and tells whether there is more to do.
+// step runs one maintenance step for a store, and reports whether work remains.
 func (k *background) step(s *Store) bool {
 	err := s.rememberCounts(k.ctx)
 	done := true
@@ -121,7 +121,7 @@ func (k *background) step(s *Store) bool {
 	return false
 }
 
-// needsWork tells whether a step could find something to do. It is cheap.
+// needsWork reports whether a step might find work. It is cheap.
 func (s *Store) needsWork() bool {
 	g := s.current.Load()
 	if g == nil || s.failure() != nil || s.Damage() != nil {
@@ -131,9 +131,9 @@ func (s *Store) needsWork() bool {
 		g.counters.needWork() || g.countsDue()
 }
 
-// harvesting reports whether garbage collection has loaded a part of the revision index that it has
+// hasGCGroup reports whether garbage collection has loaded a part of the revision index that it has
 // not finished processing.
-func (s *Store) harvesting() bool {
+func (s *Store) hasGCGroup() bool {
 	g, err := s.acquire()
 	if err != nil {
 		return false
@@ -141,10 +141,10 @@ func (s *Store) harvesting() bool {
 	defer g.release()
 	g.collecting.Lock()
 	defer g.collecting.Unlock()
-	return !g.harvest.empty()
+	return !g.gcGroup.empty()
 }
 
-// addUnflushed accounts for n bytes that came into memtables, or left them.
+// addUnflushed adds n to the number of bytes in memtables. n is negative when they are flushed.
 func (e *Engine) addUnflushed(n int64) {
 	if e.unflushed.Add(n) > e.opts.MemtableBudget && n > 0 {
 		select {

@@ -34,8 +34,8 @@ type Batch struct {
 	staging *staging
 }
 
-// keepBuffer lets the buffer of a batch with large values serve the next one. Pebble would drop it
-// from 1 MiB on, and each batch would grow its own by doubling.
+// keepBuffer lets the next batch reuse the buffer of a batch with large values. Pebble would drop a
+// buffer of 1 MiB or more, and each batch would have to grow a new one.
 var keepBuffer = pebble.WithMaxRetainedSizeBytes(memtableBytes / 2)
 
 // NewBatch begins a batch.
@@ -68,7 +68,7 @@ func (b *Batch) DeleteLocal(name []byte) {
 	}
 }
 
-// SetAppliedIndex notes that the batch contains everything up to a raft index.
+// SetAppliedIndex records that the batch contains all entries up to a Raft index.
 func (b *Batch) SetAppliedIndex(index uint64) {
 	if b.err == nil && index < b.meta.applied {
 		b.err = fmt.Errorf("mvcc: applied index %d after %d", index, b.meta.applied)
@@ -82,10 +82,9 @@ func (b *Batch) SetCompactRevision(rev int64) {
 	b.meta.compact = max(b.meta.compact, rev)
 }
 
-// DropSpan removes every key of a span with its whole history. The rows are
-// gone with the batch; their entries in the revision index, which no read of
-// another span sees, are removed in the background. It must come before any Put
-// of the same batch.
+// DropSpan removes every key of a span with its whole history. The batch deletes the rows. Their
+// revision index entries, which reads of other spans ignore, are removed in the background. Call
+// DropSpan before any Put of the same batch.
 func (b *Batch) DropSpan(span keyspace.Span) {
 	if b.err != nil || span.Empty() {
 		return
@@ -151,9 +150,9 @@ func (b *Batch) Commit() error {
 	size, now := b.b.Len(), time.Now()
 	b.store.valueCompression.commit(&b.store.engine.writeRate, now)
 	defer b.store.engine.stats.committed(b, now)
-	g.present.committing.Lock()
-	defer g.present.committing.Unlock()
-	g.present.take(b)
+	g.newestCache.committing.Lock()
+	defer g.newestCache.committing.Unlock()
+	g.newestCache.take(b)
 	g.turn.Add(1)
 	// Update the counters and sweeps before the data. A reader can ignore updates that are newer
 	// than its snapshot, but could not make up for missing ones.

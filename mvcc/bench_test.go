@@ -122,8 +122,8 @@ func BenchmarkCount(b *testing.B) {
 	}
 }
 
-// BenchmarkEvents reads the last 4096 events, which lie close together or are
-// spread over all keys.
+// BenchmarkEvents reads the last 4096 events, whose keys are either adjacent or spread over the
+// store.
 func BenchmarkEvents(b *testing.B) {
 	const n, last = 200000, 4096
 	for _, spread := range []bool{false, true} {
@@ -164,8 +164,8 @@ func BenchmarkEvents(b *testing.B) {
 	}
 }
 
-// BenchmarkSeed makes the seed of a child that takes half of its parent's keys, which were
-// written in a random order, so that the revision index alternates between both halves.
+// BenchmarkSeed creates the seed of a child that takes half of its parent's keys. The keys were
+// written in random order, so the revision index alternates between both halves.
 func BenchmarkSeed(b *testing.B) {
 	for _, n := range []int{10_000, 1_000_000} {
 		e, err := NewEngine(EngineOptions{NoBackground: true})
@@ -197,8 +197,8 @@ func BenchmarkSeed(b *testing.B) {
 	}
 }
 
-// BenchmarkLargeValues puts values that do not compress, and reads them one by one. What flushes
-// and compactions cost is in the CPU time of the process, and not in what a put takes.
+// BenchmarkLargeValues puts incompressible values, and reads them one by one. The cost of flushes
+// and compactions shows in the process's CPU time, not in the latency of a put.
 func BenchmarkLargeValues(b *testing.B) {
 	const keys = 1000
 	for _, size := range []int{1 << 10, 4 << 10, 12 << 10} {
@@ -234,7 +234,7 @@ func BenchmarkLargeValues(b *testing.B) {
 	}
 }
 
-// BenchmarkVersions reads keys that have one version, and a hundred.
+// BenchmarkVersions reads keys with one version and keys with a hundred versions.
 func BenchmarkVersions(b *testing.B) {
 	const keys = 5000
 	for _, versions := range []int64{1, 100} {

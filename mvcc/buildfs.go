@@ -26,8 +26,8 @@ type buildFS struct {
 	vfs.FS
 	// valuesDamaged is called when a blob file is found to be corrupt.
 	valuesDamaged func(name string, err error)
-	// under is len(builds). It can be read without the lock.
-	under atomic.Int64
+	// count is len(builds). It can be read without the lock.
+	count atomic.Int64
 	// mu is held for reading by each operation that names a file, so that no directory is
 	// renamed meanwhile.
 	mu sync.RWMutex
@@ -37,7 +37,7 @@ type buildFS struct {
 
 // build is a directory that is being built.
 type build struct {
-	// partial is its name until it is complete.
+	// partial is the directory's temporary name.
 	partial string
 	// lazy is true while syncs are deferred.
 	lazy atomic.Bool
@@ -59,7 +59,7 @@ func (b *buildFS) begin(dir string) error {
 	b.mu.Lock()
 	b.builds[dir] = in
 	b.mu.Unlock()
-	b.under.Add(1)
+	b.count.Add(1)
 	if err := b.FS.RemoveAll(in.partial); err != nil {
 		return diskError("remove what was not completed", err)
 	}
@@ -72,7 +72,7 @@ func (b *buildFS) end(dir string) {
 	defer b.mu.Unlock()
 	if in := b.builds[dir]; in != nil {
 		delete(b.builds, dir)
-		b.under.Add(-1)
+		b.count.Add(-1)
 		// If this fails, the next begin removes the leftovers.
 		_ = b.FS.RemoveAll(in.partial)
 	}
@@ -115,14 +115,14 @@ func (b *buildFS) complete(dir string) error {
 		return diskError("rename store", err)
 	}
 	delete(b.builds, dir)
-	b.under.Add(-1)
+	b.count.Add(-1)
 	return nil
 }
 
 // find returns a path's actual location on disk, and the build that contains it, or nil. The caller
 // holds mu.
 func (b *buildFS) find(path string) (string, *build) {
-	if b.under.Load() == 0 {
+	if b.count.Load() == 0 {
 		return path, nil
 	}
 	for dir := path; ; {

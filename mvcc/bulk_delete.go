@@ -105,7 +105,7 @@ func (sn *Snapshot) Expand(dst []Effect, e *Effect) (_ []Effect, exact bool, err
 	return dst, left == 0, err
 }
 
-// minRun is the number of consecutive deletions from which Condense replaces them.
+// minRun is the shortest run of consecutive deletions that Condense replaces.
 const minRun = 8
 
 // Condense is the inverse of Expand: it replaces runs of deletions in one revision by bulk deletes.

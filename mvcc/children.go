@@ -22,12 +22,12 @@ const (
 	childSampleRows = 32
 )
 
-// ChildQuery asks for the children of a prefix.
+// ChildQuery selects the children of a prefix.
 type ChildQuery struct {
 	// Span is the range to list. All of its keys begin with Prefix. Both are encoded.
 	Span   keyspace.Span
 	Prefix []byte
-	// Separator ends the name of a child with keys below it. It must not be empty.
+	// Separator is the path separator, such as "/". It must not be empty.
 	Separator []byte
 	// Rev is the revision to read at; 0 is the newest.
 	Rev int64
@@ -35,7 +35,8 @@ type ChildQuery struct {
 	Limit int
 }
 
-// Child is one key, or all keys of a span that begin with a name.
+// Child is one entry of a listing: a single key, or all keys with a common prefix, like a
+// directory.
 type Child struct {
 	// Name is encoded. It is a whole key, or ends with the separator.
 	Name []byte
@@ -43,7 +44,7 @@ type Child struct {
 	// such key.
 	Head       Head
 	ValueBytes int64
-	// Keys counts the live keys. Without KeysExact there may be more.
+	// Keys is the number of live keys. It is a lower bound unless KeysExact is set.
 	Keys      int64
 	KeysExact bool
 	// Bytes is the size of keys and values, estimated unless BytesExact.
@@ -79,7 +80,7 @@ func ChildName(rest, separator []byte) (name []byte, inner bool) {
 	return rest, false
 }
 
-// childLister is one call of Children.
+// childLister holds the state of one call of Children.
 type childLister struct {
 	sn *Snapshot
 	q  ChildQuery
@@ -173,7 +174,7 @@ func (l *childLister) walk(ctx context.Context, from []byte) (next []byte, err e
 	return next, err
 }
 
-// leaf lists a key without keys below it.
+// leaf lists a key that has no children.
 func (l *childLister) leaf(key []byte, mod int64, row []byte) error {
 	v, ok := decodeVersion(row, mod)
 	switch {
@@ -193,7 +194,7 @@ func (c *Child) describe(v version, mod int64) {
 	c.ValueBytes = int64(len(v.value))
 }
 
-// share is how many rows of the next child to read.
+// share returns the row budget of the next child.
 func (l *childLister) share() int {
 	return min(max(l.rows/2/(l.q.Limit-len(l.found)), minChildRows), maxChildRows)
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// below is the span of the keys that begin with a prefix.
+// below returns the span of the keys that begin with a prefix.
 func below(prefix string) keyspace.Span { return keyspace.Below(key(prefix)) }
 
-// children lists all children of a prefix, some at a time.
+// children lists all children of a prefix, in pages.
 func children(t testing.TB, s *Store, prefix, separator string, rev int64, limit int) (all []Child) {
 	t.Helper()
 	sn := s.NewSnapshot()
@@ -100,7 +100,7 @@ func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
 		gone[i] = del(fmt.Sprintf("more/%06d", i))
 	}
 	apply(t, s, rev, gone...)
-	// Bulk loads make large buckets, which are cut in the background.
+	// Bulk loads create large buckets, which are split in the background.
 	for more := true; more; {
 		var err error
 		more, err = s.refineCounters(t.Context())
@@ -133,7 +133,7 @@ func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
 }
 
 // The size estimate of a large child must not depend only on its first keys.
-func TestChildrenSize(t *testing.T) {
+func TestChildrenEstimatesSizeOfLargeChild(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	size := 0
 	for dir, value := range []int{5000, 100, 300, 20} {

@@ -52,7 +52,7 @@ func (s *Store) Collect(ctx context.Context, l CollectLimits) (done bool, err er
 	}
 	if g.staged.Load() != nil {
 		// Collection pauses until the staged history is absorbed or discarded (absorb.go).
-		g.harvest = harvest{}
+		g.gcGroup = gcGroup{}
 		return true, nil
 	}
 	if done, err = sn.sweepIndex(ctx, l); err != nil || !done {
@@ -85,7 +85,7 @@ func (c *collector) delete(row []byte) error {
 // order (collect_keys.go). Processing it again is harmless.
 func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done bool, err error) {
 	g, target := sn.g, sn.meta.compact
-	h := &g.harvest
+	h := &g.gcGroup
 	if h.empty() && g.collected.Load() >= target {
 		return true, nil
 	}
@@ -95,7 +95,7 @@ func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done b
 	defer func() { _ = c.batch.Close() }()
 	defer func() {
 		if err != nil {
-			*h = harvest{}
+			*h = gcGroup{}
 		}
 	}()
 	if h.empty() || h.places != nil {

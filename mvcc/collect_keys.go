@@ -36,9 +36,9 @@ type change struct {
 	tombstone bool
 }
 
-// harvest is a group of keys that were read from the revision index and await garbage collection.
+// gcGroup is a group of keys that were read from the revision index and await garbage collection.
 // It can use megabytes of memory, so a member processes one at a time.
-type harvest struct {
+type gcGroup struct {
 	// next is the next index row to read, or nil. target is the last revision to read.
 	next   []byte
 	target int64
@@ -51,15 +51,15 @@ type harvest struct {
 }
 
 // empty reports whether no keys await collection.
-func (h *harvest) empty() bool { return len(h.changes) == 0 }
+func (h *gcGroup) empty() bool { return len(h.changes) == 0 }
 
-func (h *harvest) begin(first []byte, target int64) {
-	*h = harvest{next: first, target: target}
+func (h *gcGroup) begin(first []byte, target int64) {
+	*h = gcGroup{next: first, target: target}
 }
 
 // gather reads a limited number of index entries into the group. ready is true once the group is
 // full or the target is reached. The changes are then sorted by key.
-func (h *harvest) gather(ctx context.Context, sn *Snapshot, most int) (ready bool, err error) {
+func (h *gcGroup) gather(ctx context.Context, sn *Snapshot, most int) (ready bool, err error) {
 	if h.places == nil {
 		h.places, h.bytes = make(map[string]int), 0
 	}
@@ -101,7 +101,7 @@ func (h *harvest) gather(ctx context.Context, sn *Snapshot, most int) (ready boo
 
 // progress returns the progress of garbage collection, given the previous collected revision.
 // History is fully collected up to reached, and may be partly collected up to touched.
-func (h *harvest) progress(collected int64) (reached, touched int64) {
+func (h *gcGroup) progress(collected int64) (reached, touched int64) {
 	reached, touched = h.target, h.target
 	if h.next != nil {
 		rev, _, _ := decodeIndexKey(h.next)
@@ -114,7 +114,7 @@ func (h *harvest) progress(collected int64) (reached, touched int64) {
 }
 
 // add records an index entry. Entries must be added in revision order.
-func (h *harvest) add(e *entry) {
+func (h *gcGroup) add(e *entry) {
 	if i, ok := h.places[string(e.key)]; ok {
 		c := &h.changes[i]
 		// If one revision changes the key several times, remember whether any change was a
@@ -131,7 +131,7 @@ func (h *harvest) add(e *entry) {
 
 // deleteSuperseded deletes the superseded versions of the group's keys, up to the limits. It does
 // not read their values.
-func (c *collector) deleteSuperseded(ctx context.Context, h *harvest, l CollectLimits) error {
+func (c *collector) deleteSuperseded(ctx context.Context, h *gcGroup, l CollectLimits) error {
 	if h.empty() {
 		return nil
 	}

@@ -23,7 +23,7 @@ func versionRows(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-func TestCollect(t *testing.T) {
+func TestGarbageCollectionInSteps(t *testing.T) {
 	const keys = 4096
 	for _, c := range []struct {
 		name string
@@ -64,7 +64,7 @@ func TestCollect(t *testing.T) {
 			}
 			require.Equal(t, keys-1, versionRows(t, s))
 			require.Equal(t, s.CompactRevision(), s.CollectedRevision())
-			require.False(t, s.harvesting())
+			require.False(t, s.hasGCGroup())
 			require.NoError(t, e.Close())
 		})
 	}

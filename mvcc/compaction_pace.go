@@ -47,8 +47,8 @@ const (
 	stepBytes = 7
 )
 
-// pace decides when a database's next compaction is worth its cost.
-type pace struct {
+// compactionPacer decides when a database's next compaction is worth its cost.
+type compactionPacer struct {
 	// metrics returns the database's metrics. It is nil if compactions are not paced.
 	metrics func() *pebble.Metrics
 	// steps is the read cost since the database last had nothing to compact. A compaction is due
@@ -59,21 +59,21 @@ type pace struct {
 }
 
 // read adds the cost of a read, and reports whether the total has just crossed the threshold.
-func (p *pace) read(steps int) bool {
+func (p *compactionPacer) read(steps int) bool {
 	n := p.steps.Add(int64(steps))
 	enough := p.enough.Load()
 	return n >= enough && n-int64(steps) < enough
 }
 
-// rest resets the read cost and its threshold.
-func (p *pace) rest() {
+// reset resets the read cost and its threshold.
+func (p *compactionPacer) reset() {
 	p.enough.Store(math.MaxInt64)
 	p.steps.Store(0)
 }
 
 // due reports whether a compaction should start now. If not, it also returns how long the
 // compaction waits if there are no further reads or flushes.
-func (p *pace) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
+func (p *compactionPacer) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
 	layers, bytes := int64(m.Levels[0].Sublevels), compactedBytes(m)
 	if layers < minLayers || layers >= maxLayers || bytes <= layers*layerBytes {
 		return true, 0 // With few layers, the requested compaction is not for level 0.

@@ -48,7 +48,7 @@ func (l *layeredDB) flush() {
 
 // A level 0 compaction is delayed until one of the triggers fires. Compactions then continue until
 // none is left.
-func TestCompactionPace(t *testing.T) {
+func TestCompactionIsDelayedUntilTriggered(t *testing.T) {
 	const large = 70 << 20
 	for name, tt := range map[string]struct {
 		bytes  int64
@@ -123,7 +123,7 @@ func TestReadsTriggerDelayedCompaction(t *testing.T) {
 	require.EqualValues(t, minLayers, layers())
 	eventually(t, "reads have paid", func() bool {
 		// Keep quietTime from triggering the compaction, however slowly the test runs.
-		s.current.Load().slots.pace.flushed.Store(monotime.After(time.Hour))
+		s.current.Load().slots.pacer.flushed.Store(monotime.After(time.Hour))
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		for range 1000 {

@@ -23,7 +23,7 @@ const (
 	// compressAllRate is the member's write rate of large values, in bytes per second, up to which
 	// all values are compressed. Compression at this rate takes 2% of a core.
 	compressAllRate = 4 << 20
-	// burstAllowance is the burst allowance, as a duration at that rate.
+	// burstAllowance is the size of the leaky bucket, expressed as a duration at compressAllRate.
 	burstAllowance = 2 * time.Second
 
 	// A sample is one block made of the first samplePiece bytes of several values. At a high write
@@ -70,7 +70,7 @@ type valueCompression struct {
 	// bytes is the size of the large values written since the last commit.
 	bytes    int
 	highRate bool
-	// skip is how many bytes are to pass before the next sample.
+	// skip is the number of bytes to skip before the next sample.
 	skip   int
 	sample []byte
 	// left is a moving average of the samples' compressed size divided by their original size.

@@ -52,7 +52,7 @@ type bucket struct {
 // for every created key, and could not count at a slightly older revision, as every paginated list
 // does.
 type counters struct {
-	// cutting is held by the one reader that cuts a very large bucket.
+	// cutting is held by the one reader that splits an oversized bucket.
 	cutting sync.Mutex
 
 	mu struct {
@@ -83,7 +83,7 @@ func newCounters(m meta) *counters {
 	return c
 }
 
-// apply counts changes, which come in the order of their revisions.
+// apply updates the counts with changes, which must be in revision order.
 func (c *counters) apply(changes []liveChange) {
 	if len(changes) == 0 {
 		return
@@ -110,7 +110,7 @@ func (c *counters) apply(changes []liveChange) {
 func (c *counters) truncateLocked() {
 	keep := len(c.mu.log) / 2
 	if c.mu.logBytes > 2*changeLogBytes || len(c.mu.log) > 2*changeLogMax {
-		keep = 0 // one huge batch
+		keep = 0 // a single batch exceeds the limit
 	}
 	cut := len(c.mu.log) - keep
 	c.mu.floor = c.mu.log[cut-1].rev
@@ -147,9 +147,9 @@ func (c *counters) newerLocked(rev int64) []liveChange {
 	return c.mu.log[i:]
 }
 
-// piece is a part of a range that must be read to be counted.
+// piece is a part of a range that must be scanned to be counted.
 type piece struct {
-	// span is the part; whole is the bucket it lies in.
+	// span is the range to scan, and whole is the bucket that contains it.
 	span, whole keyspace.Span
 	id          uint64
 	// known is true if n, the count of the whole bucket, is valid.
@@ -262,8 +262,7 @@ func (c *counters) replaceLocked(i, j int, made []bucket) {
 	c.mergeLocked()
 }
 
-// mergeLocked joins small neighbours when there are far more buckets than the
-// keys need.
+// mergeLocked merges small adjacent buckets if there are far more buckets than the keys need.
 func (c *counters) mergeLocked() {
 	var keys int64
 	for i := range c.mu.buckets {
@@ -307,7 +306,7 @@ func (c *counters) stage(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, true, rev, drops)
 }
 
-// unstage notes that nothing is being staged any more.
+// unstage records that staging has ended.
 func (c *counters) unstage() {
 	c.mu.Lock()
 	c.mu.fence = keyspace.Span{}
@@ -353,8 +352,8 @@ func (c *counters) replace(span keyspace.Span, empty bool, rev int64, drops uint
 	}
 }
 
-// total returns the number of live keys, and whether it is exact: as long as
-// parts are not known it is a lower bound.
+// total returns the number of live keys. While some buckets are uncounted, the number is a lower
+// bound and not exact.
 func (c *counters) total() (n int64, exact bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

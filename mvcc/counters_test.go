@@ -13,8 +13,8 @@ import (
 
 func numberKey(i int) []byte { return key(fmt.Sprintf("%05d", i)) }
 
-// TestCountAgainstTwin creates and deletes runs of keys, and counts spans at the
-// newest and at recent revisions, comparing with a slice.
+// TestCountAgainstTwin creates and deletes runs of keys. It counts spans at the newest
+// and at recent revisions, and compares the results with a slice.
 func TestCountAgainstTwin(t *testing.T) {
 	const keys = 8000
 	rapid.Check(t, func(t *rapid.T) {
@@ -77,7 +77,7 @@ func TestCountAgainstTwin(t *testing.T) {
 					n, err := sn.Count(context.Background(), span, at)
 					require.NoError(t, err)
 					if at == 0 {
-						want = n // revision 0 asks for the newest
+						want = n // revision 0 means the newest
 					}
 					require.Equal(t, want, n, "[%d, %d) at %d", from, to, at)
 				}
@@ -95,8 +95,8 @@ func TestCountAgainstTwin(t *testing.T) {
 	})
 }
 
-// TestCountDuringWrites counts while another goroutine writes: a count equals
-// what a scan of the same snapshot gives.
+// TestCountDuringWrites checks that during concurrent writes, a count matches a scan of the same
+// snapshot.
 func TestCountDuringWrites(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	stop, done := make(chan struct{}), make(chan struct{})
@@ -148,7 +148,7 @@ func TestCountDuringWrites(t *testing.T) {
 }
 
 // Once the buckets are split, a count scans at most the two buckets at the edges of its span.
-func TestCountReadsOnlyEdges(t *testing.T) {
+func TestCountScansOnlyEdgeBuckets(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	b := s.NewBatch()
 	for i := range 20000 {

@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// crashingFS copies what a crash would leave of a file system right before its
-// n-th writing operation.
+// crashingFS simulates a crash just before the n-th write operation. It copies the file system as
+// that crash would leave it.
 type crashingFS struct {
 	mem   *vfs.MemFS
 	after atomic.Int64
@@ -40,8 +40,8 @@ func (c *crashingFS) MaybeError(op errorfs.Op) error {
 
 func (c *crashingFS) String() string { return "crash" }
 
-// runUntilCrash runs fn on a file system that crashes at a writing operation of
-// it, and returns what is left; nil where fn has fewer of them.
+// runUntilCrash runs fn and simulates a crash at the given write operation. It returns the file
+// system after the crash, or nil if fn made fewer writes.
 func runUntilCrash(t *testing.T, at int, prepare, fn func(e *Engine)) *vfs.MemFS {
 	c := &crashingFS{mem: vfs.NewCrashableMem(), seed: uint64(at)}
 	c.after.Store(int64(at))
@@ -58,7 +58,7 @@ func runUntilCrash(t *testing.T, at int, prepare, fn func(e *Engine)) *vfs.MemFS
 	return c.left
 }
 
-// eachCrash runs fn with a crash at every one of its writing operations.
+// eachCrash runs fn repeatedly, with a crash at each of its write operations in turn.
 func eachCrash(t *testing.T, prepare, fn func(e *Engine), check func(t *testing.T, left *vfs.MemFS)) {
 	for at := 1; ; at++ {
 		left := runUntilCrash(t, at, prepare, fn)
@@ -81,8 +81,8 @@ func fillSmall(t testing.TB, s *Store, from, n int) {
 	}
 }
 
-// TestSeedSurvivesACrash crashes at every step of making a seed: the seed is
-// complete or not there, and making it again ends with the same.
+// TestSeedSurvivesACrash crashes at every step of creating a seed. The seed must be complete or
+// absent, and creating it again must give the same result.
 func TestSeedSurvivesACrash(t *testing.T) {
 	keep := keyspace.Span{Start: key("b"), End: key("d")}
 	local := map[string][]byte{"descriptor": []byte("child")}
@@ -143,8 +143,8 @@ func TestSeedSurvivesACrash(t *testing.T) {
 	})
 }
 
-// TestReadSnapshotSurvivesACrash crashes at every step of replacing the state:
-// what is left is the old state or the new one as a whole.
+// TestReadSnapshotSurvivesACrash crashes at every step of replacing the state. The store must have
+// either the complete old state or the complete new state.
 func TestReadSnapshotSurvivesACrash(t *testing.T) {
 	var stream []byte
 	large := bytes.Repeat([]byte("v"), separatedBytes)
@@ -239,7 +239,7 @@ func TestFailedReadSnapshotKeepsOldState(t *testing.T) {
 	require.Equal(t, "x", getValue(t, s, "new", 0))
 }
 
-// failingFS fails writing operations on the files whose path contains a text.
+// failingFS fails write operations on files whose path contains a given string.
 type failingFS struct {
 	in  string
 	on  atomic.Bool

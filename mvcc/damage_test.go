@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// badDisk fails operations of one kind on files whose path contains a text.
+// badDisk fails operations of one kind on files whose path contains a given string.
 type badDisk struct {
 	kind errorfs.OpKind
 	in   string

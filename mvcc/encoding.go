@@ -7,10 +7,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// The rows of a store, by the first byte of their key. What follows the first
-// byte may hold any bytes: a row's prefix is ended by one zero byte, and the
-// last byte of the whole tells whether a revision follows that zero, so nothing
-// needs to be escaped (see Split).
+// The first byte of a row key gives the kind of row. The rest may hold any bytes and needs no
+// escaping: a zero byte ends the row's prefix, and the last byte of the row key shows whether a
+// revision follows that zero (see Split).
 //
 //	0x00 name 0x00                      a local record
 //	0x01 key  0x00 revision 0x09        a version of a user key

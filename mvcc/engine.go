@@ -16,9 +16,8 @@ import (
 // EngineOptions configures what the stores of a member share. The zero value
 // is usable.
 type EngineOptions struct {
-	// CacheBytes is the memory for blocks of data. The block cache is made
-	// larger by MemtableBudget, because memtables are charged to it. 0 means
-	// DefaultCacheBytes.
+	// CacheBytes is the memory for cached data blocks. The block cache is larger by MemtableBudget,
+	// because memtables are charged to it. 0 means DefaultCacheBytes.
 	CacheBytes int64
 	// MemtableBudget is the memory, in bytes, for the unflushed writes of all stores. If it is
 	// exceeded, the store with the most unflushed bytes is flushed early. 0 means
@@ -65,14 +64,15 @@ type Engine struct {
 	files     *pebble.FileCache
 	scheduler *compactionSlots
 	// unflushed is the sum of the stores' bytes that are in memtables.
-	unflushed   atomic.Int64
-	failOnce    sync.Once
-	stats       engineStats
-	keeper      *background
-	bulk        bulkReads
-	presentRoom presentRoom
-	writeRate   writeRate
-	// bulkEvents is the number of events from which Events reads them by a scan.
+	unflushed         atomic.Int64
+	failOnce          sync.Once
+	stats             engineStats
+	keeper            *background
+	bulk              bulkReads
+	newestCacheBudget newestCacheBudget
+	writeRate         writeRate
+	// bulkEvents is the minimum number of events for which Events uses a scan instead of point
+	// lookups.
 	bulkEvents int
 	// renewAfter is the number of entries that a sweep deletes individually before it may switch to
 	// rewriting the revision index (sweep_index.go).
@@ -92,7 +92,7 @@ type Engine struct {
 	opening sync.WaitGroup
 }
 
-// NewEngine makes the shared parts and starts the background work.
+// NewEngine creates the shared resources and starts the background work.
 func NewEngine(opts EngineOptions) (*Engine, error) {
 	if opts.CacheBytes < 0 || opts.MemtableBudget < 0 {
 		return nil, fmt.Errorf("mvcc: negative size: cache %d bytes, memtables %d bytes", opts.CacheBytes, opts.MemtableBudget)
@@ -118,7 +118,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	e.mu.stores = make(map[*Store]struct{})
 	e.mu.ahead = make(map[string]*earlyStore)
 	e.stats.init()
-	e.presentRoom.limit = opts.CacheBytes / cacheBudgetDivisor
+	e.newestCacheBudget.limit = opts.CacheBytes / cacheBudgetDivisor
 	e.cache = pebble.NewCache(opts.CacheBytes + opts.MemtableBudget)
 	e.files = pebble.NewFileCache(fileCacheShards, opts.OpenTables)
 	if opts.OpenTables < fewTables {
@@ -172,7 +172,7 @@ func (e *Engine) removeStore(s *Store) {
 	delete(e.mu.stores, s)
 }
 
-// CacheBytes is the memory for blocks of data; the default for a nil engine.
+// CacheBytes returns the memory for cached data blocks, or the default if e is nil.
 func (e *Engine) CacheBytes() int64 {
 	if e == nil {
 		return DefaultCacheBytes
@@ -180,7 +180,7 @@ func (e *Engine) CacheBytes() int64 {
 	return e.opts.CacheBytes
 }
 
-// OpenStores is the number of stores that are open; 0 for a nil engine.
+// OpenStores returns the number of open stores, or 0 if e is nil.
 func (e *Engine) OpenStores() int {
 	if e == nil {
 		return 0

@@ -21,13 +21,13 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/cockroachdb/pebble/v2/sstable/blob.(*FileWriter).drainWriteQueue"))
 }
 
-// eventually waits for a condition that the background work brings about.
+// eventually waits until the background work has made a condition true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 2*time.Minute, 5*time.Millisecond, what)
 }
 
 // The engine runs garbage collection and counts keys without explicit calls.
-func TestBackgroundWork(t *testing.T) {
+func TestEngineCollectsAndCountsInBackground(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem()})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -90,7 +90,7 @@ func TestCollectKeepsStateAndEventsAtCompactRevision(t *testing.T) {
 	}
 	compact(3)
 	versions, index := countStoredRows(t, s)
-	// a@3; c's deletion at 3, which a watch from 3 needs; b@4.
+	// The remaining versions are a@3, b@4, and c's tombstone at 3, which a watch from 3 needs.
 	require.Equal(t, 3, versions)
 	require.Equal(t, 3, index)
 	require.Equal(t, []string{"a=3"}, list(t, s, keyspace.All(), RangeOptions{Rev: 3}))
@@ -105,8 +105,8 @@ func TestCollectKeepsStateAndEventsAtCompactRevision(t *testing.T) {
 	require.Equal(t, "1", string(kv.Value), "a snapshot of before the compaction keeps its history")
 }
 
-// TestMemtableBudget writes more than the budget to several stores: those with
-// the most are flushed.
+// TestMemtableBudget exceeds the budget with writes to several stores. The stores with the largest
+// memtables must be flushed.
 func TestMemtableBudget(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem(), MemtableBudget: 1 << 20})
 	require.NoError(t, err)
@@ -145,7 +145,7 @@ func TestMemtableLimitsOfManyStoresFitTheBudget(t *testing.T) {
 }
 
 // Flush does nothing if there were no writes since the last flush.
-func TestFlushOfACleanStore(t *testing.T) {
+func TestFlushWithoutWritesDoesNothing(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	flushes := func() int64 { return s.current.Load().db.Metrics().Flush.Count }
 	before := flushes()
@@ -187,7 +187,7 @@ func TestCloseEndsScans(t *testing.T) {
 	wg.Wait()
 }
 
-// fakeDB is a database that wants to compact.
+// fakeDB is a database with a pending compaction.
 type fakeDB struct {
 	mu      sync.Mutex
 	slots   *dbSlots

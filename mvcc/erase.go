@@ -79,7 +79,7 @@ func (g *generation) eraseBlobs(ctx context.Context) error {
 		}
 		return err == nil
 	}
-	// Excised tables make rewrites futile, and they are gone by now.
+	// Allow rewrites again: they were futile because of excised tables, which are gone by now.
 	g.store.rewrites.futileAt.Store(nil)
 	if err := g.rewriteBlobs(ctx, 0, replaced); err != nil || replaced() {
 		return err
@@ -97,7 +97,7 @@ func (g *generation) blobsWithGarbage() (map[uint64]bool, error) {
 			return nil, err
 		}
 		if version != g.db.DebugCurrentVersion() {
-			_ = it.Close() // it has read nothing
+			_ = it.Close() // the iterator has read nothing
 			continue
 		}
 		referenced, files := map[uint64]uint64{}, map[uint64]bool{}

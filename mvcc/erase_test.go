@@ -18,7 +18,7 @@ func filesWith(t *testing.T, fs vfs.FS, value string, stores ...*Store) (paths [
 		for _, path := range filesOf(t, fs, s.dir+"/"+firstGeneration, "") {
 			f, err := fs.Open(path)
 			if err != nil {
-				continue // a compaction has deleted it
+				continue // a compaction has deleted the file
 			}
 			data, err := io.ReadAll(f)
 			require.NoError(t, err)

@@ -55,13 +55,13 @@ func (sn *Snapshot) Events(ctx context.Context, span keyspace.Span, from, to int
 	return d.next, err
 }
 
-// delivery hands events out, in whole revisions.
+// delivery passes events to the callback, in whole revisions.
 type delivery struct {
 	fn       VisitEvent
 	maxBytes int
 	bytes    int
-	// rev is the revision being delivered, next the first one not yet
-	// delivered as a whole.
+	// rev is the revision being delivered. next is the first revision that has not been delivered
+	// completely.
 	rev, next int64
 	ended     bool
 	slab      kvSlab
@@ -77,7 +77,7 @@ func (d *delivery) begins(rev int64) bool {
 	return !d.ended
 }
 
-// event delivers one event of the revision that has begun.
+// event delivers one event of the current revision.
 func (d *delivery) event(sub int64, key []byte, v version) bool {
 	kv := d.slab.add(key, v.value)
 	kv.ModRevision = d.rev
@@ -92,7 +92,7 @@ func (d *delivery) event(sub int64, key []byte, v version) bool {
 // keyEvents delivers the events of a single key, oldest first, by scanning its versions.
 func (sn *Snapshot) keyEvents(ctx context.Context, key []byte, from, to int64, d *delivery) error {
 	lower := appendVersionKey(nil, key, to)
-	// Revisions descend, so what is older than from sorts after it.
+	// Revisions are sorted in descending order, so versions older than from come after this bound.
 	upper := appendVersionKey(nil, key, from-1)
 	it, err := sn.rows(scanOptions(lower, upper))
 	if err != nil {

@@ -29,12 +29,12 @@ type entry struct {
 	rev, sub  int64
 	key       []byte
 	tombstone bool
-	// v is the version, once it was read.
+	// v is the version, once it has been read.
 	v    version
 	read bool
 }
 
-// window is a run of entries of the revision index, in order.
+// window is a run of consecutive revision index entries.
 type window struct {
 	entries []entry
 	arena   []byte
@@ -72,8 +72,8 @@ func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, t
 	return err
 }
 
-// fillWindow reads the next entries that lie in span, and tells whether the
-// iterator has more.
+// fillWindow reads the next entries whose keys are in span, and reports whether the iterator has
+// more.
 func (sn *Snapshot) fillWindow(ctx context.Context, it *pebble.Iterator, valid bool, span keyspace.Span, size int, w *window) (bool, error) {
 	clear(w.entries)
 	w.entries, w.arena = w.entries[:0], nil
@@ -158,7 +158,7 @@ func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 			break
 		}
 		if rev < first {
-			// Only older ones of this key follow.
+			// Only older versions of this key follow.
 			valid = it.NextPrefix()
 			continue
 		}
@@ -189,7 +189,7 @@ func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 	return err
 }
 
-// deliverWindow hands out the events of a window.
+// deliverWindow delivers the events of a window.
 func (sn *Snapshot) deliverWindow(w *window, d *delivery) error {
 	for i := range w.entries {
 		e := &w.entries[i]

@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestCanceledFlushIsRepeated: the sweep after a split excises a part of the revision index, and
-// Pebble then cancels a running flush. That must not fail the store.
-func TestCanceledFlushIsRepeated(t *testing.T) {
+// The sweep after a split excises a part of the revision index, and Pebble then cancels a running
+// flush. That must not fail the store.
+func TestFlushCanceledByExciseIsRetried(t *testing.T) {
 	var armed atomic.Bool
 	flushing, resume := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(resume) })
@@ -37,7 +37,7 @@ func TestCanceledFlushIsRepeated(t *testing.T) {
 	require.NoError(t, b.Commit())
 	<-flushing
 
-	// No row lies in this span, but the flush has rows on both sides of it.
+	// This span has no rows, but the flush has rows on both sides of it.
 	unused := pebble.KeyRange{Start: appendPrefix(nil, key("\x01")), End: appendPrefix(nil, key("\x02"))}
 	require.NoError(t, db.Excise(t.Context(), unused))
 	release()

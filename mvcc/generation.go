@@ -23,8 +23,8 @@ type generation struct {
 	db    *pebble.DB
 	files *inventory.FS
 	// slots schedules the database's compactions, and is notified of reads for that purpose.
-	slots   *dbSlots
-	present *present
+	slots       *dbSlots
+	newestCache *newestCache
 
 	// refs counts references, including the store's own. drained is closed when it reaches zero.
 	refs    atomic.Int64
@@ -52,18 +52,18 @@ type generation struct {
 	// changed counts key changes. See saved_counts.go.
 	recalled  atomic.Bool
 	recalling chan struct{}
-	kept      atomic.Pointer[keptState]
+	kept      atomic.Pointer[savedCountsInfo]
 	changed   atomic.Uint64
-	// sweeps are the dropped spans whose index entries are still there;
-	// sweepChange is held while the list is changed, on disk and here.
+	// sweeps lists the dropped spans whose index entries have not been removed yet. sweepChange is
+	// held while the list is updated, both on disk and in memory.
 	sweeps      sweepList
 	sweepChange sync.Mutex
 
-	// collecting serializes the steps of Collect. It guards harvest, the part of the revision index
+	// collecting serializes the steps of Collect. It guards gcGroup, the part of the revision index
 	// that is being processed, and sweepPass, the current sweep over the index. sweepDurable is the
 	// number of batches that must be durable before the sweep replaces a part of the index.
 	collecting   sync.Mutex
-	harvest      harvest
+	gcGroup      gcGroup
 	sweepPass    sweepPass
 	sweepDurable atomic.Uint64
 
@@ -87,7 +87,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g := &generation{store: s, name: name, drained: make(chan struct{}), recalling: make(chan struct{}, 1)}
 	g.refs.Store(1)
 	g.garbage.turn = make(chan struct{}, 1)
-	g.present = newPresent(&s.engine.presentRoom)
+	g.newestCache = newNewestCache(&s.engine.newestCacheBudget)
 	opts := s.engine.pebbleOptions(s)
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
@@ -154,7 +154,7 @@ func (g *generation) load() error {
 		return err
 	}
 	g.counters = newCounters(m)
-	g.kept.Store(&keptState{})
+	g.kept.Store(&savedCountsInfo{})
 	g.recalled.Store(m.last == 0 && !g.store.importing)
 	if v, err = g.get(stagedKey); err != nil {
 		return diskError("read what is staged", err)
@@ -205,7 +205,7 @@ func (g *generation) close() error {
 	g.release()
 	g.waitDrained()
 	g.endPass()
-	g.present.clear()
+	g.newestCache.clear()
 	g.clearUnflushed()
 	if err := g.db.Close(); err != nil {
 		return fmt.Errorf("mvcc: close database %s: %w", g.name, err)
@@ -250,7 +250,7 @@ func (g *generation) raiseFlushed(writes uint64) {
 	}
 }
 
-// makeDirs makes dir and its parents, and makes their names durable.
+// makeDirs creates dir and its parents, and syncs their directory entries.
 func makeDirs(fs vfs.FS, dir string) error {
 	if _, err := fs.Stat(dir); err == nil {
 		return nil

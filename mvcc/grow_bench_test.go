@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkGrow writes values of 15 KB under random keys to one store. The more shards a member
-// has, the smaller is each one's part of the raft log, and the earlier its store is flushed. With
+// BenchmarkGrow writes values of 15 KB under random keys to one store. With more shards on a
+// member, each gets a smaller share of the Raft log, so its store is flushed earlier. With
 // -benchtime 35000x, the store reaches the size at which it would be split.
 func BenchmarkGrow(b *testing.B) {
 	value := make([]byte, 15_000)
@@ -32,7 +32,7 @@ func BenchmarkGrow(b *testing.B) {
 				if (i+1)%(flushKiB<<10/len(value)) == 0 {
 					require.NoError(b, s.Flush())
 				}
-				if i == 1000 { // A shard that comes from a split has values when it is opened.
+				if i == 1000 { // A shard that was created by a split already has values when it is opened.
 					require.NoError(b, errors.Join(s.Flush(), s.Close()))
 					s = openStore(b, e, dir)
 				}

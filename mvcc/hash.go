@@ -13,13 +13,12 @@ import (
 // covers the state at the compaction revision and every later version, including tombstones. It
 // does not depend on how far a replica's garbage collection has progressed.
 //
-// The hash of a span is the sum, modulo 2^32, of one number per version, the
-// folded 64-bit xxHash of (key length, key, modification and creation revision,
-// version, lease, deletion, value), all integers being 8 bytes in little endian.
-// A put that its own revision ended by a deletion counts as a version, a deletion
-// that the same revision undid by a put does not.
-// So the hashes of adjacent spans add up to the hash of both, wherever shards
-// are cut, provided that all have the same compaction revision.
+// The hash of a span is the sum, modulo 2^32, of one number per version. That number is the folded
+// 64-bit xxHash of (key length, key, modification and creation revision, version, lease, deletion,
+// value), with integers as 8 little-endian bytes. A put that is deleted in the same revision counts
+// as a version. A deletion that is followed by a put in the same revision does not. The hashes of
+// adjacent spans therefore add up to the hash of their union, regardless of shard boundaries, if
+// they have the same compaction revision.
 func (sn *Snapshot) Hash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error) {
 	return sn.HashFrom(ctx, span, sn.meta.compact, rev)
 }
@@ -33,9 +32,9 @@ func (sn *Snapshot) HashFrom(ctx context.Context, span keyspace.Span, from, rev 
 	return sn.hash(ctx, span, rev, func(int64) int64 { return from })
 }
 
-// StateHash returns a checksum of the state of span at rev, 0 being the newest:
-// of the version of each key that is live there. Unlike Hash it stays the same
-// when history below rev is compacted. It adds up as Hash does.
+// StateHash returns a checksum of the live keys of span at rev, or at the newest revision if rev is
+// 0. Unlike Hash, it does not change when history below rev is compacted. Like Hash, it can be
+// summed over adjacent spans.
 func (sn *Snapshot) StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error) {
 	return sn.hash(ctx, span, rev, func(rev int64) int64 { return rev })
 }
@@ -79,7 +78,7 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 	return h.sum, err
 }
 
-// historyHash adds up the versions of a span, which come in the order of rows.
+// historyHash accumulates the hash of a span's versions, which must be added in row order.
 type historyHash struct {
 	rev, compact int64
 	// base is the last key whose version at the compaction revision was seen. Its remaining rows
@@ -108,7 +107,8 @@ func (h *historyHash) add(rowKey, row []byte) error {
 			return nil
 		}
 		h.base, h.hasBase = append(h.base[:0], key...), true
-		// A deletion at or below the compaction revision may be collected.
+		// Skip a deletion at or below the compaction revision, because garbage collection may
+		// remove it.
 		if v.tombstone {
 			return nil
 		}

@@ -12,14 +12,14 @@ import (
 // Header records
 //
 // A version's row begins with its header (revisions, version, lease), and a large row is stored in
-// a blob file. To spare reads that need no value a trip to that file, each put of a large value
-// also writes the header to a local record of its key. A deletion removes the record.
+// a blob file. So that reads without values need not open that file, each put of a large value also
+// writes the header to a local record of its key. A deletion removes the record.
 //
 // A record names the revision that it belongs to, and is used for that version only. So a missing
 // or outdated record costs time but never changes a result, and earlier releases, which carry local
 // records along without reading or updating them, can use the store at any time.
 
-// headerRecords begins the names of header records. The encoded key follows.
+// headerRecords is the name prefix of header records. The encoded key follows.
 const headerRecords = "header/"
 
 func appendHeaderKey(dst, key []byte) []byte {
@@ -91,7 +91,7 @@ type headerScan struct {
 	sn        *Snapshot
 	span      keyspace.Span
 	ascending bool
-	// it is opened when the scan meets its first large value.
+	// it is the iterator over the header records. It is opened at the scan's first large value.
 	it  *pebble.Iterator
 	row []byte
 	// lookups counts the calls of find.
@@ -122,7 +122,7 @@ func (h *headerScan) close() {
 	}
 }
 
-// seekHeader is seek for a caller that needs no value. The row may lack it.
+// seekHeader is like seek, for a caller that needs no value. The returned row may omit the value.
 func (sn *Snapshot) seekHeader(key []byte, rev int64) (row []byte, mod int64, err error) {
 	if mod, err = sn.position(key, rev); mod == 0 || err != nil {
 		return nil, 0, err

@@ -27,7 +27,7 @@ func countHeaderRecords(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-// metadataOf lists what a range returns besides values.
+// metadataOf returns the result of a range without the values.
 func metadataOf(t *testing.T, s *Store, o RangeOptions) (all []string) {
 	sn := s.NewSnapshot()
 	defer sn.Close()

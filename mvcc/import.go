@@ -18,7 +18,7 @@ type Import struct {
 // importBatch bounds a batch of an import, in bytes.
 const importBatch = 1 << 20
 
-// NewImport begins a store in dir, which must not exist.
+// NewImport starts to build a store in dir, which must not exist.
 func (e *Engine) NewImport(dir string) (*Import, error) {
 	exists, err := e.exists(dir)
 	if err != nil || exists {
@@ -48,14 +48,14 @@ func (i *Import) Put(rev, sub int64, e *Effect) error {
 	i.batch.Put(rev, sub, e)
 	// The live keys are counted when the store is opened again.
 	i.batch.changes = i.batch.changes[:0]
-	return i.room()
+	return i.commitIfFull()
 }
 
 // SetLocal writes a local record.
 func (i *Import) SetLocal(name, value []byte) error {
 	i.begin()
 	i.batch.SetLocal(name, value)
-	return i.room()
+	return i.commitIfFull()
 }
 
 func (i *Import) begin() {
@@ -65,8 +65,8 @@ func (i *Import) begin() {
 	}
 }
 
-// room commits a batch that is full.
-func (i *Import) room() error {
+// commitIfFull commits the current batch if it is full.
+func (i *Import) commitIfFull() error {
 	if i.batch.err != nil || i.batch.b.Len() >= importBatch {
 		return i.commit()
 	}

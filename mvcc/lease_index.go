@@ -37,7 +37,7 @@ func decodeLeaseKey(row []byte) (lease int64, key []byte, ok bool) {
 	return int64(binary.BigEndian.Uint64(row[1:])), row[1+leaseLen : n-1 : n-1], true
 }
 
-// index brings the lease index up to date with an effect.
+// index updates the lease index for an effect.
 func (b *Batch) index(e *Effect) error {
 	if e.Detach != 0 {
 		b.buf = appendLeaseKey(b.buf[:0], e.Detach, e.Key)
@@ -52,8 +52,8 @@ func (b *Batch) index(e *Effect) error {
 	return b.b.Set(b.buf, nil, nil)
 }
 
-// dropLeased removes the index rows of a span. It reads the whole index, which
-// is in the order of leases.
+// dropLeased removes the lease index rows of a span. It reads the whole index, which is sorted by
+// lease.
 func (b *Batch) dropLeased(span keyspace.Span) error {
 	it, err := b.g.db.NewIter(scanOptions(leaseIndex()))
 	if err != nil {
@@ -121,8 +121,8 @@ func (s *Store) trimLeased(keep func(sn *Snapshot, lease int64, key []byte) (boo
 	return commit()
 }
 
-// Leased calls fn with the keys of span that are attached to a lease, in order,
-// until fn answers false. The key is valid during the call only.
+// Leased calls fn with the keys of span that are attached to a lease, in order, until fn returns
+// false. The key is valid only during the call.
 func (sn *Snapshot) Leased(lease int64, span keyspace.Span, fn func(key []byte) bool) error {
 	if span.Empty() {
 		return sn.err

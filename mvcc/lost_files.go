@@ -15,7 +15,7 @@ const (
 	// thousands of idle stores stay cheap.
 	fileCheckInterval = 2 * time.Second
 	fileCheckStores   = 128
-	// lostDirectoryPause separates Pebble's endless attempts to flush into a missing directory.
+	// lostDirectoryPause slows down Pebble's endless retries of a flush into a missing directory.
 	lostDirectoryPause = time.Second
 )
 
@@ -51,8 +51,8 @@ func (s *Store) checkLostFiles() {
 	}
 }
 
-// storeFS fails a store whose directory is found missing by a write. As with other corruption,
-// the remaining stores keep running.
+// storeFS marks a store as failed when a write finds its directory missing. As with other
+// corruption, the remaining stores keep running.
 type storeFS struct {
 	vfs.FS
 	store *Store

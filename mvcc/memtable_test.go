@@ -16,7 +16,7 @@ func TestSpareMemtableIsFreed(t *testing.T) {
 		require.NoError(t, s.Flush())
 		require.Eventually(t, func() bool { return spares() == 1 }, time.Minute, time.Millisecond)
 
-		flushed := time.Unix(0, s.current.Load().slots.pace.flushed.Load())
+		flushed := time.Unix(0, s.current.Load().slots.pacer.flushed.Load())
 		require.True(t, e.writeRate.add(flushed, 100*compressAllRate))
 		s.freeSpareMemtable(flushed)
 		require.EqualValues(t, 1, spares(), "the spare of a store with many large writes is kept")

@@ -17,8 +17,8 @@ import (
 
 func testRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 
-// modelKeys are awkward on purpose: prefixes of each other, with the bytes that
-// end a row's key.
+// modelKeys are edge cases: they are prefixes of each other, and contain the bytes that terminate a
+// row key.
 var modelKeys = func() (keys [][]byte) {
 	for _, k := range []string{"a", "a\x00", "a\x00\x00", "a\x09", "a\x00\x01\x02\x03\x04\x05\x06\x07\x08\x09", "ab", "b", "b\xff", "c", "\xff\xff"} {
 		keys = append(keys, key(k))
@@ -26,15 +26,15 @@ var modelKeys = func() (keys [][]byte) {
 	return append(keys, keyspace.Internal([]byte("l")))
 }()
 
-// machine applies the same random operations to a store and to its reference model, the twin.
+// machine applies the same random operations to a store and to its reference model.
 type machine struct {
-	t      *rapid.T
-	fs     *vfs.MemFS
-	engine *Engine
-	store  *Store
-	twin   *twin
-	// history has the twin after every batch since the last flush that is known
-	// to be durable: a crash may go back to any of them.
+	t        *rapid.T
+	fs       *vfs.MemFS
+	engine   *Engine
+	store    *Store
+	twin *twin
+	// history holds the model's state after each batch since the last durable flush. A crash may
+	// revert the store to any of them.
 	history []*twin
 	held    []heldSnapshot
 	name    int
@@ -43,7 +43,7 @@ type machine struct {
 }
 
 type heldSnapshot struct {
-	sn   *Snapshot
+	sn       *Snapshot
 	twin *twin
 }
 
@@ -81,10 +81,10 @@ func (m *machine) close() {
 
 func (m *machine) committed() { m.history = append(m.history, m.twin.clone()) }
 
-// durable notes that the present state survives a crash.
+// durable records that the current state survives a crash.
 func (m *machine) durable() { m.history = []*twin{m.twin.clone()} }
 
-// Apply commits a batch of some revisions.
+// Apply commits a batch with several revisions.
 func (m *machine) Apply(t *rapid.T) {
 	b := m.store.NewBatch()
 	defer b.Close()
@@ -107,7 +107,7 @@ func (m *machine) Apply(t *rapid.T) {
 			}
 			tombstone, put := m.twin.get(string(k), 0).Version > 0 && rapid.Bool().Draw(t, "delete"), m.twin.putAt(string(k), rev) != nil
 			if put && !tombstone {
-				continue // a revision puts a key once
+				continue // a revision puts each key at most once
 			}
 			value := rapid.StringMatching(`[a-z]{0,12}`).Draw(t, "value")
 			if rapid.IntRange(0, 3).Draw(t, "large") == 0 {
@@ -168,7 +168,7 @@ func (m *machine) span(t *rapid.T) keyspace.Span {
 	return s
 }
 
-// Collect does a step of collection.
+// Collect runs one step of garbage collection.
 func (m *machine) Collect(t *rapid.T) {
 	l := CollectLimits{Rows: rapid.IntRange(1, 5).Draw(t, "rows"), Deletes: rapid.IntRange(1, 5).Draw(t, "deletes")}
 	_, err := m.store.Collect(context.Background(), l)
@@ -188,7 +188,7 @@ func (m *machine) Keep(t *rapid.T) {
 	require.NoError(t, m.store.current.Load().saveCounts())
 }
 
-// Hold keeps a snapshot open, to be looked at later.
+// Hold opens a snapshot and keeps it for later checks.
 func (m *machine) Hold(*rapid.T) {
 	if len(m.held) == 3 {
 		m.held[0].sn.Close()
@@ -280,7 +280,7 @@ func (m *machine) Seed(t *rapid.T) {
 	m.durable()
 }
 
-// Check compares everything that can be read.
+// Check compares all reads of the store with the model.
 func (m *machine) Check(t *rapid.T) {
 	sn := m.store.NewSnapshot()
 	defer sn.Close()
@@ -319,8 +319,8 @@ func checkWriters(t require.TestingT, sn *Snapshot) {
 	}
 }
 
-// CheckGarbage collects to the end, and counts the rows that are left: neither
-// too few nor too many.
+// CheckGarbage runs garbage collection to completion, and checks that exactly the expected rows
+// remain.
 func (m *machine) CheckGarbage(t *rapid.T) {
 	for done := false; !done; {
 		var err error

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// present is an in-memory cache of the newest versions of keys that are read and have many
+// newestCache is an in-memory cache of the newest versions of keys that are read and have many
 // versions. It consists of pages of adjacent keys. On disk, such a key appears in every level of
 // the store, and a read must skip its old versions in each level.
 //
@@ -29,8 +29,8 @@ import (
 //     count. Garbage collection is exempt, because it changes nothing that is readable.
 //
 // A separate row on disk for each key's newest version would make every put write its value twice.
-type present struct {
-	room *presentRoom
+type newestCache struct {
+	room *newestCacheBudget
 	// committing is held while a batch is committed, and while a page is begun.
 	committing sync.Mutex
 	// pages is the number of pages, so that an empty cache needs no lock. misses counts the gets of
@@ -48,7 +48,7 @@ type pageAt struct {
 	*page
 }
 
-// page is guarded by present.mu.
+// page holds the cached versions of a range of adjacent keys. It is guarded by newestCache.mu.
 type page struct {
 	span  keyspace.Span
 	ready bool
@@ -88,8 +88,8 @@ const (
 	pageIdle = time.Minute
 )
 
-func newPresent(room *presentRoom) *present {
-	p := &present{room: room}
+func newNewestCache(room *newestCacheBudget) *newestCache {
+	p := &newestCache{room: room}
 	p.mu.byEnd = btree.NewG(16, func(a, b pageAt) bool { return bytes.Compare(a.end, b.end) < 0 })
 	return p
 }
@@ -121,8 +121,8 @@ func (pg *page) set(r *cachedRow) (grown int64) {
 	return grown
 }
 
-// fromLocked returns the page that holds a key, or else the next one; nil if there is neither.
-func (p *present) fromLocked(key []byte) (found *page) {
+// fromLocked returns the page that holds a key, or else the next page, or nil if there is neither.
+func (p *newestCache) fromLocked(key []byte) (found *page) {
 	p.mu.byEnd.AscendGreaterOrEqual(pageAt{end: key}, func(at pageAt) bool {
 		if !bytes.Equal(at.end, key) {
 			found = at.page
@@ -132,19 +132,19 @@ func (p *present) fromLocked(key []byte) (found *page) {
 	return found
 }
 
-func (p *present) addLocked(pg *page) {
+func (p *newestCache) addLocked(pg *page) {
 	p.mu.byEnd.ReplaceOrInsert(pageAt{pg.span.End, pg})
 	p.pages.Add(1)
 	p.room.used.Add(pg.bytes)
 }
 
-func (p *present) removeLocked(pg *page) {
+func (p *newestCache) removeLocked(pg *page) {
 	p.mu.byEnd.Delete(pageAt{end: pg.span.End})
 	p.pages.Add(-1)
 	p.room.used.Add(-pg.bytes)
 }
 
-func (p *present) removeIf(goes func(*page) bool) {
+func (p *newestCache) removeIf(goes func(*page) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for pg := p.fromLocked(nil); pg != nil; pg = p.fromLocked(pg.span.End) {
@@ -154,10 +154,10 @@ func (p *present) removeIf(goes func(*page) bool) {
 	}
 }
 
-func (p *present) clear() { p.removeIf(func(*page) bool { return true }) }
+func (p *newestCache) clear() { p.removeIf(func(*page) bool { return true }) }
 
 // take applies a batch to the cached pages, just before the batch is committed.
-func (p *present) take(b *Batch) {
+func (p *newestCache) take(b *Batch) {
 	if p.pages.Load() == 0 {
 		return
 	}
@@ -179,7 +179,7 @@ func (p *present) take(b *Batch) {
 	}
 }
 
-func (p *present) written(key []byte, mod int64, value []byte) {
+func (p *newestCache) written(key []byte, mod int64, value []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pg := p.fromLocked(key)
@@ -192,9 +192,9 @@ func (p *present) written(key []byte, mod int64, value []byte) {
 	}
 }
 
-// presentRoom is the memory budget for the pages of all stores. A new page never evicts a page that
-// is in use, because lists larger than the cache would then thrash it.
-type presentRoom struct {
+// newestCacheBudget is the memory budget for the pages of all stores. A new page never evicts a
+// page that is in use, because lists larger than the cache would then thrash it.
+type newestCacheBudget struct {
 	limit int64
 	used  atomic.Int64
 	// looked is the time of the last eviction pass, or nil.
@@ -204,14 +204,14 @@ type presentRoom struct {
 // roomForPage reports whether the budget allows another page. An eighth is reserved for the growth
 // of existing pages. If the cache is full, it evicts idle pages, at most once per pageIdle.
 func (e *Engine) roomForPage() bool {
-	r := &e.presentRoom
+	r := &e.newestCacheBudget
 	if r.used.Load() < r.limit-r.limit/8 {
 		return true
 	}
 	if last := r.looked.Load(); (last == nil || time.Since(*last) > pageIdle) && r.looked.CompareAndSwap(last, new(time.Now())) {
 		for _, s := range e.stores() {
 			if g := s.current.Load(); g != nil {
-				g.present.removeIf(func(pg *page) bool { return pg.idle.Swap(true) })
+				g.newestCache.removeIf(func(pg *page) bool { return pg.idle.Swap(true) })
 			}
 		}
 	}

@@ -40,7 +40,7 @@ func (pg *page) serves(sn *Snapshot, at int64) bool {
 	return true
 }
 
-// upTo is the largest revision that a read at rev sees.
+// upTo returns the highest revision that a read at rev sees.
 func (sn *Snapshot) upTo(rev int64) int64 {
 	if sn.newest(rev) == 0 {
 		return sn.meta.last
@@ -66,7 +66,7 @@ func (sn *Snapshot) lookUp(key []byte, rev int64) (row []byte, mod int64, err er
 	if err := sn.readable(rev); err != nil {
 		return nil, 0, err
 	}
-	p := sn.g.present
+	p := sn.g.newestCache
 	if r, known := p.row(sn, key, sn.upTo(rev)); r != nil {
 		return sn.valueOf(r, rev, false)
 	} else if known {
@@ -79,7 +79,7 @@ func (sn *Snapshot) lookUp(key []byte, rev int64) (row []byte, mod int64, err er
 	return row, mod, err
 }
 
-func (p *present) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, known bool) {
+func (p *newestCache) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, known bool) {
 	if p.pages.Load() == 0 {
 		return nil, false
 	}
@@ -99,7 +99,7 @@ func (p *present) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, known b
 
 // first returns a leading part of span. If known is true, one page covers that part, and its rows
 // are appended to rows. Otherwise the part must be read from disk.
-func (p *present) first(sn *Snapshot, span keyspace.Span, at int64, rows []*cachedRow) (part keyspace.Span, _ []*cachedRow, known bool) {
+func (p *newestCache) first(sn *Snapshot, span keyspace.Span, at int64, rows []*cachedRow) (part keyspace.Span, _ []*cachedRow, known bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	pg := p.fromLocked(span.Start)
@@ -121,7 +121,7 @@ func (sn *Snapshot) list(ctx context.Context, span keyspace.Span, rev int64, noV
 	}
 	var room [maxPageKeys]*cachedRow
 	for span = span.Intersect(keyspace.All()); !span.Empty(); {
-		part, rows, known := sn.g.present.first(sn, span, sn.upTo(rev), room[:0])
+		part, rows, known := sn.g.newestCache.first(sn, span, sn.upTo(rev), room[:0])
 		if !known {
 			if more, err := sn.listStored(ctx, part, rev, noValues, fn); err != nil || !more {
 				return err
@@ -162,7 +162,7 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 	}
 	// Empty ranges are cached too once there are pages: even an empty gap costs a seek in every
 	// level.
-	if err != nil || sn.background || 4*withPast < seen || seen == 0 && sn.g.present.pages.Load() == 0 {
+	if err != nil || sn.background || 4*withPast < seen || seen == 0 && sn.g.newestCache.pages.Load() == 0 {
 		return more, err
 	}
 	for range min(1+seen/pageKeys, pagesAtATime) {
@@ -176,7 +176,7 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 // fillPage caches a page that begins at start, unless it would have to wait for a commit. It
 // returns the page's end key, or nil if it added no page.
 func (g *generation) fillPage(start []byte) (end []byte) {
-	p := g.present
+	p := g.newestCache
 	if !g.store.engine.roomForPage() || !p.committing.TryLock() {
 		return nil
 	}
@@ -223,7 +223,7 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 
 // begin adds a placeholder page, which collects the writes between start and the next page while
 // the real page is filled. It returns nil if a page already covers start.
-func (p *present) begin(start []byte) *page {
+func (p *newestCache) begin(start []byte) *page {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pg := &page{span: keyspace.Span{Start: bytes.Clone(start), End: keyspace.Max()}}

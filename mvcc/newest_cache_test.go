@@ -30,7 +30,7 @@ func TestCachedReadsMatchDiskReads(t *testing.T) {
 	const keys = 400
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")
-	p := s.current.Load().present
+	p := s.current.Load().newestCache
 	var reads, withPages atomic.Int64
 	var readers sync.WaitGroup
 	const rounds, each = 3, 400
@@ -83,7 +83,7 @@ func TestCachedReadsMatchDiskReads(t *testing.T) {
 	readers.Wait()
 	require.Positive(t, withPages.Load())
 	require.NoError(t, s.Close())
-	require.Zero(t, e.presentRoom.used.Load())
+	require.Zero(t, e.newestCacheBudget.used.Load())
 }
 
 // Keys are cached once they have many versions and are read. Pages are evicted if they are only
@@ -105,30 +105,30 @@ func TestCachePagesAreFilledAndEvicted(t *testing.T) {
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		var rows []string
-		before := g.slots.pace.steps.Load()
+		before := g.slots.pacer.steps.Load()
 		require.NoError(t, sn.list(t.Context(), keyspace.Users(), 0, false, liveRows(&rows)))
 		require.Len(t, rows, keys)
-		return g.slots.pace.steps.Load() > before
+		return g.slots.pacer.steps.Load() > before
 	}
 	write(1)
 	require.True(t, readsDisk())
-	require.Zero(t, e.presentRoom.used.Load())
+	require.Zero(t, e.newestCacheBudget.used.Load())
 	write(manyVersions)
 	require.True(t, readsDisk())
 	write(1)
 	require.False(t, readsDisk())
 
-	all := e.presentRoom.used.Load()
+	all := e.newestCacheBudget.used.Load()
 	write(maxPageKeys/pageKeys + 1)
-	require.Zero(t, e.presentRoom.used.Load())
+	require.Zero(t, e.newestCacheBudget.used.Load())
 
-	e.presentRoom.limit = all / 2
+	e.newestCacheBudget.limit = all / 2
 	require.True(t, readsDisk())
 	require.True(t, readsDisk())
-	require.InDelta(t, all/2, e.presentRoom.used.Load(), float64(all/10))
+	require.InDelta(t, all/2, e.newestCacheBudget.used.Load(), float64(all/10))
 	for _, stay := range []bool{true, false} {
-		e.presentRoom.looked.Store(nil)
+		e.newestCacheBudget.looked.Store(nil)
 		require.False(t, e.roomForPage())
-		require.Equal(t, stay, g.present.pages.Load() > 0)
+		require.Equal(t, stay, g.newestCache.pages.Load() > 0)
 	}
 }

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// formatVersion is stamped into every store. Raising it is a one-way
-	// upgrade of stores on disk.
+	// formatVersion is the Pebble format of every store. Raising it upgrades the stores on disk
+	// irreversibly.
 	formatVersion = pebble.FormatValueSeparation
 
 	// memtableBytes is the memtable size limit on a member with few stores. It is large enough that
@@ -49,9 +49,9 @@ const (
 	fewTables       = 256
 	fileCacheShards = 4
 
-	// Pebble requests a level 0 compaction at l0CompactAt/2 sublevels, and pace decides when it
-	// runs. Writes stall only at l0StopAt, because a stalled apply costs more than reads that
-	// search a few more tables.
+	// Pebble requests a level 0 compaction at l0CompactAt/2 sublevels, and compactionPacer decides
+	// when it runs. Writes stall only at l0StopAt, because a stalled apply costs more than reads
+	// that search a few more tables.
 	l0CompactAt = 8
 	l0StopAt    = 64
 )
@@ -150,7 +150,7 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 	return o
 }
 
-// pebbleLogger passes pebble's messages on.
+// pebbleLogger forwards Pebble's log messages.
 type pebbleLogger struct {
 	dir   string
 	log   *zap.Logger
@@ -169,8 +169,8 @@ func (l *pebbleLogger) Errorf(format string, args ...any) {
 	l.log.Warn("pebble", zap.String("dir", l.dir), zap.String("message", fmt.Sprintf(format, args...)))
 }
 
-// Fatalf implements pebble.Logger. Pebble relies on it not to return: what it
-// holds in memory no longer agrees with the disk.
+// Fatalf implements pebble.Logger. It must not return, because Pebble's in-memory state no longer
+// matches the disk.
 func (l *pebbleLogger) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
 	if l.fatal != nil {

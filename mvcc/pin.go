@@ -86,7 +86,7 @@ func (p *Pin) NewSnapshot() *Snapshot {
 	return sn
 }
 
-// Close ends the pin. Closing twice is allowed.
+// Close releases the pin. It may be called more than once.
 func (p *Pin) Close() {
 	p.store.pins.remove(p)
 	p.release()
@@ -133,7 +133,7 @@ func (s *pinSet) remove(p *Pin) {
 	delete(s.pins, p)
 }
 
-// close ends all pins, and refuses new ones.
+// close closes all pins and rejects new ones.
 func (s *pinSet) close() {
 	s.mu.Lock()
 	s.closed = true

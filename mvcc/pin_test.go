@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// versionsOf gathers what Versions visits.
+// versionsOf returns the versions that Versions visits.
 func versionsOf(t *testing.T, sn *Snapshot, from, to int64) []string {
 	t.Helper()
 	var got []string
@@ -35,7 +35,7 @@ func putOne(t *testing.T, s *Store, rev int64, key string, e Effect) {
 
 // A pin's view is unaffected by later writes, compactions, garbage collection and drops. Closing
 // the store closes the pin.
-func TestPinOutlivesCollection(t *testing.T) {
+func TestPinIsUnaffectedByGarbageCollection(t *testing.T) {
 	e, err := NewEngine(EngineOptions{NoBackground: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -88,7 +88,7 @@ func TestPinOutlivesCollection(t *testing.T) {
 
 // A full scan does not fill the block cache while a pin exists. The limit is lifted with the last
 // pin.
-func TestPinBoundsTheCache(t *testing.T) {
+func TestPinLimitsBlockCacheGrowth(t *testing.T) {
 	e, err := NewEngine(EngineOptions{NoBackground: true, CacheBytes: 120 << 20, MemtableBudget: 1 << 20})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()

@@ -12,18 +12,17 @@ import (
 type RangeOptions struct {
 	// Rev is the revision to read at; 0 is the newest.
 	Rev int64
-	// Limit ends the scan after that many keys were delivered; 0 is no limit.
+	// Limit is the maximum number of keys to return. 0 means no limit.
 	Limit int64
 	// KeysOnly leaves the values out.
 	KeysOnly bool
-	// Bounds, both inclusive, on the revisions of the keys delivered; 0 is no
-	// bound.
+	// Inclusive bounds on the revisions of the returned keys. 0 means no bound.
 	MinMod, MaxMod, MinCreate, MaxCreate int64
-	// Desc delivers in descending order of the keys.
+	// Desc returns the keys in descending order.
 	Desc bool
 }
 
-func (o *RangeOptions) admits(create, mod int64) bool {
+func (o *RangeOptions) matchesRevisions(create, mod int64) bool {
 	return mod >= o.MinMod && (o.MaxMod == 0 || mod <= o.MaxMod) &&
 		create >= o.MinCreate && (o.MaxCreate == 0 || create <= o.MaxCreate)
 }
@@ -41,7 +40,7 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		if !ok {
 			return false, corruptVersion(key, mod)
 		}
-		if v.tombstone || !o.admits(v.create, mod) {
+		if v.tombstone || !o.matchesRevisions(v.create, mod) {
 			return true, nil
 		}
 		if o.KeysOnly {

@@ -72,8 +72,8 @@ func TestEventsReturnsNextRevision(t *testing.T) {
 	require.Error(t, err)
 }
 
-// TestReadsObeyTheContext cancels every kind of scan.
-func TestReadsObeyTheContext(t *testing.T) {
+// TestReadsStopWhenContextEnds cancels every kind of scan.
+func TestReadsStopWhenContextEnds(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	fill(t, s, 4096)
 	apply(t, s, 5000, del(benchKey(0)))
@@ -94,8 +94,8 @@ func TestReadsObeyTheContext(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-// TestHashesAddUp compares the hash of the whole with those of its parts.
-func TestHashesAddUp(t *testing.T) {
+// TestHashesOfPartsSumToHashOfWhole compares the hash of the whole with those of its parts.
+func TestHashesOfPartsSumToHashOfWhole(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	fillSmall(t, s, 0, 500)
 	sn := s.NewSnapshot()

@@ -22,11 +22,13 @@ import (
 // Either way the work is proportional to what it frees.
 
 const (
-	// reclaimInterval is how often the background looks for garbage. A store that took less than
-	// quietBytes of writes in that time is not left to Pebble's own compactions.
+	// reclaimInterval is how often the background goroutine looks for garbage. A store with less
+	// than quietBytes of writes in that time is compacted manually, because Pebble would not
+	// compact it.
 	reclaimInterval = 2 * time.Second
 	quietBytes      = 256 << 10
-	// minGarbageBytes is the least garbage that the background flushes a memtable for.
+	// minGarbageBytes is the minimum amount of garbage for which the background goroutine flushes a
+	// memtable.
 	minGarbageBytes = 64 << 10
 	// droppedTimeout is how long a busy store keeps the rows of a dropped span.
 	droppedTimeout = time.Minute
@@ -36,12 +38,12 @@ const (
 	// needs and the time for which it delays Close.
 	reclaimChunkBytes = 64 << 20
 	reclaimPoll       = 10 * time.Millisecond
-	// tableStatsTimeout bounds the wait for the statistics of tables, of which a busy store keeps
-	// making new ones.
+	// tableStatsTimeout limits the wait for table statistics. A busy store keeps creating tables,
+	// so the wait might otherwise never end.
 	tableStatsTimeout = 5 * time.Second
 )
 
-// effort says how much work reclaiming is worth.
+// effort holds the thresholds that decide whether reclaiming space is worth the work.
 type effort struct {
 	// Tables are compacted if they take at most cheapBytes, or if the garbage is at least
 	// tableShare of their size.
@@ -61,7 +63,7 @@ type garbage struct {
 	// rows and bytes count what collection deleted, and drops the dropped spans that were swept,
 	// since the last manual compaction. Pebble may have freed some of that since.
 	rows, bytes, drops atomic.Int64
-	// declined is what bytes was when a compaction was last found not to be worthwhile.
+	// declined is the value of bytes when a compaction was last rejected as not worthwhile.
 	declined atomic.Int64
 	// examined is set once the garbage from before the store was opened has been considered.
 	examined atomic.Bool
@@ -69,11 +71,11 @@ type garbage struct {
 	requested atomic.Bool
 	// sharing is set while the store shares blob files with others (sharing.go).
 	sharing atomic.Pointer[blobCharges]
-	// turn holds an element while the generation is being reclaimed.
+	// turn is a semaphore that is held while the generation is being reclaimed.
 	turn chan struct{}
 
-	// The rest belongs to the background goroutine. written is the generation's counter at its last
-	// visit.
+	// Only the background goroutine uses the remaining fields. written is the generation's write
+	// counter at its last visit.
 	written                               int64
 	droppedAt, failedAt, sharingCheckedAt time.Time
 }
@@ -176,7 +178,7 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 			return err
 		}
 	} else if m.Keys.TombstoneCount > 0 {
-		// They count towards the next attempt.
+		// Keep this garbage counted for the next attempt.
 		declined, rows, bytes = bytes, 0, 0
 	}
 	if sharing == nil {
@@ -330,7 +332,7 @@ func (k *background) reclaimLoop() {
 	}
 }
 
-// reclaimIfDue is one visit of the background goroutine. It is cheap if there is nothing to do.
+// reclaimIfDue reclaims a store's space if that is due. It is cheap if there is nothing to do.
 func (s *Store) reclaimIfDue(ctx context.Context, now time.Time) {
 	g, err := s.acquire()
 	if err != nil {

@@ -62,7 +62,8 @@ func finishCollecting(t *testing.T, s *Store) {
 	}
 }
 
-// visit lets the background look at a store twice: the first visit sees the recent writes.
+// visit runs the background check of a store twice, because the first check still sees the recent
+// writes.
 func visit(t *testing.T, s *Store) {
 	s.reclaimIfDue(t.Context(), time.Now())
 	s.reclaimIfDue(t.Context(), time.Now())
@@ -178,7 +179,7 @@ func TestSplitCountsEachRowOnce(t *testing.T) {
 	}
 }
 
-// TestSplitRegroupsLargeValues: otherwise each split doubles the number of blob files.
+// A split must regroup large values. Otherwise each split would double the number of blob files.
 func TestSplitRegroupsLargeValues(t *testing.T) {
 	t.Run("right after the split", func(t *testing.T) { testSplitRegroups(t, false) })
 	t.Run("after an ordinary compaction", func(t *testing.T) { testSplitRegroups(t, true) })
@@ -213,7 +214,7 @@ func testSplitRegroups(t *testing.T, compactFirst bool) {
 	}
 }
 
-// TestMergeCountsEachRowOnce: the copy that the left store stages belongs to the right store.
+// During a merge, the rows that the left store stages count toward the right store only.
 func TestMergeCountsEachRowOnce(t *testing.T) {
 	for name, d := range map[string]dataset{"few rows": {200, 10_000}, "more rows than are measured": {3000, 1000}} {
 		t.Run(name, func(t *testing.T) {
@@ -236,7 +237,7 @@ func TestMergeCountsEachRowOnce(t *testing.T) {
 	}
 }
 
-// TestSizesWithinDoesNotRescanLargeSpans: a member asks for the sizes of all stores every second.
+// SizesWithin must be cheap, because a member requests the sizes of all stores every second.
 func TestSizesWithinDoesNotRescanLargeSpans(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "store")
 	d := dataset{3000, 1000}
@@ -280,8 +281,9 @@ func (h *statHook) Stat(name string) (vfs.FileInfo, error) {
 	return h.FS.Stat(name)
 }
 
-// TestBlobFileDeletedDuringTheCheckIsNoDamage: Pebble compacts from the moment that it is open.
-func TestBlobFileDeletedDuringTheCheckIsNoDamage(t *testing.T) {
+// Pebble starts compacting as soon as it is open, so a blob file may be deleted while the store
+// checks its files.
+func TestBlobFileDeletedDuringCheckIsNotCorruption(t *testing.T) {
 	mem, d := vfs.NewMem(), datasets["large values"]
 	s := openStore(t, newTestEngineOn(t, mem), "db")
 	d.write(t, s)
@@ -298,7 +300,7 @@ func TestFutileRewritePausesRewrites(t *testing.T) {
 	require.Equal(t, 1.0, s.separation(0).TargetGarbageRatio)
 }
 
-func TestSurveyCountsWhatClientsWrote(t *testing.T) {
+func TestSurveyReportsUncompressedSizes(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("hello", "old", 1))
 	apply(t, s, 3, &Effect{Key: key("hello"), Value: []byte("world"), Create: 2, Version: 2, Lease: 7})
@@ -311,8 +313,7 @@ func TestSurveyCountsWhatClientsWrote(t *testing.T) {
 	require.EqualValues(t, len("helloold"), old)
 }
 
-// TestCancelReclaimWhileWaitingForCompactionSlot: Pebble panics when it starts a manual compaction
-// that was canceled while it waited for a slot.
+// Pebble panics if it starts a manual compaction that was canceled while it waited for a slot.
 func TestCancelReclaimWhileWaitingForCompactionSlot(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		t.Run(fmt.Sprint("the store closes: ", closes), func(t *testing.T) {

@@ -56,7 +56,7 @@ func (w *twin) clone() *twin {
 	return &c
 }
 
-// effect makes the effect of a put or deletion at the next revision.
+// effect returns the effect of a put or deletion at the next revision.
 func (w *twin) effect(rev, sub int64, k []byte, value string, lease int64, tombstone bool) *Effect {
 	old := w.get(string(k), 0)
 	ev := twinEvent{rev: rev, sub: sub, key: string(k), tombstone: tombstone}
@@ -87,7 +87,7 @@ func (w *twin) putAt(k string, rev int64) *twinEvent {
 	return nil
 }
 
-// undone reports whether the revision of a deletion puts the key again.
+// undone reports whether a deleted key is put again in the same revision.
 func (w *twin) undone(i int) bool {
 	ev := w.events[i]
 	if !ev.tombstone {
@@ -131,7 +131,7 @@ func (w *twin) list(span keyspace.Span, rev int64) (kvs []twinKV) {
 	return kvs
 }
 
-// drop forgets a span.
+// drop removes a span and its history.
 func (w *twin) drop(span keyspace.Span) {
 	if !span.Empty() {
 		w.drops++
@@ -145,7 +145,7 @@ func (w *twin) drop(span keyspace.Span) {
 	w.events = kept
 }
 
-// check compares a snapshot with the twin at the given revisions and spans.
+// check compares a snapshot with the model at the given revisions and spans.
 func (w *twin) check(t require.TestingT, sn *Snapshot, spans []keyspace.Span, revs []int64) {
 	ctx := context.Background()
 	require.Equal(t, w.applied, sn.AppliedIndex(), "applied index")

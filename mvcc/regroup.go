@@ -6,9 +6,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// markScattered makes the next manual compaction include those tables of the bottom level whose
-// values lie in too many blob files. Pebble rewrites such a table only if a higher level overlaps
-// it, so each one gets a tombstone for a row that cannot exist.
+// markScattered makes the next manual compaction include the bottom-level tables whose values are
+// spread over too many blob files. Pebble rewrites such a table only if a higher level overlaps it,
+// so each one gets a tombstone for a row that cannot exist.
 func (g *generation) markScattered(tables []pebble.SSTableInfo) error {
 	for _, t := range tables {
 		if len(t.GetBlobReferenceFiles()) <= regroupedValueFiles {

@@ -103,5 +103,5 @@ func (sn *Snapshot) deletion(key []byte, rev, sub int64) (found []version, err e
 	return found, err
 }
 
-// errFound ends a scan.
+// errFound stops a scan early.
 var errFound = errors.New("found")

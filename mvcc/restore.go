@@ -65,7 +65,7 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 	return nil
 }
 
-// nextGeneration returns the name that follows that of a generation.
+// nextGeneration returns the name of the generation after the given one.
 func nextGeneration(name string) (string, error) {
 	n, err := strconv.ParseUint(strings.TrimPrefix(name, generationPrefix), 10, 63)
 	if err != nil {
@@ -74,8 +74,8 @@ func nextGeneration(name string) (string, error) {
 	return generationPrefix + strconv.FormatUint(n+1, 10), nil
 }
 
-// discard removes a generation that is not in use. What cannot be removed now is
-// removed at the next start.
+// discard removes a generation that is not in use. Files that cannot be removed now are removed at
+// the next start.
 func (s *Store) discard(name string) {
 	fs := s.engine.fs
 	for _, n := range []string{name, name + ingestSuffix} {
@@ -85,7 +85,7 @@ func (s *Store) discard(name string) {
 	}
 }
 
-// buildGeneration makes a durable generation out of a stream.
+// buildGeneration builds a durable generation from a replica stream.
 func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) (_ *generation, err error) {
 	// Remove the leftovers of an earlier attempt.
 	fs := s.engine.fs
@@ -144,7 +144,7 @@ func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) 
 	return g, g.load()
 }
 
-// tableBuilder turns rows, which come in order, into tables.
+// tableBuilder writes sorted rows to tables.
 type tableBuilder struct {
 	fs    vfs.FS
 	dir   string

@@ -76,7 +76,7 @@ func (l *valueLoader) finish() error {
 // close drops the current batch.
 func (l *valueLoader) close() {
 	if l.batch != nil {
-		_ = l.batch.Close() // It only releases memory.
+		_ = l.batch.Close() // Close only releases memory, so its error can be ignored.
 		l.batch = nil
 	}
 }

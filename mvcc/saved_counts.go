@@ -50,19 +50,19 @@ const (
 // savedCounts is the decoded counts record.
 type savedCounts struct {
 	// rev is the revision of the counts. The record is valid until garbage collection passes the
-	// revision holds.
+	// revision in the field holds.
 	rev, holds int64
 	drops      uint64
 	buckets    []bucket
 }
 
-// keptState summarizes the stored counts record, to decide when to rewrite it.
-type keptState struct {
+// savedCountsInfo summarizes the stored counts record, to decide when to rewrite it.
+type savedCountsInfo struct {
 	rev, holds int64
 	drops      uint64
 	buckets    int
-	// fine is false if the record has uncounted or oversized buckets.
-	fine bool
+	// refined is false if the record has uncounted or oversized buckets.
+	refined bool
 	// changed is the value of generation.changed when the record was written.
 	changed uint64
 }
@@ -122,8 +122,8 @@ func decodeCounts(b []byte) (k *savedCounts, ok bool) {
 }
 
 // state returns the record's in-memory summary.
-func (k *savedCounts) state() *keptState {
-	return &keptState{rev: k.rev, holds: k.holds, drops: k.drops, buckets: len(k.buckets), fine: fine(k.buckets)}
+func (k *savedCounts) state() *savedCountsInfo {
+	return &savedCountsInfo{rev: k.rev, holds: k.holds, drops: k.drops, buckets: len(k.buckets), refined: refined(k.buckets)}
 }
 
 // copy returns the buckets as of revision rev, merging neighbors if there are more than
@@ -163,10 +163,10 @@ func (c *counters) copy(rev int64, drops uint64) (made []bucket, ok bool) {
 	return joined, ok
 }
 
-// fine reports whether all buckets are counted and none is oversized. A bulk load leaves oversized
-// buckets until they are split. They are expensive, because counting part of a bucket scans all of
-// it.
-func fine(buckets []bucket) bool {
+// refined reports whether all buckets are counted and none is oversized. A bulk load leaves
+// oversized buckets until they are split. They are expensive, because counting part of a bucket
+// scans all of it.
+func refined(buckets []bucket) bool {
 	var all int64
 	for i := range buckets {
 		all += buckets[i].n
@@ -193,7 +193,7 @@ func (c *counters) resume(buckets []bucket, rev int64, drops uint64) bool {
 	return true
 }
 
-// clip returns buckets over the whole key space, of which those outside of span are empty.
+// clip returns buckets that cover the whole key space, with empty buckets outside span.
 func clip(buckets []bucket, span keyspace.Span) []bucket {
 	made := []bucket{{start: keyspace.Min(), known: true}}
 	for i := range buckets {
@@ -328,7 +328,7 @@ func (g *generation) countsDue() bool {
 	if g.changed.Load()-k.changed >= uint64(max(saveAfterChanges, saveChangesPerBucket*k.buckets)) {
 		return true
 	}
-	outdated := k.drops != m.drops || !k.fine || (m.compact > k.holds && max(m.last, g.touched.Load()) >= m.compact)
+	outdated := k.drops != m.drops || !k.refined || (m.compact > k.holds && max(m.last, g.touched.Load()) >= m.compact)
 	return outdated && !g.counters.needWork()
 }
 
@@ -343,7 +343,7 @@ func (g *generation) saveCounts() error {
 	defer g.collecting.Unlock()
 	changed, m, before := g.changed.Load(), g.published.Load(), g.kept.Load()
 	touched := g.touched.Load()
-	if m.last == 0 || g.staged.Load() != nil || (before.fine && before.rev == m.last && before.drops == m.drops && before.holds >= max(touched, m.last)) {
+	if m.last == 0 || g.staged.Load() != nil || (before.refined && before.rev == m.last && before.drops == m.drops && before.holds >= max(touched, m.last)) {
 		return nil
 	}
 	k := savedCounts{rev: m.last, holds: max(m.last, touched), drops: m.drops}

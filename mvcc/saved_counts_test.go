@@ -127,7 +127,7 @@ func TestCountsAreSavedAgainAfterBucketSplit(t *testing.T) {
 				require.True(t, more)
 			}
 			require.NoError(t, s.rememberCounts(t.Context()))
-			require.False(t, s.current.Load().kept.Load().fine)
+			require.False(t, s.current.Load().kept.Load().refined)
 			if refine(t, s); !c.orderly {
 				for s.needsWork() {
 					s.engine.keeper.step(s)
@@ -141,7 +141,7 @@ func TestCountsAreSavedAgainAfterBucketSplit(t *testing.T) {
 			defer func() { require.NoError(t, e.Close()) }()
 			s = openStore(t, e, "s")
 			requireCountsLoaded(t, s, keys)
-			require.True(t, s.current.Load().kept.Load().fine)
+			require.True(t, s.current.Load().kept.Load().refined)
 		})
 	}
 }
@@ -236,7 +236,7 @@ func TestCountsAreNotSavedWithEveryBatch(t *testing.T) {
 	require.Positive(t, written)
 }
 
-func TestManyBucketsAreJoined(t *testing.T) {
+func TestSavedCountsMergeExcessBuckets(t *testing.T) {
 	c := newCounters(meta{})
 	c.mu.buckets = c.mu.buckets[:0]
 	const each = 100
@@ -248,7 +248,7 @@ func TestManyBucketsAreJoined(t *testing.T) {
 		c.mu.buckets = append(c.mu.buckets, b)
 	}
 	kept, ok := c.copy(0, 0)
-	require.True(t, fine(kept) && ok)
+	require.True(t, refined(kept) && ok)
 	require.LessOrEqual(t, len(kept), maxSavedBuckets)
 	var n int64
 	for _, b := range kept {

@@ -49,8 +49,8 @@ func (sn *Snapshot) proceed(ctx context.Context) error {
 	return sn.store.isOpen()
 }
 
-// prefixEnd returns the first key after all those that begin with p, whose
-// first byte is not 0xff.
+// prefixEnd returns the first key after all keys with the prefix p. The first byte of p must not be
+// 0xff.
 func prefixEnd(p []byte) []byte {
 	end := append([]byte(nil), p...)
 	for i := len(end) - 1; i >= 0; i-- {

@@ -14,9 +14,9 @@ import (
 // compactionSlots shares a fixed number of compaction slots among the databases of a member.
 // Pebble's own scheduler knows one database only and runs a goroutine with a ticker for each.
 //
-// A database that asks for a slot (TrySchedule) is marked as waiting, and the one granting
-// goroutine gives the next free slot to the waiting database with the most urgent compaction, once
-// that is due (see pace).
+// A database that requests a slot (TrySchedule) is marked as waiting. A single goroutine grants the
+// next free slot to the waiting database with the most urgent compaction, once that is due (see
+// compactionPacer).
 //
 // Locks: TrySchedule is called under pebble's locks, so mu is never held while
 // a database is called, except for GetAllowedWithoutPermission, which takes no
@@ -77,13 +77,13 @@ func newCompactionSlots(limit int) *compactionSlots {
 	return c
 }
 
-// close ends the granting goroutine. All databases have been closed before.
+// close stops the granting goroutine. All databases must already be closed.
 func (c *compactionSlots) close() {
 	close(c.quit)
 	<-c.done
 }
 
-// forDB returns the scheduler of one database that is to be opened.
+// forDB returns the scheduler for a database that is about to be opened.
 func (c *compactionSlots) forDB() *dbSlots {
 	d := &dbSlots{slots: c}
 	d.idle.L = &c.mu
@@ -132,8 +132,8 @@ func (c *compactionSlots) nextPoll() (next time.Duration) {
 	return next
 }
 
-// grantOne gives one free slot to the most urgent of the waiting databases and
-// tells whether it is worth trying again.
+// grantOne gives one free slot to the most urgent waiting database, and reports whether the caller
+// should call it again.
 func (c *compactionSlots) grantOne() bool {
 	var best *dbSlots
 	var urgency pebble.WaitingCompaction
@@ -196,8 +196,7 @@ func (c *compactionSlots) candidates() []*dbSlots {
 	return all
 }
 
-// dbSlots is the view that one database has of the slots. Its fields are
-// guarded by slots.mu.
+// dbSlots is one database's handle on the shared slots. Its fields are guarded by slots.mu.
 type dbSlots struct {
 	slots   *compactionSlots
 	db      pebble.DBForCompaction
@@ -213,11 +212,12 @@ type dbSlots struct {
 	busy bool
 	// hurried counts the callers that wait for compactions, which are then not paced.
 	hurried int
-	pace    pace
-	// valueBytes is the size of the values in the database's blob files, as of noteValueBytes.
-	// Pebble needs it under a lock that rules out asking for the metrics. It is not guarded.
+	pacer   compactionPacer
+	// valueBytes caches the size of the values in the database's blob files; see noteValueBytes.
+	// Pebble needs it while holding a lock under which its metrics cannot be read. It is not
+	// guarded by slots.mu.
 	valueBytes atomic.Int64
-	// calls counts the calls into the database that are under way.
+	// calls counts the calls into the database that are in progress.
 	calls  int
 	idle   sync.Cond
 	closed bool
@@ -234,24 +234,24 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 	defer d.slots.mu.Unlock()
 	d.db = db
 	if m, ok := db.(interface{ Metrics() *pebble.Metrics }); ok && !d.slots.neverDelay {
-		d.pace.metrics = m.Metrics
+		d.pacer.metrics = m.Metrics
 	}
-	d.pace.flushed.Store(monotime.Now())
-	d.pace.rest()
+	d.pacer.flushed.Store(monotime.Now())
+	d.pacer.reset()
 	d.slots.mu.dbs = append(d.slots.mu.dbs, d)
 }
 
 // flushed notes that a memtable was flushed. It is called under pebble's locks.
 func (d *dbSlots) flushed() {
-	d.pace.flushed.Store(monotime.Now())
+	d.pacer.flushed.Store(monotime.Now())
 	if !d.reconsider() {
-		d.pace.rest()
+		d.pacer.reset()
 	}
 }
 
 // read records the cost of a read, in iterator steps.
 func (d *dbSlots) read(steps int) {
-	if d.pace.read(steps) {
+	if d.pacer.read(steps) {
 		d.reconsider()
 	}
 }
@@ -269,7 +269,7 @@ func (d *dbSlots) reconsider() bool {
 	return d.waiting
 }
 
-// hurry suspends the pacing of the database's compactions until the result is called.
+// hurry suspends the pacing of the database's compactions until the returned function is called.
 func (d *dbSlots) hurry() (done func()) {
 	add := func(n int) {
 		d.slots.mu.Lock()
@@ -281,18 +281,19 @@ func (d *dbSlots) hurry() (done func()) {
 	return func() { add(-1) }
 }
 
-// noteValueBytes counts the values that belong to other stores too. A split halves a store's own
-// values but not the number of its files, so a limit based on those would force a copy.
+// noteValueBytes updates valueBytes, including the values that are shared with other stores. A
+// split halves a store's own values but not its number of files, so a file limit based on its own
+// values would force a copy.
 func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
 
 // due reports whether the database has a waiting compaction that pacing allows to start now.
 func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
-	if d.pace.metrics == nil || w.Optional {
+	if d.pacer.metrics == nil || w.Optional {
 		return waiting
 	}
 	var m *pebble.Metrics
 	if waiting {
-		m = d.pace.metrics()
+		m = d.pacer.metrics()
 		d.noteValueBytes(m)
 	}
 	d.slots.mu.Lock()
@@ -304,11 +305,11 @@ func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 		return true
 	}
 	if !waiting {
-		d.pace.rest()
+		d.pacer.reset()
 		return false
 	}
 	now := time.Now()
-	due, left := d.pace.due(now, m)
+	due, left := d.pacer.due(now, m)
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
 	d.busy = due
@@ -318,8 +319,8 @@ func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	return due
 }
 
-// Unregister implements pebble.CompactionScheduler: after it the database is
-// not called any more.
+// Unregister implements pebble.CompactionScheduler. After it returns, the scheduler no longer calls
+// the database.
 func (d *dbSlots) Unregister() {
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
@@ -334,7 +335,7 @@ func (d *dbSlots) Unregister() {
 
 // TrySchedule implements pebble.CompactionScheduler.
 func (d *dbSlots) TrySchedule() (bool, pebble.CompactionGrantHandle) {
-	if d.pace.metrics == nil && d.acquire() {
+	if d.pacer.metrics == nil && d.acquire() {
 		return true, d
 	}
 	d.setWaiting()
@@ -354,7 +355,7 @@ func (d *dbSlots) MeasureCPU(pebble.CompactionGoroutineKind) {}
 // CumulativeStats implements pebble.CompactionGrantHandle.
 func (d *dbSlots) CumulativeStats(pebble.CompactionGrantHandleStats) {}
 
-// Done implements pebble.CompactionGrantHandle: a compaction ended.
+// Done implements pebble.CompactionGrantHandle. It releases the slot of a finished compaction.
 func (d *dbSlots) Done() {
 	d.slots.mu.Lock()
 	d.running--

@@ -132,8 +132,8 @@ func (w *keyWriter) WriteDebug(dst io.Writer, rows int) {
 	fmt.Fprintln(dst)
 }
 
-// keySeeker finds rows in a block. It lies in memory that the garbage collector
-// does not scan and so may point only into the block itself.
+// keySeeker finds rows in a block. It is stored in memory that Go's garbage collector does not
+// scan, so it may point only into the block itself.
 type keySeeker struct {
 	keys      colblk.PrefixBytes
 	changed   colblk.Bitmap
@@ -142,7 +142,7 @@ type keySeeker struct {
 
 var _ colblk.KeySeeker = (*keySeeker)(nil)
 
-// The seeker must fit into the room that pebble has for it.
+// The seeker must fit into the space that Pebble reserves for it.
 const _ uint = colblk.KeySeekerMetadataSize - uint(unsafe.Sizeof(keySeeker{}))
 
 // splitSeekKey splits a seek key into the key without its terminator, as it is stored, and the
@@ -180,7 +180,7 @@ func (s *keySeeker) SeekGE(row []byte, _ int, _ int8) (int, bool) {
 		return i, equal
 	}
 	rev := binary.BigEndian.Uint64(suffix)
-	// Most often the newest version is wanted, and it stands first.
+	// Most seeks want the newest version, which comes first.
 	if first := s.revisions.At(i); first != 0 && first <= rev {
 		return i, true
 	}
@@ -196,7 +196,7 @@ func (s *keySeeker) SeekGE(row []byte, _ int, _ int8) (int, bool) {
 	return lo, true
 }
 
-// MaterializeUserKey builds the row key of row i in the buffer of it.
+// MaterializeUserKey builds the row key of row i in the iterator's buffer.
 func (s *keySeeker) MaterializeUserKey(it *colblk.PrefixBytesIter, prev, i int) []byte {
 	row := s.materializePrefix(it, prev, i)
 	return appendSuffix(row, s.revisions.At(i))
@@ -208,8 +208,8 @@ func (s *keySeeker) MaterializeUserKeyWithSyntheticSuffix(it *colblk.PrefixBytes
 	return append(s.materializePrefix(it, prev, i), suffix...)
 }
 
-// materializePrefix leaves room for a suffix behind the prefix: the block's
-// header tells pebble how long its longest key is, so appending never moves it.
+// materializePrefix builds a row's prefix, with spare capacity for a suffix. Pebble sizes the
+// buffer for the longest key in the block, so appending never reallocates it.
 func (s *keySeeker) materializePrefix(it *colblk.PrefixBytesIter, prev, i int) []byte {
 	if prev >= 0 && prev+1 == i {
 		s.keys.SetNext(it)

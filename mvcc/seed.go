@@ -37,9 +37,9 @@ func (s *Store) Checkpoint(dir string) error {
 // this replica creates its seed late. A late seed may also have a larger compaction revision than
 // other replicas' seeds, because the parent may have been compacted since.
 //
-// It does nothing where dir exists, because a seed appears there only when it is
-// complete and durable; a crash in the middle leaves nothing under that name. The
-// next Open of dir finds the store open, as after OpenAhead.
+// Seed does nothing if dir exists. A seed appears under that name only when it is complete and
+// durable, even after a crash. The next Open of dir returns the store that is already open, as
+// after OpenAhead.
 func (e *Engine) Seed(dir string, parent *Store, keep keyspace.Span, last int64, local map[string][]byte) error {
 	if !keyspace.All().ContainsSpan(keep) || keep.Empty() {
 		return fmt.Errorf("mvcc: seed of %s", keep)
@@ -115,8 +115,8 @@ func (s *Store) checkpoint(dir string, spans []pebble.CheckpointSpan, finish fun
 	return syncDir(fs, fs.PathDir(dir))
 }
 
-// trimmed opens the copy of a store, reduces it to a seed, and leaves it open: to open it a second
-// time would take as long as everything else.
+// trimmed opens the copy of a store and reduces it to a seed. It leaves the store open, because
+// reopening it would take as long as all the other work.
 func (e *Engine) trimmed(dir string, keep keyspace.Span, last int64, local map[string][]byte, counts []bucket) (*Store, error) {
 	s := e.newStore(dir)
 	s.seed.Store(true)

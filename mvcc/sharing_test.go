@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// reportedDisk is the real file system, which has hard links, with a made-up amount of free space.
+// reportedDisk is the real file system, which supports hard links, but reports a fake amount of
+// free space.
 type reportedDisk struct {
 	vfs.FS
 	free atomic.Uint64
@@ -23,7 +24,7 @@ func (d *reportedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: d.free.Load()}, nil
 }
 
-// splitStore is a store of large values that was split in half, or further.
+// splitStore is a store of large values that was split one or more times.
 type splitStore struct {
 	dataset
 	disk  *reportedDisk
@@ -45,7 +46,7 @@ func newSplitStore(t *testing.T) *splitStore {
 	return s
 }
 
-// splitFirst splits the first part at the key with that number.
+// splitFirst splits the first part at the key with the given index.
 func (s *splitStore) splitFirst(t *testing.T, at int) {
 	parent, right := s.parts[0], keyspace.Span{Start: key(s.key(at)), End: s.spans[0].End}
 	dir := parent.dir + s.key(at)
@@ -115,7 +116,8 @@ func TestSplitCopiesNoLargeValues(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
-// A part has as many files as the whole store had, so it must be allowed as many.
+// After a split, each part has as many blob files as the whole store had, so its limit must not
+// shrink.
 func TestSplitKeepsTheLimitOnBlobFiles(t *testing.T) {
 	s := newSplitStore(t)
 	s.splitFirst(t, s.keys/4)
@@ -166,7 +168,7 @@ func TestBlobFileSharingEndsAfterSplit(t *testing.T) {
 	}
 }
 
-func TestWastefulSharing(t *testing.T) {
+func TestDetectWastefulBlobFileSharing(t *testing.T) {
 	clean, dirty := blobCharges{shared: 1000, live: 950}, blobCharges{shared: 1000, live: 700}
 	require.False(t, blobCharges{shared: 10, live: 6}.wasteful(clean), "split more often than the others")
 	require.True(t, blobCharges{shared: 10, live: 6}.wasteful(dirty))

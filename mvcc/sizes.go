@@ -19,7 +19,7 @@ type Sizes struct {
 	KeysExact bool
 }
 
-// Sizes returns how large the store is; zero for a closed one. It takes some microseconds.
+// Sizes returns the store's sizes, or zeros if it is closed. It takes a few microseconds.
 func (s *Store) Sizes() Sizes {
 	g, err := s.acquire()
 	if err != nil {
@@ -45,7 +45,7 @@ func (g *generation) sizes(m *pebble.Metrics) Sizes {
 	return z
 }
 
-// referencedBytes is the disk space of the large values that a database's tables refer to.
+// referencedBytes returns the disk space of the large values that a database's tables refer to.
 func referencedBytes(m *pebble.Metrics) int64 {
 	var references uint64
 	for i := range m.Levels {
@@ -55,7 +55,7 @@ func referencedBytes(m *pebble.Metrics) int64 {
 	return int64(min(references, m.BlobFiles.LiveSize, m.BlobFiles.ReferencedValueSize))
 }
 
-// tablesSize is the size of a database's tables, without blob files.
+// tablesSize returns the size of a database's tables, without blob files.
 func tablesSize(m *pebble.Metrics) (size int64) {
 	for i := range m.Levels {
 		size += m.Levels[i].TablesSize
@@ -82,7 +82,7 @@ func (s *Store) SizesWithin(own keyspace.Span, splitting bool) Sizes {
 	if own = own.Intersect(keyspace.All()); !shares || own.Empty() {
 		return z
 	}
-	// A store that cannot be read reports that elsewhere, and keeps the larger figure here.
+	// On a read error, keep the larger estimate. The error is reported elsewhere.
 	if size, err := g.ownBytes(m, own, sharesIndex); err == nil {
 		z.LiveBytes = min(z.LiveBytes, size)
 		z.DiskBytes = z.LiveBytes
@@ -119,23 +119,26 @@ func (g *generation) ownBytes(m *pebble.Metrics, own keyspace.Span, sharesIndex 
 // maxMeasuredRows and maxMeasuredBytes bound what rowBytes reads.
 const maxMeasuredRows, maxMeasuredBytes = 16 << 10, 2 << 20
 
-// rowSet names the rows of [lower, upper) between two removals of rows. Such a set only grows.
+// rowSet identifies the rows in [lower, upper) during a period in which no rows are removed. Such a
+// set only grows.
 type rowSet struct {
 	lower, upper       string
 	collected, touched int64
 	drops              uint64
 }
 
-// rowBytes estimates the size of the rows in [lower, upper). Pebble's estimate goes by table
-// blocks, and one block can refer to all large values of a store. So few rows are measured one by
-// one. Sizes are polled every second, so the generation remembers if there were too many.
+// rowBytes estimates the size of the rows in [lower, upper). Pebble estimates by table block, and
+// one block can refer to all large values of a store. If there are few rows, rowBytes therefore
+// measures them individually. Sizes are polled every second, so the generation remembers if there
+// were too many.
 func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, error) {
 	rows := rowSet{string(lower), string(upper), g.collected.Load(), g.touched.Load(), g.published.Load().drops}
 	if known := g.tooManyRows.Load(); known == nil || *known != rows {
 		if size, all, err := g.measureRows(m, lower, upper); err != nil || all {
 			return size, err
 		}
-		// A collection in progress removes rows without changing the set's name.
+		// Do not cache the result during garbage collection, which removes rows without changing
+		// the rowSet.
 		if rows.collected == rows.touched {
 			g.tooManyRows.Store(&rows)
 		}
@@ -173,8 +176,8 @@ func (g *generation) measureRows(m *pebble.Metrics, lower, upper []byte) (size i
 	return min(small, tablesSize(m)+g.unflushed.Load()) + large, true, nil
 }
 
-// SpanBytes estimates the disk space of a span, without recent writes. It is for choosing where to
-// split.
+// SpanBytes estimates the disk space of a span, without recent writes. It is used to choose split
+// keys.
 func (s *Store) SpanBytes(span keyspace.Span) (int64, error) {
 	g, err := s.acquire()
 	if err != nil {

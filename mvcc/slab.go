@@ -2,7 +2,7 @@ package mvcc
 
 import "go.etcd.io/etcd/api/v3/mvccpb"
 
-// Bounds of what a slab allocates at a time.
+// Limits on the size of one slab allocation.
 const (
 	minSlabKeys  = 4
 	maxSlabKeys  = 256

@@ -14,12 +14,12 @@ import (
 // to the same batch. A snapshot is created per request and is not safe for concurrent use. It must
 // be closed, because it pins memory and files, and blocks Store.Close.
 //
-// The callbacks of its scans may call Get, GetAt, Head and the accessors, and
-// begin other scans. After the store was closed every method answers ErrClosed.
+// The callbacks of its scans may call Get, GetAt, Head and the accessors, and begin other scans.
+// After the store is closed, every method returns ErrClosed.
 type Snapshot struct {
 	store *Store
 	g     *generation
-	// it serves point reads only; scans run on clones of it.
+	// it is the iterator for point reads. Scans use clones of it.
 	it   *pebble.Iterator
 	meta meta
 	err  error
@@ -33,7 +33,7 @@ type Snapshot struct {
 	background bool
 }
 
-// pointOptions let point reads profit from every bloom filter.
+// pointOptions make point reads use the bloom filters of all levels.
 var pointOptions = pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, UseL6Filters: true}
 
 // NewSnapshot takes a snapshot of the store as of its last committed batch.
@@ -110,7 +110,7 @@ func (sn *Snapshot) readMeta() (m meta, err error) {
 	return m, nil
 }
 
-// Close ends the snapshot. Closing twice is allowed.
+// Close releases the snapshot. It may be called more than once.
 func (sn *Snapshot) Close() {
 	if sn.it != nil {
 		stats := sn.it.Stats()
@@ -140,8 +140,7 @@ func (sn *Snapshot) LastRevision() int64 { return sn.meta.last }
 // CompactRevision returns the lowest revision that the snapshot can be read at.
 func (sn *Snapshot) CompactRevision() int64 { return sn.meta.compact }
 
-// GetLocal returns a local record; nil where there is none. The caller owns the
-// bytes.
+// GetLocal returns a local record, or nil if it does not exist. The caller owns the bytes.
 func (sn *Snapshot) GetLocal(name []byte) ([]byte, error) {
 	if sn.err != nil {
 		return nil, sn.err
@@ -157,9 +156,8 @@ func (sn *Snapshot) GetLocal(name []byte) ([]byte, error) {
 	return append(make([]byte, 0, len(v)), v...), nil
 }
 
-// ScanLocal calls fn with the local records whose name begins with prefix, in
-// order, until fn returns an error, which it passes on. The bytes are valid
-// only during the call.
+// ScanLocal calls fn with the local records whose names begin with prefix, in order. An error from
+// fn ends the scan and is returned. The bytes are valid only during the call.
 func (sn *Snapshot) ScanLocal(prefix []byte, fn func(name, value []byte) error) error {
 	first := append([]byte{localPrefix}, prefix...)
 	return sn.scanRows(appendPrefix(nil, first), appendPrefix(nil, prefixEnd(first)), func(it *pebble.Iterator) error {
@@ -192,9 +190,9 @@ func (sn *Snapshot) readable(rev int64) error {
 	return nil
 }
 
-// seek positions the point iterator at the version of key that was valid at
-// rev, 0 being the newest. It returns the row's value, which is valid until the
-// next read, and nil where the key had no version.
+// seek positions the point iterator at the version of key that was current at rev, or at the newest
+// version if rev is 0. It returns the row's value, which is valid until the next read, or nil if
+// the key had no version.
 func (sn *Snapshot) seek(key []byte, rev int64) (row []byte, mod int64, err error) {
 	if mod, err = sn.position(key, rev); mod == 0 || err != nil {
 		return nil, 0, err
@@ -205,7 +203,8 @@ func (sn *Snapshot) seek(key []byte, rev int64) (row []byte, mod int64, err erro
 	return row, mod, nil
 }
 
-// position is seek without reading the row. It returns the version's revision, or 0 for none.
+// position is like seek, but does not read the row. It returns the version's revision, or 0 if
+// there is none.
 func (sn *Snapshot) position(key []byte, rev int64) (mod int64, err error) {
 	if err := sn.readable(rev); err != nil {
 		return 0, err
@@ -228,8 +227,8 @@ func (sn *Snapshot) position(key []byte, rev int64) (mod int64, err error) {
 	return mod, nil
 }
 
-// Get returns the version of key that was valid at rev, 0 being the newest; nil
-// where the key did not exist then. Key and value are the caller's.
+// Get returns the version of key that was current at rev, or the newest version if rev is 0. It
+// returns nil if the key did not exist then. The caller owns the key and the value.
 func (sn *Snapshot) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	row, mod, err := sn.lookUp(key, rev)
 	if row == nil || err != nil {
@@ -271,8 +270,7 @@ func (sn *Snapshot) GetAt(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 // Head is a key's newest version without its value.
 type Head struct {
 	Create, Mod, Version, Lease int64
-	// Exists is false for a key that was never written or is deleted; the rest
-	// is 0 then.
+	// Exists is false if the key was never written or is deleted. The other fields are then 0.
 	Exists bool
 }
 

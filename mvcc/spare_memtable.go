@@ -23,9 +23,9 @@ const (
 	allSparesEvery = 128
 )
 
-// flushedLately reports whether to check the store for a spare in this round. Checking thousands of
-// idle stores in every round would take a tenth of an idle member's CPU time.
-func (s *Store) flushedLately(round int) bool {
+// flushedRecently reports whether to check the store for a spare in this round. Checking thousands
+// of idle stores in every round would take a tenth of an idle member's CPU time.
+func (s *Store) flushedRecently(round int) bool {
 	if s.spareChecks.Load() > 0 {
 		s.spareChecks.Add(-1)
 		return true
@@ -40,7 +40,7 @@ func (s *Store) freeSpareMemtable(now time.Time) {
 		return
 	}
 	defer g.release()
-	if !s.engine.writeRate.active(now) || time.Duration(monotime.Of(now)-g.slots.pace.flushed.Load()) >= spareLifetime {
+	if !s.engine.writeRate.active(now) || time.Duration(monotime.Of(now)-g.slots.pacer.flushed.Load()) >= spareLifetime {
 		pebblemem.FreeSpareMemtable(g.db)
 	}
 }

@@ -52,7 +52,7 @@ func (s *Store) MiddleKey(ctx context.Context, span keyspace.Span) ([]byte, erro
 	return keys[min(i, len(keys)-1)], nil
 }
 
-// middleOfRows is MiddleKey for a span with few rows; all is false where there are too many.
+// middleOfRows is MiddleKey for a span with few rows. all is false if there are too many.
 func (s *Store) middleOfRows(ctx context.Context, span keyspace.Span) (middle []byte, all bool, err error) {
 	type sized struct {
 		key []byte
@@ -126,7 +126,7 @@ func (s *Store) boundaries(ctx context.Context, span keyspace.Span) ([][]byte, e
 	return keys, err
 }
 
-// starts returns where buckets begin strictly inside a span.
+// starts returns the start keys of the buckets that begin strictly inside a span.
 func (c *counters) starts(span keyspace.Span) [][]byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()

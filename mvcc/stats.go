@@ -135,7 +135,7 @@ func (s *Store) flushEnded(i *pebble.FlushInfo) {
 	}
 }
 
-// compactionEnded does the same for a compaction.
+// compactionEnded is like flushEnded, for a compaction.
 func (s *Store) compactionEnded(i pebble.CompactionInfo) {
 	size := tablesBytes(i.Output.Tables)
 	s.engine.stats.compactionTime.Add(int64(i.TotalDuration))

@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 )
 
-// Store is the multi-version state of one key range on disk. One goroutine
-// writes (NewBatch, Commit, ReadSnapshot); everything else may be called from
-// any goroutine at any time, also during and after Close.
+// Store is the multi-version state of one key range on disk. Only one goroutine may write
+// (NewBatch, Commit, ReadSnapshot). All other methods may be called from any goroutine, even during
+// and after Close.
 type Store struct {
 	engine *Engine
 	dir    string
@@ -25,10 +25,10 @@ type Store struct {
 	current atomic.Pointer[generation]
 	// spareChecks is how many more rounds of the background loop look for a spare memtable.
 	spareChecks atomic.Int32
-	// failed is set once; failing is closed with it.
+	// failed holds the store's first permanent error. failing is closed when it is set.
 	failed  atomic.Pointer[error]
 	failing chan struct{}
-	// damage is set once, when something could not be read.
+	// damage holds the first corruption error.
 	damage atomic.Pointer[error]
 	// closing is closed when Close begins.
 	closing   chan struct{}
@@ -36,7 +36,8 @@ type Store struct {
 	closeErr  error
 	// replacing is held while the current generation is replaced or closed.
 	replacing sync.Mutex
-	// replaced waits for the generations that ReadSnapshot took out of use.
+	// replaced tracks the generations that ReadSnapshot has replaced and that are still being
+	// closed.
 	replaced         sync.WaitGroup
 	marker           *atomicfs.Marker
 	pins             pinSet
@@ -45,8 +46,8 @@ type Store struct {
 }
 
 const (
-	// generationMarker names the file that tells which generation is in use.
-	// Where there is none it is firstGeneration.
+	// generationMarker is the name of the marker file that identifies the current generation.
+	// Without that file, the current generation is firstGeneration.
 	generationMarker = "generation"
 	generationPrefix = "data-"
 	firstGeneration  = generationPrefix + "0"
@@ -136,9 +137,8 @@ func (s *Store) removeOtherGenerations(name string) error {
 	return nil
 }
 
-// Close flushes the store and closes it, once the snapshots that are open have
-// been closed; scans that are under way end early with ErrClosed. A store that
-// has failed is closed without being flushed.
+// Close waits until all open snapshots are closed, and then flushes and closes the store. Running
+// scans end early with ErrClosed. A failed store is closed without a flush.
 func (s *Store) Close() error {
 	s.closeOnce.Do(func() {
 		close(s.closing)
@@ -200,16 +200,15 @@ func (s *Store) state() meta {
 	return meta{}
 }
 
-// AppliedIndex returns the index of the last raft entry whose batch was
-// committed; 0 for a new store, and for a closed one.
+// AppliedIndex returns the index of the last Raft entry whose batch was committed. It is 0 for a
+// new or closed store.
 func (s *Store) AppliedIndex() uint64 { return s.state().applied }
 
-// LastRevision returns the largest revision applied; 0 for a new store, and for
-// a closed one.
+// LastRevision returns the highest applied revision. It is 0 for a new or closed store.
 func (s *Store) LastRevision() int64 { return s.state().last }
 
-// CompactRevision returns the lowest revision that reads may ask for; 0 where
-// there was no compaction, and for a closed store.
+// CompactRevision returns the lowest readable revision. It is 0 if the store was never compacted or
+// is closed.
 func (s *Store) CompactRevision() int64 { return s.state().compact }
 
 // CollectedRevision returns the revision up to which this replica has finished garbage collection.
@@ -221,8 +220,8 @@ func (s *Store) CollectedRevision() int64 {
 	return 0
 }
 
-// GetLocal returns a local record as of the last committed batch; nil where
-// there is none. The caller owns the bytes.
+// GetLocal returns a local record as of the last committed batch, or nil if it does not exist. The
+// caller owns the bytes.
 func (s *Store) GetLocal(name []byte) ([]byte, error) {
 	g, err := s.acquire()
 	if err != nil {
@@ -233,18 +232,18 @@ func (s *Store) GetLocal(name []byte) ([]byte, error) {
 	return v, diskError("read local record", err)
 }
 
-// ScanLocal calls fn with the local records whose name begins with prefix, in
-// order of their names, as of the last committed batch, until fn returns an
-// error, which it passes on. The bytes are valid only during the call.
+// ScanLocal calls fn with the local records whose names begin with prefix, in order, as of the last
+// committed batch. An error from fn ends the scan and is returned. The bytes are valid only during
+// the call.
 func (s *Store) ScanLocal(prefix []byte, fn func(name, value []byte) error) error {
 	sn := s.NewSnapshot()
 	defer sn.Close()
 	return sn.ScanLocal(prefix, fn)
 }
 
-// Flush makes every committed batch durable: once it has returned, a reopened
-// store has at least the applied index of before the call. It costs nothing
-// where nothing was written since the last one.
+// Flush makes every committed batch durable. After it returns, a reopened store has at least the
+// applied index that it had before the call. Flush is free if nothing was written since the last
+// flush.
 func (s *Store) Flush() error {
 	g, err := s.acquire()
 	if err != nil {

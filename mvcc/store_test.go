@@ -11,8 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// newTestEngine returns an engine on a file system in memory, without
-// background work.
+// newTestEngine returns an engine on an in-memory file system, without background work.
 func newTestEngine(t testing.TB) *Engine {
 	return newTestEngineOn(t, vfs.NewMem())
 }
@@ -128,8 +127,8 @@ func TestSnapshotDoesNotSeeLaterBatches(t *testing.T) {
 	require.EqualValues(t, 9, s.AppliedIndex())
 }
 
-// TestSnapshotDuringCommit takes snapshots while apply commits, and checks that
-// data, local records and the store's record are of one batch.
+// TestSnapshotDuringCommit takes snapshots during commits, and checks that the data, the local
+// records and the progress record belong to the same batch.
 func TestSnapshotDuringCommit(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	stop := make(chan struct{})

@@ -37,8 +37,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// WriteSnapshot writes the whole state of a snapshot of this store, local
-// records and the store's own record included, until stop is closed.
+// WriteSnapshot writes a replica stream with the snapshot's whole state, including the local
+// records and the progress record. It ends early if stop is closed.
 func (s *Store) WriteSnapshot(sn *Snapshot, w io.Writer, stop <-chan struct{}) error {
 	if sn.err != nil {
 		return sn.err
@@ -140,13 +140,13 @@ type frameReader struct {
 	buf  bytes.Buffer
 	rows uint64
 	last []byte
-	// meta is the store's record, which every stream of a store that was ever
-	// written to has.
+	// meta is the store's progress record. Only the stream of a store that was never written lacks
+	// it.
 	meta    meta
 	hasMeta bool
 }
 
-// header checks the beginning of the stream.
+// header reads and validates the stream's header.
 func (f *frameReader) header() error {
 	got := make([]byte, len(streamHeader))
 	if _, err := io.ReadFull(f.r, got); err != nil {
@@ -161,8 +161,7 @@ func (f *frameReader) header() error {
 	return nil
 }
 
-// frame reads one frame and calls fn on its rows. done tells that it was the
-// last one.
+// frame reads one frame and calls fn with its rows. done is true for the last frame.
 func (f *frameReader) frame(fn func(key, value []byte) error) (done bool, err error) {
 	var head [8]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {

@@ -173,7 +173,7 @@ func (sn *Snapshot) cutAt(span keyspace.Span, size uint64) (at []byte, err error
 	return low, nil
 }
 
-// between returns a key about half way between two others; nil if they are next to each other.
+// between returns a key about halfway between two keys, or nil if they are adjacent.
 func between(a, b []byte) []byte {
 	same := 0
 	for same < len(a) && same < len(b) && a[same] == b[same] {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// survey adds up what a survey finds by the first letter of the keys.
+// survey returns the totals of a survey, grouped by the first letter of the keys.
 func survey(t testing.TB, s *Store, rows int) (live, old map[string]float64, exact bool) {
 	t.Helper()
 	live, old = map[string]float64{}, map[string]float64{}
@@ -27,7 +27,7 @@ func survey(t testing.TB, s *Store, rows int) (live, old map[string]float64, exa
 	return live, old, exact
 }
 
-func TestSurvey(t *testing.T) {
+func TestSurveyEstimatesKeysAndHistory(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	rev := int64(2)
 	write := func(n int, effect func(i int) *Effect) {

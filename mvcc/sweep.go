@@ -20,7 +20,7 @@ type sweep struct {
 // sweepList is a copy-on-write list of sweeps.
 type sweepList struct{ p atomic.Pointer[[]sweep] }
 
-// list returns the sweeps; appending to it copies.
+// list returns the sweeps. Appending to the result does not modify the list.
 func (l *sweepList) list() []sweep {
 	if p := l.p.Load(); p != nil {
 		return (*p)[:len(*p):len(*p)]
@@ -49,7 +49,7 @@ func appendSweeps(dst []byte, list []sweep) []byte {
 	return dst
 }
 
-// decodeSweeps parses a list of sweeps; none where b is empty.
+// decodeSweeps parses a list of sweeps. An empty b is an empty list.
 func decodeSweeps(b []byte) (list []sweep, ok bool) {
 	if len(b) == 0 {
 		return nil, true

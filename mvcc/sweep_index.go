@@ -39,8 +39,8 @@ type sweepPass struct {
 	unswept uint64
 	// at is the next row to read.
 	at []byte
-	// looked and deleted count the entries that were looked at, and those of them that were
-	// deleted, since the pass or its last renewal began.
+	// looked counts the entries that were examined since the pass or its last renewal began, and
+	// deleted counts those that were deleted.
 	looked, deleted int
 	renewal         *renewal
 }
@@ -212,14 +212,15 @@ func (g *generation) endRenewal() error {
 	if r == nil {
 		return nil
 	}
-	// A table that was not finished is not used.
+	// Ignore the error, because an unfinished table is not used.
 	_ = r.tables.finish()
 	return diskError("remove directory", g.store.engine.fs.RemoveAll(r.tables.dir))
 }
 
 // endPass cancels the current pass, if any. The next pass starts from the beginning.
 func (g *generation) endPass() {
-	// What cannot be removed is removed before the next renewal, or when the store is opened.
+	// Files that cannot be removed now are removed before the next renewal, or when the store is
+	// opened.
 	_ = g.endRenewal()
 	g.sweepPass = sweepPass{}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// indexOf returns the events of a store as its revision index has them.
+// indexOf returns the events in a store's revision index.
 func indexOf(t *testing.T, s *Store) (events []string) {
 	sn := s.NewSnapshot()
 	defer sn.Close()

@@ -23,25 +23,25 @@ const (
 	maxSleep = 500 * time.Millisecond
 )
 
-// tempo computes how long background work sleeps after each step.
-type tempo struct {
+// throttle computes how long background work sleeps after each step.
+type throttle struct {
 	// pause is the next sleep, as a multiple of the step's duration.
 	pause float64
 	began time.Time
 }
 
 // begin resets the throttle when work arrives after an idle period.
-func (t *tempo) begin(now time.Time) { *t = tempo{pause: maxSleepFactor, began: now} }
+func (t *throttle) begin(now time.Time) { *t = throttle{pause: maxSleepFactor, began: now} }
 
 // rest returns how long to sleep after a step, rounded up to the timer resolution of 1 ms.
-func (t *tempo) rest(now time.Time, step time.Duration) time.Duration {
+func (t *throttle) rest(now time.Time, step time.Duration) time.Duration {
 	longer := 1 + float64(now.Sub(t.began))/float64(longWork)
 	pause := max(minSleepFactor, min(t.pause, maxSleepFactor/longer))
 	return min(time.Duration(pause*float64(step)).Truncate(time.Millisecond)+time.Millisecond, maxSleep)
 }
 
 // rested adjusts the next sleep, given how late the last one ended.
-func (t *tempo) rested(late time.Duration) {
+func (t *throttle) rested(late time.Duration) {
 	if late > timerTolerance {
 		t.pause = maxSleepFactor
 		return

@@ -10,7 +10,7 @@ import (
 func TestBackgroundThrottleAdaptsToLoad(t *testing.T) {
 	const step = 10 * time.Millisecond
 	now := time.Unix(1000, 0)
-	var w tempo
+	var w throttle
 	w.begin(now)
 	require.Equal(t, maxSleepFactor*step+time.Millisecond, w.rest(now, step), "before anything is known")
 

@@ -198,7 +198,7 @@ func TestMostlyGarbageBlobFilesAreRewritten(t *testing.T) {
 	}
 }
 
-func TestLargeStoresKeepMoreValueFiles(t *testing.T) {
+func TestLargeStoresAllowMoreBlobFiles(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "store")
 	require.Equal(t, minValueFiles, s.separation(10<<20).MaxBlobReferenceDepth)
 	require.Equal(t, 1024, s.separation(1<<30).MaxBlobReferenceDepth)

@@ -5,8 +5,8 @@ import (
 	"math"
 )
 
-// Effect is what one transaction did to one key: the complete new version of
-// it, or its deletion. Apply needs to read nothing to write it.
+// Effect is one transaction's change to one key: either the complete new version or a deletion. It
+// can be applied without reading the store.
 type Effect struct {
 	// Key is the encoded key (package keyspace).
 	Key []byte
@@ -41,7 +41,7 @@ type Effect struct {
 type Put struct {
 	// Sub is the put's sub-revision.
 	Sub int64
-	// The rest is as in Effect.
+	// The remaining fields are as in Effect.
 	Value                  []byte
 	Create, Version, Lease int64
 }

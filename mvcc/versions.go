@@ -11,7 +11,7 @@ import (
 type Version struct {
 	// Key is the encoded key. Key and Value are valid only during the call.
 	Key, Value []byte
-	// Revision and Sub are the place in the order of events.
+	// Revision and Sub give the version's position in the order of events.
 	Revision, Sub int64
 	// Create, Version and Lease are 0 for a tombstone.
 	Create, Version, Lease int64

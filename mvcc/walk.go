@@ -13,8 +13,8 @@ import (
 // bytes are valid only during the call.
 type visitVersion func(key []byte, mod int64, row []byte) (more bool, err error)
 
-// versions calls fn, for each key of span that had a version at rev, with that
-// version, tombstones included, until it returns false or an error.
+// versions calls fn with the version of each key in span that was current at rev, including
+// tombstones. It stops when fn returns false or an error.
 func (sn *Snapshot) versions(ctx context.Context, span keyspace.Span, rev int64, desc bool, fn visitVersion) error {
 	return sn.walk(ctx, span, rev, desc, false, fn)
 }
@@ -60,7 +60,7 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	return err
 }
 
-// walker goes over the keys of an iterator.
+// walker iterates over the keys of a Pebble iterator.
 type walker struct {
 	sn   *Snapshot
 	ctx  context.Context
@@ -146,8 +146,8 @@ func (w *walker) ascend(valid bool) error {
 	return nil
 }
 
-// older moves from a version of key that is too new to one that is not, or to
-// the next key.
+// older skips the versions of key that are too new. It stops at a visible version, or at the next
+// key.
 func (w *walker) older(key []byte) (valid bool, err error) {
 	w.buf = append(w.buf[:0], key...)
 	for range maxStepsBeforeSeek {

@@ -37,7 +37,7 @@ func longStore(t *testing.T) *Store {
 	return s
 }
 
-func TestReadingAhead(t *testing.T) {
+func TestLongScanReadsAhead(t *testing.T) {
 	s := longStore(t)
 	t.Run("returns what a scan with values returns", func(t *testing.T) {
 		for _, rev := range []int64{0, 2, 3} {
