@@ -13,7 +13,7 @@ import (
 )
 
 // Users and roles survive a restart, and deleted ones stay deleted.
-func TestAuthRecords(t *testing.T) {
+func TestUsersAndRolesSurviveRestart(t *testing.T) {
 	s := servingState(t, 1)
 	st := newMemStorage()
 	id, index := uint64(0), uint64(0)

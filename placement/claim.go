@@ -62,11 +62,12 @@ type claimant struct {
 	}
 }
 
-// runOwnership makes this member the owner of the group whenever its replica leads
-// it, and takes an ownership from its claim to Serving.
+// runOwnership makes this member the owner of the group whenever its replica is the leader, and
+// advances the ownership from its claim to Serving.
 //
-// Each step rereads the applied state and raft's leader, so the history does not matter: a claim
-// with an unknown outcome, a former leader's late claim, or a claim that lost to another.
+// Each step rereads the applied state and Raft's leader, so it does not depend on earlier steps.
+// That covers a claim with an unknown outcome, a former leader's late claim, and a claim that lost
+// to another.
 func (c *claimant) runOwnership() {
 	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
@@ -107,7 +108,7 @@ func (c *claimant) step() (time.Duration, error) {
 		case ph == sequencer.Claimed:
 			return 0, c.serve(v)
 		case ph == sequencer.Serving:
-			c.logServing(v) // its entry may have applied after the wait for it had ended
+			c.logServing(v) // its entry may have applied after serve stopped waiting
 			if own.ReadLeaseMillis >= c.leaseMillis(v) || !c.mayClaim() {
 				return 0, nil
 			}
@@ -117,8 +118,8 @@ func (c *claimant) step() (time.Duration, error) {
 		case ph != sequencer.Closed:
 			return 0, nil
 		}
-		// The epoch is closed, for example for a release that was never committed. This process
-		// may serve again only in a new epoch.
+		// The epoch is closed, for example because of a release that was never committed. This
+		// process may serve again only in a new epoch.
 	}
 	if c.leaving.stage() != sequencer.Staying || c.hold.Load() {
 		return 0, nil
@@ -128,8 +129,8 @@ func (c *claimant) step() (time.Duration, error) {
 	case leader == c.cfg.Replica:
 		return 0, c.claim(v)
 	case own.Released && own.Epoch != 0 && c.takeOver.Load() == own.Epoch:
-		// The releasing member asked this one to lead, and the release is applied here. A
-		// leadership transfer would have been ignored before that.
+		// The previous owner has asked this member to lead, and its release is now applied here.
+		// Raft would have ignored a leadership transfer before that.
 		if err := c.cfg.Raft.Campaign(); err != nil {
 			return 0, fmt.Errorf("campaign: %w", err)
 		}
@@ -150,9 +151,9 @@ func (c *claimant) leaseMillis(v *clusterstate.View) uint32 {
 }
 
 const (
-	// firstCampaign is the timeout of the first campaign, which raft ignores until it knows that
-	// all committed entries are applied. Later campaigns get longer, because one that is repeated
-	// before the votes arrive cancels itself.
+	// firstCampaign is the timeout of the first campaign, which Raft ignores until it knows that
+	// all committed entries are applied. Later campaigns get longer timeouts, because a campaign
+	// that is repeated before the votes arrive is canceled.
 	firstCampaign = 3 * time.Millisecond
 	maxCampaigns  = 7
 )

@@ -101,7 +101,7 @@ func (c *cluster) boot(id uint64) *Node {
 				return nil
 			},
 			Stamped: func() version.Level { return c.stamped(id) },
-			// Each member's clock has an origin of its own.
+			// Each member's clock has a different origin.
 			Clock:  func() time.Duration { return time.Since(c.start) + time.Duration(id)*1000*time.Hour },
 			Logger: log.With(zap.Uint64("member", id)),
 		})
@@ -161,7 +161,7 @@ func (c *cluster) sever(a, b uint64, cut bool) {
 	}
 }
 
-// isolate cuts a member off from log and network.
+// isolate disconnects a member from the log and the network.
 func (c *cluster) isolate(id uint64, cut bool) {
 	c.log.cut(id, cut)
 	for other := range c.disks {
@@ -253,7 +253,7 @@ func (f *fakeConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.
 	return nil, errors.New("no streams")
 }
 
-// bubble runs a test in fake time.
+// bubble runs a test in a synctest bubble, with a fake clock.
 func bubble(t *testing.T, members int, mode ReadMode, run func(t *testing.T, c *cluster, ctx context.Context)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, members, mode)

@@ -28,8 +28,8 @@ const (
 
 // Config configures a Node.
 type Config struct {
-	// Member, Replica (in the placement group) and Incarnation name this process.
-	// The incarnation is different in each run of the member.
+	// Member, Replica and Incarnation identify this process. Replica is its ID in the placement
+	// group. Incarnation differs in each run of the member.
 	Member, Replica, Incarnation uint64
 	// Raft is the local replica of the placement group.
 	Raft Raft
@@ -40,7 +40,7 @@ type Config struct {
 	// Send sends a frame to another member's HandleFrame. It must not block, and must copy the
 	// frame. Frames on the same connection arrive in order.
 	Send func(to uint64, frame []byte) error
-	// Conn gives a connection to another member's Placement service.
+	// Conn returns a connection to another member's Placement service.
 	Conn func(to uint64) (grpc.ClientConnInterface, error)
 	// Alive reports whether another member is connected. The scheduler is off without it.
 	Alive func(member uint64) bool
@@ -59,9 +59,9 @@ type Config struct {
 	Stamped func() version.Level
 	// LastWrite is when this member's previous run last wrote to its raft log; zero if unknown.
 	LastWrite time.Time
-	// ReadMode is how the sequencer proves its ownership.
+	// ReadMode selects how the sequencer verifies that it has not been replaced.
 	ReadMode ReadMode
-	// Election is raft's election timeout: 1 s if zero. It paces retries.
+	// Election is Raft's election timeout, which also sets the retry intervals. Zero means 1 s.
 	Election time.Duration
 	// Clock measures read leases. It defaults to sequencer.BootClock.
 	Clock  func() time.Duration

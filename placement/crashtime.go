@@ -16,11 +16,11 @@ import (
 // from a restore or undo to a time during the outage.
 //
 // Each acknowledged write is in the raft logs of a majority of its shard's replicas. Each member
-// reports until when it may have stored writes: until it lost the leader or, if it has restarted,
-// until it last wrote to its log. If a majority of every shard responds, the latest of these times
-// is no earlier than any acknowledged write.
+// reports the latest time at which it may have stored a write. That is when it lost the leader or,
+// if it has restarted, when it last wrote to its log. If a majority of every shard responds, the
+// latest of these times is no earlier than any acknowledged write.
 
-// minOutage is the shortest outage whose start time a member that kept running reports. An ordinary
+// minOutage is the shortest outage for which a running member reports the start time. An ordinary
 // failover is shorter, so its end time is an accurate enough timestamp.
 const minOutage = 5 * time.Second
 
@@ -63,8 +63,9 @@ func (w *leaderWatch) lastWrite(term uint64) int64 {
 	return w.outage.lastWrite(term, time.Now())
 }
 
-// timestampBeforeCrash gives the time of the crash to the revisions that earlier sequencers left
-// without a timestamp, if an outage followed. Otherwise keep gives them the current time.
+// timestampBeforeCrash assigns the time of the crash to the revisions that earlier sequencers left
+// without a timestamp, if an outage followed. Otherwise the method keep assigns them the current
+// time.
 func (h *historyKeeper) timestampBeforeCrash() {
 	v, inherited := h.View(), h.sequencing.seq.Inherited()
 	_, term := h.cfg.Raft.Leader()

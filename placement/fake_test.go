@@ -88,7 +88,7 @@ func (s *memStorage) crash() {
 	s.mu.now = memRecords{s.mu.synced.applied, maps.Clone(s.mu.synced.records)}
 }
 
-// testInit is the first entry of a cluster of n members with ids 1 to n.
+// testInit returns the first entry of a cluster of n members with IDs 1 to n.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
 	return clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...)
@@ -122,7 +122,7 @@ func newFakeLog() *fakeLog {
 	return l
 }
 
-// fakeReplica is one replica of a fakeLog: the Raft of one node.
+// fakeReplica is one replica of a fakeLog. It implements Raft for one node.
 type fakeReplica struct {
 	log     *fakeLog
 	id      uint64

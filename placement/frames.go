@@ -40,7 +40,7 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 		if err != nil {
 			return err
 		}
-		n.leaving.heard(from, l)
+		n.leaving.recordAnnouncement(from, l)
 		if l.Stage == sequencer.Drained {
 			n.claimant.checkYield.signal()
 		}

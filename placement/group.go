@@ -71,10 +71,10 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 	}
 	for _, m := range v.Departing {
 		if clusterstate.ReplicasOn(v.Map.All(), m.Id) > 0 {
-			continue // the DropReplica of its last replica triggers another step
+			continue // wait: dropping its last replica triggers another step
 		}
 		if v.SeatsOn(m.Id) > 0 {
-			waiting = true // it needs the tenant records until all tenants have left it
+			waiting = true // the member needs the tenant records until all tenants have left it
 			continue
 		}
 		_, votes := g.Voters[m.Replica]

@@ -46,8 +46,8 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// awaitReleased waits until the sequencer has released. The quorum is lost when this member stops,
-// so the release could not be logged afterward.
+// awaitReleased waits until the sequencer has released its epoch. Quorum is lost when this member
+// stops, so the release could not be committed afterward.
 func (c *claimant) awaitReleased(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, 2*c.cfg.Election)
 	defer cancel()
@@ -58,8 +58,9 @@ func (c *claimant) awaitReleased(ctx context.Context) error {
 	return nil
 }
 
-// yield releases the sequencer when a majority is stopping, so that the rest of its window is not
-// lost. It claims again later if raft still has a quorum.
+// yield releases the sequencer's epoch when a majority of the members is stopping, so that the rest
+// of its revision window is not skipped. It claims the group again later if Raft still has a
+// quorum.
 func (c *claimant) yield() {
 	if c.leaving.stage() != sequencer.Staying || c.leaving.majorityStays() || !c.Serving() || c.hold.Swap(true) {
 		return

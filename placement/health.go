@@ -18,8 +18,8 @@ type Health struct {
 	HealthyBefore time.Time
 }
 
-// started counts the voting members, and those of them that have ever started and so have a name.
-// It omits except.
+// started returns the number of voting members, and how many of them have ever started and so have
+// a name. It ignores the member except.
 func started(members []*kvdpb.Member, except uint64) (voters, begun int) {
 	for _, m := range members {
 		if m.Learner || m.Id == except {

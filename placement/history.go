@@ -20,7 +20,7 @@ const (
 )
 
 // historyKeeper records when revisions were created and releases old history, while this member is
-// the sequencer. It logs nothing in an idle cluster.
+// the sequencer. It proposes nothing in an idle cluster.
 type historyKeeper struct {
 	*local
 	updates    *updater

@@ -47,9 +47,9 @@ func (l *leaving) changedLocked() {
 	l.changed = make(chan struct{})
 }
 
-// heard records a member's announcement. A stale one is harmless, because the member's next run
-// announces itself first.
-func (l *leaving) heard(from uint64, m sequencer.Leave) {
+// recordAnnouncement records a member's shutdown announcement. A stale one is harmless, because the
+// member announces itself again when it restarts.
+func (l *leaving) recordAnnouncement(from uint64, m sequencer.Leave) {
 	l.Lock()
 	defer l.Unlock()
 	old := l.others[from]
@@ -73,7 +73,7 @@ func (l *leaving) alive(from, incarnation uint64) {
 	old, ok := l.others[from]
 	l.Unlock()
 	if ok && old.Incarnation != incarnation {
-		l.heard(from, sequencer.Leave{Stage: sequencer.Staying, Incarnation: incarnation})
+		l.recordAnnouncement(from, sequencer.Leave{Stage: sequencer.Staying, Incarnation: incarnation})
 	}
 }
 
@@ -114,7 +114,7 @@ func (l *leaving) advance(s sequencer.LeaveStage) {
 	}
 }
 
-// pending lists the members that are stopping and have not drained.
+// pending lists the members that are stopping and have not finished draining.
 func (l *leaving) pending() (members []uint64, changed <-chan struct{}) {
 	l.Lock()
 	defer l.Unlock()
@@ -133,7 +133,7 @@ func (l *leaving) leaves(member uint64) bool {
 	return l.others[member].Stage != sequencer.Staying
 }
 
-// began reports when this member began to stop.
+// began returns the time at which this member began to stop.
 func (l *leaving) began() time.Time {
 	l.Lock()
 	defer l.Unlock()
@@ -166,7 +166,7 @@ func (l *leaving) announce(s sequencer.LeaveStage) {
 		if m.Id == l.cfg.Member {
 			continue
 		}
-		// An unreachable member is not waiting for this one.
+		// Ignore the error: a member that cannot be reached is not waiting for this announcement.
 		if err := l.cfg.Send(m.Id, frame); err != nil {
 			l.log.Debug("placement: could not tell a member of the stop", zap.Uint64("member", m.Id), zap.Error(err))
 		}
@@ -209,8 +209,8 @@ func (n *Node) Release(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// runGreeting tells each other member once that this one is running, which clears the announcement
-// of its previous run.
+// runGreeting tells each other member once that this member is running, which clears the shutdown
+// announcement of its previous run.
 func (l *leaving) runGreeting() {
 	frame := sequencer.AppendLeave(nil, sequencer.Leave{Stage: sequencer.Staying, Incarnation: l.cfg.Incarnation})
 	greeted := map[uint64]bool{l.cfg.Member: true}

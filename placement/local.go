@@ -52,7 +52,7 @@ func (l *local) sequencer() (member, epoch uint64) {
 	return own.Member, own.Epoch
 }
 
-// Serving reports whether this member is the sequencer and serves.
+// Serving reports whether this member is the serving sequencer.
 func (l *local) Serving() bool {
 	own := l.View().Ownership
 	return l.owns(own) && own.Serving

@@ -179,7 +179,7 @@ func (m *Machine) SaveSnapshot(captured any, w io.Writer, _ <-chan struct{}) err
 	return nil
 }
 
-// RecoverFromSnapshot replaces the whole state by that of a snapshot, durably.
+// RecoverFromSnapshot durably replaces the whole state with a snapshot.
 func (m *Machine) RecoverFromSnapshot(r io.Reader, _ <-chan struct{}) error {
 	index, state, err := readSnapshot(r)
 	if err != nil {

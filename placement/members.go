@@ -66,8 +66,8 @@ func (u *updater) removeMember(ctx context.Context, id uint64, force bool) ([]*k
 	return members, nil
 }
 
-// changeMembers applies a membership change. satisfied is the rejection that a retry gets if the
-// first attempt was applied.
+// changeMembers applies a membership change. satisfied is the rejection that a retry receives if
+// the first attempt was applied, and counts as success.
 func (u *updater) changeMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, cmd *kvdpb.PlacementCommand) ([]*kvdpb.Member, error) {
 	res, repeated, err := u.update(ctx, cmd)
 	return u.changedMembers(ctx, satisfied, res, repeated, err)

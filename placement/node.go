@@ -62,7 +62,7 @@ func NewNode(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// Machine is the state machine of this node's replica.
+// Machine returns the state machine of this node's replica.
 func (n *Node) Machine() *Machine { return n.machine }
 
 // Start starts the node's background goroutines, which claim the group, renew the lease and notify

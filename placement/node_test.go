@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-func TestFreshClusterServesAtOnce(t *testing.T) {
+func TestNewClusterAssignsRevisionsImmediately(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(2)
 		require.EqualValues(t, 1, c.current(ctx, 1))
@@ -103,7 +103,7 @@ func TestConcurrentAllocationsLeaveNoGaps(t *testing.T) {
 	}
 }
 
-func TestCrashOfTheSequencer(t *testing.T) {
+func TestSequencerCrashFailover(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -392,7 +392,7 @@ func TestSequencerResumesIfMajorityDoesNotStop(t *testing.T) {
 }
 
 // If only the sequencer's member stops, it hands over without waiting for the other members.
-func TestOneMemberStops(t *testing.T) {
+func TestSingleStoppingMemberHandsOverWithoutWaiting(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -445,7 +445,7 @@ func TestMembersBeyondMaxVotersAreNonVoting(t *testing.T) {
 	})
 }
 
-func TestBusySequencerNeverWaits(t *testing.T) {
+func TestBusySequencerNeverBlocksAllocations(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 1)
@@ -582,7 +582,7 @@ func TestCompact(t *testing.T) {
 		}
 		_, err = c.node(3).Compact(ctx, 21)
 		require.NoError(t, err)
-		// After a crash the lost part of the window counts as used.
+		// After a crash, the unused part of the revision window is skipped.
 		c.kill(1)
 		c.log.lead(2)
 		_, err = c.node(3).Compact(ctx, c.current(ctx, 3))
@@ -630,10 +630,10 @@ var (
 	seeds     = flag.Int64("seeds", 8, "how many seeds the chaos test runs")
 )
 
-// TestChaos requests revisions on all members during leader changes, partitions, crashes, restarts
-// and frame loss. It checks that no revision is assigned twice, and that revisions respect the
-// real-time order of the requests.
-func TestChaos(t *testing.T) {
+// TestRevisionsStayUniqueAndOrderedUnderFaults requests revisions on all members during leader
+// changes, partitions, crashes, restarts and frame loss. It checks that no revision is assigned
+// twice, and that revisions respect the real-time order of the requests.
+func TestRevisionsStayUniqueAndOrderedUnderFaults(t *testing.T) {
 	for _, mode := range []ReadMode{ReadLease, ReadQuorum} {
 		for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 			bubble(t, 3, mode, func(t *testing.T, c *cluster, ctx context.Context) { chaos(t, c, ctx, seed) })

@@ -56,8 +56,8 @@ func (n *viewNotifier) subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	}
 }
 
-// run delivers new views to the subscribers until ctx ends. Before each delivery it calls the
-// function first.
+// run delivers new views to the subscribers until ctx ends. It calls the argument first before each
+// delivery.
 func (n *viewNotifier) run(ctx context.Context, view func() *clusterstate.View, first func()) {
 	told := map[int]*clusterstate.View{}
 	for {

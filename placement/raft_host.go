@@ -21,7 +21,7 @@ type hostRaft struct {
 // NewRaft returns the placement group's replica of host.
 func NewRaft(host *multiraft.Host) Raft { return Bind(host, Shard) }
 
-// Bind is NewRaft for a host that has the placement group under another id.
+// Bind is like NewRaft, for a host on which the placement group has another group ID.
 func Bind(host *multiraft.Host, group uint64) Raft { return hostRaft{host, group} }
 
 func (r hostRaft) Propose(ctx context.Context, cmd []byte) Proposed {

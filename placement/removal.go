@@ -20,7 +20,7 @@ import (
 // Refusal is the reason why a member cannot be removed.
 type Refusal struct {
 	Why string
-	// Passing means that the reason is temporary.
+	// Passing is set if the reason is temporary.
 	Passing bool
 }
 
@@ -43,8 +43,8 @@ func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	return m.GetId(), m != nil && !isPlaceholder(m)
 }
 
-// judged runs the removal check for a command, if it needs one, and then proposes it.
-func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand,
+// checkAndPropose runs the removal check for a command, if it needs one, and then proposes it.
+func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementCommand,
 	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	id, ok := u.removes(cmd)
 	if !ok {
@@ -64,8 +64,9 @@ func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand,
 	if err != nil {
 		return nil, false, fmt.Errorf("find out whether member %016x is needed: %w", id, err)
 	}
-	// An earlier attempt may have removed the member during the check. A refusal would then claim
-	// that nothing has changed, so the command goes ahead and reports that the member is gone.
+	// An earlier attempt may have removed the member during the check. A rejection would then
+	// wrongly claim that nothing has changed. In that case, propose the command, which reports that
+	// the member is gone.
 	if _, present := u.removes(cmd); present && refusal != nil {
 		kind := kvdpb.PlacementResult_INVALID
 		if refusal.Passing {
@@ -101,7 +102,7 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 		return u.updateAt(ctx, member, cmd)
 	case status.Code(err) == codes.Unimplemented:
 		// The owner runs an older release, which removes members without a check.
-		return u.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.updateAt(ctx, member, cmd) })
+		return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.updateAt(ctx, member, cmd) })
 	case err != nil:
 		return nil, true, fmt.Errorf("ask the owner on member %016x: %w", member, err)
 	case res.GetRejection() == kvdpb.PlacementResult_DEPOSED:

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// judge returns the Config.Removal check for the member asks. The check records its calls, and
-// rejects a removal while another member is departing.
+// judge returns the Config.Removal check that runs on the member with the ID asks. The check
+// records its calls, and rejects a removal while another member is departing.
 func (c *cluster) judge(asks uint64) func(context.Context, uint64) (*Refusal, error) {
 	return func(context.Context, uint64) (*Refusal, error) {
 		c.mu.Lock()
@@ -33,7 +33,7 @@ func (c *cluster) judges() []uint64 {
 
 // Two removals are requested concurrently through different members. The second is checked against
 // the result of the first, and its rejection changes nothing.
-func TestOneRemovalAtATime(t *testing.T) {
+func TestConcurrentRemovalsAreCheckedSequentially(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)
@@ -62,7 +62,7 @@ func TestOneRemovalAtATime(t *testing.T) {
 	})
 }
 
-// TestRemovalAppliedDuringTheCheck: a removal that has taken effect is not reported as refused.
+// A removal that has already taken effect must not be reported as rejected.
 func TestRemovalAppliedDuringTheCheck(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)

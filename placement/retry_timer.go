@@ -17,10 +17,10 @@ func newRetryTimer(first, limit time.Duration) *retryTimer {
 	return &retryTimer{delay: backoff.New(first, limit)}
 }
 
-// after returns a channel that gets a value after the next wait.
+// after returns a channel that receives after the next backoff delay.
 func (b *retryTimer) after() <-chan time.Time { return b.in(b.delay.Next()) }
 
-// in returns a channel that gets a value after d; never if d is zero.
+// in returns a channel that receives after d. If d is zero, the channel is nil and never receives.
 func (b *retryTimer) in(d time.Duration) <-chan time.Time {
 	if d <= 0 {
 		return nil

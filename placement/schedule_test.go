@@ -63,7 +63,7 @@ func TestJoiningReplicaOnLostMemberIsAbandoned(t *testing.T) {
 	alive = true
 	require.False(t, look(now.Add(lostAfter)))
 	alive = false
-	require.False(t, look(now.Add(2*lostAfter)), "counted anew")
+	require.False(t, look(now.Add(2*lostAfter)), "the count restarts")
 	require.Contains(t, a.among(in.Members), uint64(1))
 	require.Empty(t, a.among(in.Members[1:]), "a removed member is missed")
 }
@@ -71,11 +71,11 @@ func TestJoiningReplicaOnLostMemberIsAbandoned(t *testing.T) {
 func TestBalancingWaitsForSustainedImbalance(t *testing.T) {
 	var a schedulerTimes
 	now := time.Now()
-	at := func(d time.Duration, uneven bool) bool { return a.lasting(uneven, now.Add(d)) }
+	at := func(d time.Duration, uneven bool) bool { return a.unevenTooLong(uneven, now.Add(d)) }
 	require.False(t, at(0, true))
 	require.False(t, at(unevenAfter-1, true))
 	require.True(t, at(unevenAfter, true))
 	require.True(t, at(2*unevenAfter, true), "until all are even")
 	require.False(t, at(2*unevenAfter, false))
-	require.False(t, at(3*unevenAfter, true), "it begins anew")
+	require.False(t, at(3*unevenAfter, true), "the period restarts")
 }

@@ -32,9 +32,9 @@ type schedulerTimes struct {
 // Without the delay, the moves that prepare a merge would be undone immediately.
 const unevenAfter = 10 * time.Second
 
-// lasting records whether replicas are unbalanced, and reports whether that has lasted for
+// unevenTooLong records whether replicas are unbalanced, and reports whether that has lasted for
 // unevenAfter.
-func (a *schedulerTimes) lasting(uneven bool, now time.Time) bool {
+func (a *schedulerTimes) unevenTooLong(uneven bool, now time.Time) bool {
 	switch {
 	case !uneven:
 		a.uneven = time.Time{}
@@ -99,7 +99,7 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvd
 	after := clusterstate.RepairAfter(v.Settings)
 	plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
 	uneven := !plan.Even()
-	lasts := s.times.lasting(uneven, now)
+	lasts := s.times.unevenTooLong(uneven, now)
 	giveUps = clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) })
 	return giveUps, plan.Decide(lasts || asked), waits || uneven && !lasts || len(v.Departing) > 0
 }

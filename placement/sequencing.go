@@ -40,7 +40,7 @@ func newSequencing(l *local) *sequencing {
 	s.client = &sequencer.Client{
 		Me:          cfg.Member,
 		Incarnation: cfg.Incarnation,
-		Post:        s.post,
+		Post:        s.sendRequest,
 		Sequencer:   l.sequencer,
 		RetryAfter:  cfg.Election / 2,
 		NewTimer:    sequencer.NewTimer,
@@ -91,8 +91,8 @@ func (n *Node) Probe(ctx context.Context) (ownership.Stamp, error) {
 	return g.Stamp, err
 }
 
-// post sends a request to a member. The local member responds synchronously if it can.
-func (s *sequencing) post(to uint64, a sequencer.Ask) (sequencer.Answer, bool, error) {
+// sendRequest sends a request to a member. The local member responds synchronously if it can.
+func (s *sequencing) sendRequest(to uint64, a sequencer.Ask) (sequencer.Answer, bool, error) {
 	if to == s.cfg.Member {
 		out, now := s.seq.Take(to, a)
 		return out, now, nil
@@ -126,7 +126,7 @@ func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 	}
 }
 
-// runRenewal performs the ReadIndexes that the sequencer asks for.
+// runRenewal performs the ReadIndex calls with which the sequencer renews its lease.
 func (s *sequencing) runRenewal() {
 	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()

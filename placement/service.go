@@ -16,7 +16,7 @@ type service struct {
 	n *Node
 }
 
-// Service is the gRPC service to register on the peer port.
+// Service returns the gRPC service to register on the peer port.
 func (n *Node) Service() kvdpb.PlacementServer { return &service{n: n} }
 
 // Update implements kvdpb.PlacementServer. After a gRPC error the outcome is unknown. The rejection

@@ -32,9 +32,9 @@ type updater struct {
 	removing chan struct{}
 }
 
-// Update has the owner of the placement group apply a change of descriptors, members or settings,
-// and returns the result. A rejection returns both the result and a *RejectedError. After Update
-// returns, the change is in force for every new request to the sequencer.
+// Update asks the owner of the placement group to apply a change of descriptors, members or
+// settings, and returns the result. A rejection returns both the result and a *RejectedError. After
+// Update returns, the change is in force for every new request to the sequencer.
 //
 // It retries until ctx ends, in which case the outcome is unknown. All its commands are idempotent:
 // a split, for example, is identified by its parent, generation and key.
@@ -59,8 +59,8 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
-// tryUntil calls the function once repeatedly until it returns a result or ctx ends. With an error,
-// once also reports whether the failed attempt may still be applied.
+// tryUntil repeats the attempt function (once) until it returns a result or ctx ends. After an
+// error, that function also reports whether the failed attempt may still be applied.
 func (u *updater) tryUntil(ctx context.Context,
 	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	var ambiguous bool
@@ -101,8 +101,8 @@ func updatable(cmd *kvdpb.PlacementCommand) error {
 	return &RejectedError{kvdpb.PlacementResult_INVALID, "not a command that a member may ask for"}
 }
 
-// updateOnce makes one attempt to have the owner, local or remote, apply a command. After an error,
-// ambiguous reports whether the command may still be applied.
+// updateOnce makes one attempt to apply a command through the local or remote owner. After an
+// error, ambiguous reports whether the command may still be applied.
 func (u *updater) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	member, _ := u.sequencer()
 	switch member {
@@ -140,7 +140,7 @@ func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (
 	if !u.owns(own) || !own.Serving {
 		return nil, false, errDeposed
 	}
-	return u.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.proposeAs(ctx, own.Epoch, cmd) })
+	return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.proposeAs(ctx, own.Epoch, cmd) })
 }
 
 // proposeUpdate proposes a command as the owner.

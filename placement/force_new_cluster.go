@@ -15,7 +15,7 @@ import (
 // logs. As always, the resulting state depends only on the log, so it does not matter when they are
 // applied.
 
-// Foreseen is the state that a replica of the group will have once it has applied its whole log.
+// Foreseen is the state that a placement replica will have once it has applied its whole log.
 type Foreseen struct{ state *clusterstate.State }
 
 // Foresee loads the state of a stopped replica and applies the rest of its log in memory, without
