@@ -203,7 +203,7 @@ func TestFromProtoRejectsInvalidState(t *testing.T) {
 
 // After any sequence of commands, the state survives serialization, users and roles change only
 // with a new revision, and root exists while authentication is enabled.
-func TestRandomCommands(t *testing.T) {
+func TestRandomCommandsPreserveInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &fixture{t: t, s: New()}
 		names := rapid.SampledFrom([]string{"", "root", "a", "b"})
