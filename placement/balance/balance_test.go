@@ -102,7 +102,7 @@ func TestSplitBySize(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-func TestSplitsAreLimited(t *testing.T) {
+func TestSplitRateIsLimited(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 20 {
 		c.add(1, 1500, 0)
@@ -167,7 +167,7 @@ func TestOwnersStayWithTheSequencer(t *testing.T) {
 }
 
 // In this test, each member's CPU utilization grows with the load of the shards that it owns.
-func TestOwnersSpreadAndComeBack(t *testing.T) {
+func TestOwnersLeaveOverloadedSequencerAndReturn(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 9 {
 		c.add(1, 10, 100)
@@ -245,7 +245,7 @@ func TestReadsCountAsLoad(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-func TestSpreadIsEven(t *testing.T) {
+func TestOwnersSpreadEvenlyOverLargeCluster(t *testing.T) {
 	const members, shards = 20, 1200
 	s := defaults
 	s.OwnersFollow, s.SplitByLoad, s.HandOverPMin = false, false, 600
@@ -310,7 +310,7 @@ func TestOverloadedSequencerShedsEnoughShards(t *testing.T) {
 	require.InDelta(t, 112, len(relieved), 3, "a ninth of its work brings it to 80 percent")
 }
 
-func TestHandOversAreLimited(t *testing.T) {
+func TestHandOverRateIsLimited(t *testing.T) {
 	s := defaults
 	s.OwnersFollow = false
 	c, b := newCluster(3, s), New()

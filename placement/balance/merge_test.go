@@ -69,7 +69,7 @@ func TestMergeOfNeighboursOnDifferentMembers(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour))
 }
 
-func TestNoMergeIntoFewerZones(t *testing.T) {
+func TestMergeDoesNotReduceZoneSpread(t *testing.T) {
 	c, b := newCluster(3, merging()), New()
 	c.add(1, 60, 0)
 	c.add(1, 60, 0)

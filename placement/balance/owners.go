@@ -22,7 +22,7 @@ func (b *Balancer) owners(o Observation) []Decision {
 	}
 	var decisions []Decision
 	if o.Settings.OwnersFollow {
-		for _, decide := range []func(Observation, int) []Decision{b.reunite, b.relieve, b.gather} {
+		for _, decide := range []func(Observation, int) []Decision{b.returnTransactional, b.relieve, b.gather} {
 			if decisions = decide(o, left); len(decisions) > 0 {
 				break
 			}
@@ -234,8 +234,8 @@ func (p spreading) best() (Decision, bool) {
 			w := weight(s)
 			for _, m := range s.Voters {
 				to, alive := p.load[m]
-				// One of the two must be outside the tolerance, or owners would move for no real
-				// gain.
+				// Move only if the donor or the receiver is outside the tolerance. Otherwise the
+				// gain is too small.
 				if !alive || m == from || to+w >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue

@@ -31,8 +31,9 @@ func (b *Balancer) isTransactional(s Shard) bool {
 	return ok
 }
 
-// reunite returns transactional shards that the balancer has moved away to the sequencer's member.
-func (b *Balancer) reunite(o Observation, most int) (decisions []Decision) {
+// returnTransactional returns transactional shards that the balancer has moved away to the
+// sequencer's member.
+func (b *Balancer) returnTransactional(o Observation, most int) (decisions []Decision) {
 	for _, s := range o.Shards {
 		if len(decisions) < most && b.isTransactional(s) && b.returnable(o, s) {
 			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "cross-shard transactions use it"})
