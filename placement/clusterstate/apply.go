@@ -17,8 +17,9 @@ func (s *State) claim(c *kvdpb.Claim) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// serving opens the first window of an epoch. Until then the window ends where the predecessor left
-// it, which is where the successor continues. So an epoch that never served skips no revision.
+// serving opens the first revision window of an epoch. Until then, the window ends where the
+// previous owner left it, and the next owner would continue from there. An epoch that never served
+// therefore skips no revision.
 func (s *State) serving(c *kvdpb.PlacementServing) *kvdpb.PlacementResult {
 	if c.GetWindowEnd() < s.WindowEnd {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is below %d", c.GetWindowEnd(), s.WindowEnd)

@@ -85,8 +85,8 @@ func (v *View) BackupStored() (stored int64, ok bool) {
 }
 
 func backupStored(noted *kvdpb.NoteBackup, settings *kvdpb.ClusterSettings, floor int64) (stored int64, ok bool) {
-	// A tenant's state does not show when its host cluster's backup stops. The history is then
-	// kept for maxBackupHold, once.
+	// A tenant's state does not show when the host cluster's backup stops. In that case the history
+	// is kept one last time for maxBackupHold.
 	all := []int64{noted.GetIncluded().GetStored()}
 	if settings.GetBackupTarget() != "" {
 		all = append(all, noted.GetStored())

@@ -11,7 +11,7 @@ import (
 )
 
 // History that the backup has not stored is retained for one day, and then discarded.
-func TestHistoryWaitsForTheBackup(t *testing.T) {
+func TestHistoryIsRetainedUntilBackedUp(t *testing.T) {
 	s := historyState(t)
 	where := "file:///mnt/backups"
 	want(t, none, s.Apply(&kvdpb.PlacementCommand{Epoch: s.Own.Epoch, Command: &kvdpb.PlacementCommand_SetClusterSettings{
@@ -73,7 +73,7 @@ func TestBackupIDIsSetOnce(t *testing.T) {
 
 // A tenant's part of its host cluster's backup has its own progress, and holds history even if the
 // tenant keeps none.
-func TestIncludedBackupHoldsHistory(t *testing.T) {
+func TestHostBackupRetainsTenantHistory(t *testing.T) {
 	s := historyState(t)
 	included := &kvdpb.NoteBackup{Included: &kvdpb.NoteBackup{Stored: 20, Storing: 25, Lines: 1}}
 	s.Level = version.Level4

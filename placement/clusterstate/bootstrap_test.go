@@ -11,7 +11,7 @@ import (
 )
 
 // The expected IDs are those that etcd computes for its default configuration.
-func TestBootstrapHasEtcdsIDs(t *testing.T) {
+func TestBootstrapComputesSameIDsAsEtcd(t *testing.T) {
 	c, err := Bootstrap("default=http://localhost:2380", "etcd-cluster", nil)
 	require.NoError(t, err)
 	require.Equal(t, "8e9e05c52164694d", fmt.Sprintf("%016x", c.Member("default").Id))
@@ -22,7 +22,7 @@ func TestBootstrapHasEtcdsIDs(t *testing.T) {
 	require.Nil(t, c.Member("other"))
 }
 
-func TestBootstrapIsTheSameEverywhere(t *testing.T) {
+func TestBootstrapIgnoresFlagOrder(t *testing.T) {
 	a, err := Bootstrap("a=http://h1:1,a=http://h1:2,b=http://h2:1,c=http://h3:1", "tok", [][]byte{[]byte("m"), []byte("d")})
 	require.NoError(t, err)
 	b, err := Bootstrap("c=http://h3:1,b=http://h2:1,a=http://h1:2,a=http://h1:1", "tok", [][]byte{[]byte("d"), []byte("m")})
@@ -58,7 +58,7 @@ func TestBootstrapOfManyMembers(t *testing.T) {
 	require.NotEqual(t, c.Init.Shards[0].Replicas[0].Member, c.Init.Shards[1].Replicas[0].Member)
 }
 
-func TestBootstrapRefusesBadFlags(t *testing.T) {
+func TestBootstrapRejectsInvalidFlags(t *testing.T) {
 	for _, bad := range []string{"", "a", "a=", "a=localhost:2380", "a=ftp://h:1", "a=http://h", "a=http://h:1/path",
 		"a=http://h:1,b=http://h:1", "=http://h:1,x"} {
 		_, err := Bootstrap(bad, "tok", nil)

@@ -16,8 +16,7 @@ import (
 //   - Limits that protect operators from mistakes may change with the build. The proposer checks
 //     them ([CheckProposal]), and apply ignores them.
 const (
-	// MaxVoters bounds the voters of the placement group; further members follow
-	// it with non-voting replicas.
+	// MaxVoters limits the voters of the placement group. Further members have non-voting replicas.
 	MaxVoters = 5
 	// maxAlarms limits the number of active alarms, because a client can raise one for any member
 	// ID.
@@ -38,8 +37,8 @@ func raisable(t kvdpb.Alarm_Type) bool {
 	return t == kvdpb.Alarm_NO_SPACE || t == kvdpb.Alarm_CORRUPT
 }
 
-// checkSettings is apply's check of settings. At level 0 it matches the first release, which
-// checked them here. From level 1 on it accepts what was proposed.
+// checkSettings validates settings during apply. At level 0 it matches the first release, which
+// validated them here. From level 1 on, it accepts whatever was proposed.
 func (s *State) checkSettings(c *kvdpb.ClusterSettings) error {
 	if c == nil {
 		return errors.New("no settings")
@@ -94,7 +93,7 @@ func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 	case *kvdpb.PlacementCommand_ChangeLimit:
 		return proposedLimit(v, c.ChangeLimit)
 	case *kvdpb.PlacementCommand_ChangeTenants:
-		if v.Level() < version.Level4 { // an older member would stop at the command
+		if v.Level() < version.Level4 { // an older member would exit on this command
 			return fmt.Errorf("tenants require level %d, but the cluster is at level %d: run `kvctl cluster versions` to see why",
 				version.Level4, v.Level())
 		}

@@ -14,7 +14,7 @@ import (
 // At level 0, replicas must reject exactly the settings that the first release rejects. The limits
 // are repeated here so that this test fails if they are changed along with a setting's current
 // limits.
-func TestSettingsAtLevel0AreThoseOfTheFirstRelease(t *testing.T) {
+func TestSettingsValidationAtLevel0MatchesFirstRelease(t *testing.T) {
 	for name, bounds := range map[string][2]uint64{
 		"replicas": {1, 7}, "repair_after_seconds": {5, 7 * 24 * 3600}, "spread_owners_cpu": {10, 100}, "merge_after_seconds": {5, 7 * 24 * 3600},
 		"max_changes": {1, 64}, "max_splits_per_minute": {1, 600}, "max_merges_per_minute": {1, 600}, "max_transfers_per_minute": {1, 600},

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// testInit is the first entry of a cluster of n members with ids 1 to n.
+// testInit returns the first entry of a cluster of n members with IDs 1 to n.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
 	return clustertest.Init(t, FirstShards, members, splitKeys...)
@@ -37,7 +37,7 @@ func want(t *testing.T, r kvdpb.PlacementResult_Rejection, res *kvdpb.PlacementR
 	return res
 }
 
-// servingState is the state of a cluster whose member 1 owns the group.
+// servingState returns the state of a cluster whose member 1 owns the placement group.
 func servingState(t *testing.T, members int, splitKeys ...string) *State {
 	t.Helper()
 	s := NewState()

@@ -30,7 +30,7 @@ func (v *View) HistoryFloor() int64 {
 // Times returns the timestamps of the retained revisions.
 func (v *View) Times() Times { return v.times }
 
-// HistoryKept is how long history is kept below the compaction revision.
+// HistoryKept returns how long history is retained below the compaction revision.
 func HistoryKept(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.HistorySeconds, defaultHistory)) * time.Second
 }

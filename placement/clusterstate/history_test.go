@@ -29,7 +29,7 @@ func historyState(t *testing.T) *State {
 
 func floorOf(s *State) int64 { return s.View(nil, 1).HistoryFloor() }
 
-func TestFloorStaysBelowTheCompaction(t *testing.T) {
+func TestHistoryFloorNeverExceedsCompactRevision(t *testing.T) {
 	s := historyState(t)
 	want(t, none, do(s, &kvdpb.CompactHistory{Revision: 50}))
 	require.EqualValues(t, 10, floorOf(s))
@@ -71,7 +71,7 @@ func note(t *testing.T, s *State, revision, second int64) {
 	want(t, none, do(s, &kvdpb.KeepHistory{Revision: revision, UnixMillis: second * 1000}))
 }
 
-func TestTimesOfRevisions(t *testing.T) {
+func TestRevisionTimestampLookup(t *testing.T) {
 	s := historyState(t)
 	times := func() Times { return s.View(nil, 1).Times() }
 	require.Empty(t, times().At(5000))

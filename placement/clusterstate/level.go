@@ -24,7 +24,7 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_STALE, "the members have changed since they were asked")
 	}
 	if s.Level < version.Level3 {
-		s.historyFloor = s.compactRevision // below level 3, replicas already discard up to here
+		s.historyFloor = s.compactRevision // below level 3, replicas have already discarded this history
 	}
 	s.Level = level
 	s.Changed()

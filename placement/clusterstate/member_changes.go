@@ -12,8 +12,8 @@ import (
 
 // elastic holds the cluster settings, and the membership state other than the member list.
 //
-// A removed member first departs: the others still talk to it until no group has a replica on it.
-// Then it is forgotten, and its ID is rejected forever.
+// A removed member is first marked as departing: the other members still communicate with it until
+// no group has a replica on it. Then it is forgotten, and its ID is rejected forever.
 type elastic struct {
 	departing map[uint64]*kvdpb.Member
 	removed   map[uint64]struct{}
@@ -170,7 +170,7 @@ func (s *State) refuseRemoved(id uint64) *kvdpb.PlacementResult {
 	return nil
 }
 
-// refuseURLs refuses peer URLs that another member has.
+// refuseURLs rejects peer URLs that another member uses.
 func (s *State) refuseURLs(id uint64, urls []string) *kvdpb.PlacementResult {
 	for _, other := range slices.Sorted(maps.Keys(s.Members)) {
 		for _, u := range s.Members[other].PeerUrls {
@@ -201,7 +201,7 @@ func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// RemoveMember starts a member's departure, which cannot be undone.
+// RemoveMember marks a member as departing. That cannot be undone.
 func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	if r := s.refuseRemoved(c.GetId()); r != nil {
 		return r
@@ -227,8 +227,9 @@ func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// ForgetMember ends a departure. The state does not show the member's replica of the placement
-// group, so the owner proposes this only after it has removed that replica.
+// ForgetMember completes the removal of a departing member. The state does not show the member's
+// replica of the placement group, so the owner proposes this command only after it has removed that
+// replica.
 func (s *State) ForgetMember(c *kvdpb.ForgetMember) *kvdpb.PlacementResult {
 	if _, gone := s.Elastic.removed[c.GetId()]; gone {
 		return applied()

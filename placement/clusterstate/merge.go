@@ -116,7 +116,8 @@ func (s *State) busy(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	return nil
 }
 
-// unmatched returns a member that has a replica, or a vote, in one of two shards only.
+// unmatched returns a member that has a replica of only one of two shards, or votes in only one of
+// them.
 func unmatched(a, b *kvdpb.Descriptor) (member uint64, found bool) {
 	for _, pair := range [][2]*kvdpb.Descriptor{{a, b}, {b, a}} {
 		for _, r := range pair[0].Replicas {

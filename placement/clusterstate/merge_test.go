@@ -117,7 +117,7 @@ func TestAbortedMerge(t *testing.T) {
 	require.Len(t, s.Shards, 1)
 }
 
-func TestMergeNeedsTheSameMembers(t *testing.T) {
+func TestMergeRequiresReplicasOnSameMembers(t *testing.T) {
 	s := servingState(t, 3, "c")
 	d := proto.CloneOf(s.Shards[3])
 	d.Replicas = d.Replicas[:2]

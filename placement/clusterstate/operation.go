@@ -101,7 +101,8 @@ func SplitProgress(child *kvdpb.Descriptor) (seeded, replicas int) {
 	return seeded, replicas
 }
 
-// Pursues reports whether the move in which replica replaces old is still in progress.
+// Pursues reports whether the move that replaces the replica old with the given replica is still in
+// progress.
 func Pursues(d *kvdpb.Descriptor, replica, old uint64) bool {
 	r, o := d.ReplicaByID(replica), d.ReplicaByID(old)
 	return r != nil && !r.Leaving && (r.Replaces == old || o.GetLeaving())

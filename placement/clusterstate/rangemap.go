@@ -11,14 +11,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Map is the range map of one version of the placement state: which shard holds
-// which key. It is immutable, and so are the descriptors that it hands out.
+// Map maps keys to shards, for one version of the placement state. It is immutable, and so are the
+// descriptors that it returns.
 //
 // It is a sorted slice that is copied on every change. Splits and moves happen at most a few times
 // per second, whereas every request looks up a key, which needs no allocation in a slice.
 type Map struct {
 	version uint64
-	// live is in key order and tiles the key space; empty before the first entry.
+	// live is sorted by key and covers the key space without gaps. It is empty before the first
+	// entry.
 	live []*kvdpb.Descriptor
 	// seeding holds the children of running splits by shard id. Their spans are
 	// still routed to the parents.
@@ -70,7 +71,8 @@ func (m *Map) Live() []*kvdpb.Descriptor { return m.live }
 // not change the slice.
 func (m *Map) Seeding() []*kvdpb.Descriptor { return m.seeding }
 
-// All holds every shard by its id, those that are being seeded included. It must not be changed.
+// All returns every shard by ID, including those that are being seeded. The caller must not modify
+// the map.
 func (m *Map) All() map[uint64]*kvdpb.Descriptor { return m.byID }
 
 // ByID returns the descriptor of a shard, live or being seeded; nil if there is

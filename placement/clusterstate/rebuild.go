@@ -76,8 +76,8 @@ func (s *State) refuseRebuild(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.Plac
 	return nil
 }
 
-// SoundMajority reports whether sound holds for more than half of a shard's voters other than
-// replica.
+// SoundMajority reports whether the function sound returns true for more than half of a shard's
+// voters, not counting the given replica.
 func SoundMajority(d *kvdpb.Descriptor, replica uint64, sound func(member uint64) bool) bool {
 	rest, good := 0, 0
 	for _, o := range d.Replicas {

@@ -137,7 +137,7 @@ func TestRebuildIsCanceledOrAbandoned(t *testing.T) {
 	require.NoError(t, s.Check())
 }
 
-func TestRebuildIsRefused(t *testing.T) {
+func TestInvalidRebuildIsRejected(t *testing.T) {
 	s := servingState(t, 3)
 	shard := uint64(FirstShard)
 	ask := func(replica uint64) *kvdpb.PlacementResult {

@@ -30,8 +30,8 @@ import (
 // Changing returns the replica whose change is in progress; nil if none is.
 func Changing(d *kvdpb.Descriptor) *kvdpb.Replica { return d.Changing() }
 
-// splitting reports whether a child of the shard waits for seeds that only the shard's present
-// replicas can make.
+// splitting reports whether a child of the shard is waiting for seeds, which only the shard's
+// current replicas can create.
 func (s *State) splitting(shard uint64) bool {
 	for _, d := range s.Shards {
 		if d.Parent == shard && (d.Phase == kvdpb.Descriptor_SEEDING || !s.seeded(d)) {
@@ -52,7 +52,7 @@ func (s *State) seeded(d *kvdpb.Descriptor) bool {
 // FindReplica returns a replica of a shard by its id; nil if there is none.
 func FindReplica(d *kvdpb.Descriptor, replica uint64) *kvdpb.Replica { return d.ReplicaByID(replica) }
 
-// nextReplica is the id that a shard's next replica gets.
+// nextReplica returns the ID for a shard's next replica.
 func nextReplica(d *kvdpb.Descriptor) uint64 {
 	next := max(d.NextReplica, 1)
 	for _, list := range [][]*kvdpb.Replica{d.Initial, d.Replicas} {
@@ -190,8 +190,8 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	}
 	next := cloneForReplicaChange(d)
 	r = next.ReplicaByID(c.Replica)
-	// A rebuild's old replica is replaced by a new one. If the new one is given up, it is not
-	// replaced.
+	// In a rebuild, the old replica is replaced by a new one. If the new replica is abandoned, it
+	// is not replaced again.
 	r.Rebuild = r.Rebuild && !r.Joining
 	r.Joining, r.Leaving, r.Replaces = false, true, 0
 	s.setShard(next)

@@ -66,7 +66,7 @@ type Setting struct {
 	Set bool
 }
 
-// ErrNoSetting means that there is no setting of a name.
+// ErrNoSetting means that no setting has the given name.
 var ErrNoSetting = errors.New("no such setting")
 
 // setting is a field of kvdpb.ClusterSettings.
@@ -84,7 +84,7 @@ type setting struct {
 	// change parses text into the field, and reset restores the default.
 	change func(c *kvdpb.ClusterSettings, text string) error
 	reset  func(c *kvdpb.ClusterSettings)
-	// check refuses values out of bounds.
+	// check rejects values that are out of range.
 	check func(c *kvdpb.ClusterSettings) error
 	// since is the lowest compatibility level at which the setting can be set.
 	since version.Level
@@ -197,7 +197,7 @@ func text(name, description string, check func(string) error, field func(*kvdpb.
 	}
 }
 
-// toggle is a setting that is on or off.
+// toggle returns a boolean setting.
 func toggle(name, description string, def bool, field func(*kvdpb.ClusterSettings) **bool) setting {
 	show := map[bool]string{true: "on", false: "off"}
 	return setting{
@@ -249,7 +249,7 @@ var (
 	}
 )
 
-// number is a setting between two bounds.
+// number returns a numeric setting with a minimum and a maximum.
 func number[N uint32 | uint64](name, description string, def, low, high N, field func(*kvdpb.ClusterSettings) **N, u unit) setting {
 	within := func(n uint64) error {
 		if n < uint64(low) || n > uint64(high) {
@@ -317,7 +317,7 @@ func ChangeSetting(c *kvdpb.ClusterSettings, name, text string, reset bool) (*kv
 	return next, s.shown(next), nil
 }
 
-// CheckSettings refuses settings that are out of their bounds.
+// CheckSettings returns an error if a setting is out of range.
 func CheckSettings(c *kvdpb.ClusterSettings) error {
 	var errs []error
 	for _, s := range settings {
@@ -326,7 +326,7 @@ func CheckSettings(c *kvdpb.ClusterSettings) error {
 	return errors.Join(errs...)
 }
 
-// OrDefault returns what an optional setting points to.
+// OrDefault returns the value of an optional setting, or the default if it is unset.
 func OrDefault[T any](set *T, def T) T {
 	if set != nil {
 		return *set
@@ -340,12 +340,12 @@ func RaisesLevel(s *kvdpb.ClusterSettings) bool { return OrDefault(s.RaiseLevel,
 // OwnersFollow reports whether ownerships move to the sequencer's member.
 func OwnersFollow(s *kvdpb.ClusterSettings) bool { return OrDefault(s.OwnersFollowSequencer, true) }
 
-// RepairAfter is how long a member is away until its replicas are rebuilt elsewhere.
+// RepairAfter returns how long a member may be down before its replicas are rebuilt elsewhere.
 func RepairAfter(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.RepairAfterSeconds, defaultRepairAfter)) * time.Second
 }
 
-// BackupTarget is where the continuous backup goes; empty for none.
+// BackupTarget returns the URL of the continuous backup, or "" if there is none.
 func BackupTarget(s *kvdpb.ClusterSettings) string { return OrDefault(s.BackupTarget, "") }
 
 // BackupKeys returns the public keys that the continuous backup is encrypted to, if any.
@@ -356,7 +356,7 @@ func BackupKeep(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.BackupKeepDays, defaultKeepDays)) * 24 * time.Hour
 }
 
-// BalanceSettings are the settings of package balance.
+// BalanceSettings returns the settings for package balance.
 func BalanceSettings(c *kvdpb.ClusterSettings) balance.Settings {
 	return balance.Settings{
 		SplitBySize: OrDefault(c.SplitBySize, true), SplitByLoad: OrDefault(c.SplitByLoad, false),

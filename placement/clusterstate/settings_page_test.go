@@ -18,7 +18,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite docs/cluster-settings.md")
 
-// settingsHead has single quotes in place of backquotes.
+// settingsHead is the page's introduction. It uses single quotes in place of backquotes.
 const settingsHead = `# Cluster settings
 
 Cluster settings apply to all members and take effect without a restart. List them with 'kvctl cluster settings', and

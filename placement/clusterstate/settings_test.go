@@ -57,7 +57,7 @@ func TestSettingsAreChecked(t *testing.T) {
 	require.Equal(t, kvdpb.PlacementResult_NONE, s.setSettings(&kvdpb.SetClusterSettings{Settings: was, Version: 1}).Rejection)
 }
 
-func TestSizesOfSettings(t *testing.T) {
+func TestSizeSettingsAreParsedAndFormatted(t *testing.T) {
 	for text, shown := range map[string]string{"1GiB": "1GiB", "1536 MiB": "1536MiB", "2000000": "2000000", "3MB": "3000000"} {
 		next, s, err := ChangeSetting(&kvdpb.ClusterSettings{}, "split-bytes", text, false)
 		require.NoError(t, err, text)

@@ -63,9 +63,8 @@ func (s *State) BeginSplit(c *kvdpb.BeginSplit) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(child)}
 }
 
-// seedingChild returns the child of a split of parent that is not live yet. The
-// lowest id wins, so that the answer does not depend on the order of a map; there
-// is never more than one.
+// seedingChild returns the child of parent that is not live yet. There is never more than one, but
+// it picks the lowest ID anyway, so that the result cannot depend on map order.
 func (s *State) seedingChild(parent uint64) *kvdpb.Descriptor {
 	var found *kvdpb.Descriptor
 	for _, d := range s.Shards {

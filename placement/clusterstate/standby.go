@@ -94,7 +94,7 @@ func incomplete() *kvdpb.PlacementResult {
 		"the standby went on with one member after --force-new-cluster, so it may be missing data: start over with a new cluster")
 }
 
-// reached is the revision that a standby has reached.
+// reached returns the revision that a standby has reached.
 func (s *State) reached() int64 { return s.WindowEnd - 1 }
 
 // copying reports whether the standby's data is incomplete, so that it does not match any revision
@@ -190,8 +190,8 @@ func (v *View) Standby() *kvdpb.Standby { return v.standby }
 // The caller must not modify it.
 func (v *View) Origin() *kvdpb.StandbyOrigin { return v.origin }
 
-// rejectOnStandby returns a rejection with the explanation what if the cluster is a standby, and
-// nil otherwise.
+// rejectOnStandby returns a rejection if the cluster is a standby, and otherwise nil. The argument
+// what explains the rejection.
 func (s *State) rejectOnStandby(what string) *kvdpb.PlacementResult {
 	if s.standby == nil {
 		return nil

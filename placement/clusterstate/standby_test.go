@@ -166,7 +166,7 @@ func TestStandbyCopiesUsersAndRoles(t *testing.T) {
 }
 
 // After --force-new-cluster, the surviving member may lack revisions that the standby had reached.
-func TestForcedStandbyIsIncomplete(t *testing.T) {
+func TestStandbyIsIncompleteAfterForceNewCluster(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, follow(5)))
 	want(t, none, do(s, advance(1, 1, 20)))

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// FirstShard is the lowest id that a shard can have; 1 is the placement group.
+// FirstShard is the lowest shard ID. ID 1 is the placement group.
 const FirstShard = 2
 
 // FirstRevision is the current revision of a cluster that was never written to,
@@ -90,7 +90,7 @@ type dirty struct {
 	tenants map[uint32]struct{}
 }
 
-// NewState returns the state of a group without any entry.
+// NewState returns the state before the first log entry.
 func NewState() *State {
 	return &State{
 		Auth:    authstate.New(),
@@ -179,7 +179,7 @@ func (s *State) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	return Reject(kvdpb.PlacementResult_INVALID, "unknown command")
 }
 
-// Reject is the result of a command that changes nothing, with the reason.
+// Reject returns the result of a rejected command, which changes nothing.
 func Reject(r kvdpb.PlacementResult_Rejection, format string, args ...any) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Rejection: r, Reason: fmt.Sprintf(format, args...)}
 }
@@ -225,7 +225,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// checkInit refuses a first entry that would leave a broken state.
+// checkInit rejects a first entry that would produce an invalid state.
 func checkInit(c *kvdpb.PlacementInit) error {
 	if c.GetClusterId() == 0 {
 		return fmt.Errorf("no cluster id")

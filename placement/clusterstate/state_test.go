@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestInitFirstWins(t *testing.T) {
+func TestOnlyFirstInitIsApplied(t *testing.T) {
 	s := NewState()
 	want(t, invalid, do(s, &kvdpb.PlacementInit{ClusterId: 77}))
 	want(t, none, do(s, testInit(t, 3)))
@@ -24,7 +24,7 @@ func TestInitFirstWins(t *testing.T) {
 	require.True(t, proto.Equal(before, s.Proto()))
 }
 
-func TestInitRefusesBrokenStates(t *testing.T) {
+func TestInitRejectsInvalidStates(t *testing.T) {
 	for name, spoil := range map[string]func(*kvdpb.PlacementInit){
 		"no cluster id":      func(c *kvdpb.PlacementInit) { c.ClusterId = 0 },
 		"no members":         func(c *kvdpb.PlacementInit) { c.Members = nil },
@@ -48,7 +48,7 @@ func TestInitRefusesBrokenStates(t *testing.T) {
 	}
 }
 
-func TestWindowAndHandOver(t *testing.T) {
+func TestRevisionWindowExtensionAndHandOver(t *testing.T) {
 	s := servingState(t, 3)
 	require.EqualValues(t, 100, s.WindowEnd)
 	want(t, stale, do(s, &kvdpb.ExtendWindow{Epoch: 2, End: 300}))
@@ -91,7 +91,7 @@ func TestCompaction(t *testing.T) {
 
 // A claim that names an outdated epoch is rejected.
 // See case 11 in tests/interleavings.md.
-func TestLateClaimLoses(t *testing.T) {
+func TestClaimWithOutdatedEpochIsRejected(t *testing.T) {
 	s := servingState(t, 3)
 	want(t, none, do(s, &kvdpb.Claim{PreviousEpoch: 1, Member: 2, Replica: 2, Incarnation: 20}))
 	before := s.Own
@@ -169,7 +169,7 @@ func TestAbortedSplitLeavesATombstone(t *testing.T) {
 	require.Greater(t, next.Shard, child.Shard, "an id is never used again")
 }
 
-func TestNonVotingSeedsAreNoMajority(t *testing.T) {
+func TestNonVotingSeedsDoNotCountTowardMajority(t *testing.T) {
 	s := NewState()
 	in := testInit(t, 4)
 	in.Shards[0].Replicas = append(in.Shards[0].Replicas, &kvdpb.Replica{Member: 4, Replica: 9, NonVoting: true})
@@ -213,7 +213,7 @@ func TestRangeMapEdgeCases(t *testing.T) {
 	require.Equal(t, []uint64{2}, shards(keyspace.Span{Start: []byte{0}, End: keyspace.User([]byte("a"))}))
 }
 
-func TestViewsShareWhatDidNotChange(t *testing.T) {
+func TestViewsShareUnchangedData(t *testing.T) {
 	s := servingState(t, 3)
 	v1 := s.View(nil, 1)
 	want(t, none, do(s, &kvdpb.ExtendWindow{Epoch: 1, End: 500}))

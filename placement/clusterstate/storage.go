@@ -40,7 +40,7 @@ const (
 	timesKind = RecordPrefix + "times/"
 )
 
-// RecordName is the name under which a member or shard is stored.
+// RecordName returns the name of the record that stores a member or shard.
 func RecordName(kind string, id uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(kind), id)
 }

@@ -29,7 +29,7 @@ const tenantKind = RecordPrefix + "tenant/"
 // record is a new pointer.
 func (v *View) Tenants() []*kvdpb.Tenant { return v.tenants }
 
-// LastTenant is the largest number that a tenant ever had.
+// LastTenant returns the highest tenant number that was ever assigned.
 func (v *View) LastTenant() uint32 { return v.lastTenant }
 
 // Tenant returns the record of the tenant with the given number, or nil.
@@ -106,8 +106,8 @@ func SeatOn(t *kvdpb.Tenant, host uint64) (member uint64, seat *kvdpb.Seat) {
 	return 0, nil
 }
 
-// NextVersion returns a copy of a tenant's record with the next version, for the caller to modify
-// and submit in ChangeTenants.
+// NextVersion returns a copy of a tenant's record with the next version number. The caller modifies
+// it and submits it in ChangeTenants.
 func NextVersion(t *kvdpb.Tenant) *kvdpb.Tenant {
 	next := proto.CloneOf(t)
 	next.Version++

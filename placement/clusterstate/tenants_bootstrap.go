@@ -12,7 +12,8 @@ func SeatURL(t *kvdpb.Tenant, member uint64) string {
 	return fmt.Sprintf("http://seat-%d.invalid:2380", member-t.ClusterId)
 }
 
-// TenantBirth is Bootstrap for a tenant, from its record and the initial split keys.
+// TenantBirth is like Bootstrap, for a tenant. It uses the tenant's record and the initial split
+// keys.
 func TenantBirth(t *kvdpb.Tenant, splitKeys [][]byte) (*Cluster, error) {
 	c := &Cluster{ID: t.ClusterId}
 	for replica := uint64(1); replica <= uint64(t.Founders); replica++ {

@@ -35,7 +35,7 @@ func edited(t *kvdpb.Tenant, edit func(*kvdpb.Tenant)) *kvdpb.Tenant {
 	return next
 }
 
-func TestTenantsNeedTheirLevel(t *testing.T) {
+func TestTenantsRequireCompatibilityLevel(t *testing.T) {
 	s := historyState(t)
 	c := &kvdpb.ChangeTenants{Put: []*kvdpb.Tenant{newTenant(s, "a")}}
 	require.ErrorContains(t, CheckProposal(s.View(nil, 1), Command(c)), "require level 4")
@@ -128,7 +128,7 @@ func TestTenantsArePersisted(t *testing.T) {
 	require.True(t, proto.Equal(s.Proto(), loaded.Proto()))
 }
 
-func TestTenantBeginsAtItsLevel(t *testing.T) {
+func TestNewTenantStartsAtLevel4(t *testing.T) {
 	birth, err := TenantBirth(newTenant(tenantState(t), "a"), [][]byte{[]byte("m")})
 	require.NoError(t, err)
 	birth.Init.Revision, birth.Init.CompactRevision = 9, 5

@@ -76,8 +76,8 @@ func (t Times) Of(revision int64) (first Moment, ok bool) {
 	return first, false
 }
 
-// At returns the moments that were the newest at a time. There are several where the clock was set
-// back, and none before the first.
+// At returns the moments whose revision was the newest at the given time. There are several if the
+// clock was set back, and none for a time before the first moment.
 func (t Times) At(unixMillis int64) (at []Moment) {
 	var before Moment
 	for m := range t.All() {

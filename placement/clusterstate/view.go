@@ -33,7 +33,7 @@ type View struct {
 	// Auth holds users and roles. It is never nil.
 	Auth *authstate.State
 
-	// Departing are members that were removed and still have replicas, by id.
+	// Departing lists the removed members that still have replicas, sorted by ID.
 	Departing []*kvdpb.Member
 	// Settings holds the cluster settings. It is never nil.
 	Settings *kvdpb.ClusterSettings
@@ -100,7 +100,7 @@ func (v *View) Removed(member uint64) bool {
 	return ok
 }
 
-// RemovedMembers lists the members that were removed and have departed, by id.
+// RemovedMembers returns the IDs of the members whose removal is complete.
 func (v *View) RemovedMembers() []uint64 { return slices.Sorted(maps.Keys(v.removed)) }
 
 // Dead reports whether a shard no longer exists, because its split was aborted or it was merged
@@ -122,7 +122,7 @@ func (v *View) CompactedBefore(rev int64) int64 {
 	return rev
 }
 
-// SameNews reports whether v and old are equal in everything that subscribers are notified of.
+// SameNews reports whether v and old are equal in all fields that subscribers are notified about.
 // Changes of the revision window or the applied index, for example, do not count.
 func (v *View) SameNews(old *View) bool {
 	return old != nil && v.Map == old.Map && v.Auth == old.Auth && v.CompactRevision == old.CompactRevision && v.HistoryFloor() == old.HistoryFloor() &&

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// threeMembers is the state of a cluster of three members with two shards.
+// threeMembers returns the state of a cluster with three members and two shards.
 func threeMembers(t *testing.T) (*State, []*kvdpb.Member) {
 	t.Helper()
 	c, err := Bootstrap("a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3", "t", [][]byte{[]byte("m")})
@@ -105,7 +105,7 @@ func TestForceNewClusterDuringASplit(t *testing.T) {
 	}
 }
 
-func TestForceNewClusterIsRefused(t *testing.T) {
+func TestInvalidForceNewClusterIsRejected(t *testing.T) {
 	s, members := threeMembers(t)
 	me := members[0].Id
 	before := proto.CloneOf(s.Proto())

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// scalingState is a new cluster with the scaling default.
+// scalingState returns a new cluster whose default replica count grows with its size (see package
+// replication).
 func scalingState(t *testing.T, members int) *State {
 	s, entry := NewState(), testInit(t, members)
 	for i, m := range entry.Members {
@@ -26,7 +27,7 @@ func scalingState(t *testing.T, members int) *State {
 
 func wantedReplicas(s *State) int { return s.View(nil, 1).WantedReplicas() }
 
-func TestReplicasOfNewAndExistingClusters(t *testing.T) {
+func TestReplicaCountOfNewAndExistingClusters(t *testing.T) {
 	for i, replicas := range []int{1, 2, 3, 3, 5, 5, 5} {
 		members := i + 1
 		s := scalingState(t, members)
@@ -40,7 +41,7 @@ func TestReplicasOfNewAndExistingClusters(t *testing.T) {
 	}
 }
 
-func TestReplicasOfAGrowingCluster(t *testing.T) {
+func TestReplicaCountOfGrowingCluster(t *testing.T) {
 	for zones, replicas := range map[string]int{
 		"-----": 5, "abcab": 5, "aaaaa": 5, "abcaab": 5,
 		"----\x00": 3, // the fifth member was never started
@@ -55,7 +56,7 @@ func TestReplicasOfAGrowingCluster(t *testing.T) {
 	}
 }
 
-func TestReplicasOfAShrinkingCluster(t *testing.T) {
+func TestReplicaCountOfShrinkingCluster(t *testing.T) {
 	s := scalingState(t, 5)
 	for id := 5; id > 1; id-- {
 		want(t, none, s.RemoveMember(&kvdpb.RemoveMember{Id: uint64(id)}))
@@ -63,7 +64,7 @@ func TestReplicasOfAShrinkingCluster(t *testing.T) {
 	}
 }
 
-func TestForcedClusterKeepsItsDefault(t *testing.T) {
+func TestDefaultReplicaCountSurvivesForceNewCluster(t *testing.T) {
 	for _, empty := range []bool{false, true} {
 		s := scalingState(t, 5)
 		want(t, none, s.forceNewCluster(&kvdpb.ForceNewCluster{Member: 5, EmptyShard: empty}))

@@ -20,9 +20,9 @@ func (v *View) WantedReplicas() int {
 	return min(v.defaultReplicas(min(voters, places)), places)
 }
 
-// defaultReplicas follows the voters of the placement group, because shards gain nothing by
-// surviving more failures than that group. Where the zone rule withholds votes, five replicas would
-// also put a majority into one zone.
+// defaultReplicas returns the default replica count, which follows the number of voters in the
+// placement group. Shards gain nothing by surviving more failures than that group. If the zone rule
+// withholds votes, five replicas would also put a majority into one zone.
 func (v *View) defaultReplicas(voters int) int {
 	if voters <= DefaultReplicas {
 		return DefaultReplicas

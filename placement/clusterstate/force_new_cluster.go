@@ -46,8 +46,8 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	for _, d := range s.Shards {
 		s.setShard(Alone(d, me.Id))
 	}
-	// The parents are final only now. No two children have the same parent, so the order does not
-	// matter.
+	// Handle the children last, because their parents are final only now. No two children have the
+	// same parent, so the order does not matter.
 	for _, d := range s.Shards {
 		s.activateChild(d)
 	}
@@ -70,7 +70,7 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	return s.memberList()
 }
 
-// emptyOn returns a descriptor whose raft group starts again, without data, with one new replica.
+// emptyOn returns a descriptor whose Raft group restarts without data, with one new replica.
 func emptyOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	only := &kvdpb.Replica{Member: member, Replica: nextReplica(d)}
 	return &kvdpb.Descriptor{
@@ -79,8 +79,8 @@ func emptyOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	}
 }
 
-// abortCopies aborts the merges that have or may get a copy. The copy may hold writes that the
-// right shard's only surviving replica never got.
+// abortCopies aborts the merges in which the left shard has or may get a copy of the right shard.
+// The copy may hold writes that the right shard's only surviving replica never received.
 func (s *State) abortCopies() {
 	for _, id := range slices.Sorted(maps.Keys(s.Shards)) {
 		if m := s.Shards[id].Merge; m.GetLeft() == id && m.GetPhase() == kvdpb.Merge_COPYING {
