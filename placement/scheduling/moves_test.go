@@ -118,7 +118,7 @@ func TestReplicasStayInTheirZones(t *testing.T) {
 	require.Equal(t, map[string]int{"abc": 12}, shards, "the zone is back")
 }
 
-func TestZoneMovesAreDeferred(t *testing.T) {
+func TestZoneMovesWaitUntilBalancingIsAllowed(t *testing.T) {
 	z := newZoned(t, "aabc", 1, 2, 3)
 	require.False(t, z.plan().Even())
 	require.Empty(t, z.plan().Decide(false), "a merge may be bringing replicas together")

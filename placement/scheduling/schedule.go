@@ -21,7 +21,7 @@ import (
 //
 // A dead replica is removed before a new one is added, because a group of three with one dead
 // replica tolerates no more failures than a group of two, and the dead replica could not vouch for
-// the new one's snapshot.
+// the new replica's snapshot.
 //
 // Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
 // the cluster has at most Settings.MaxChanges changes per [changesMembers] members. Balancing needs

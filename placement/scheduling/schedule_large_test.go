@@ -95,7 +95,7 @@ func TestScheduleRebuildsReplicasOfLostMember(t *testing.T) {
 
 // A member receives at most maxIncoming replicas at a time, and the limit on concurrent changes
 // grows with the size of the cluster.
-func TestScheduleLimits(t *testing.T) {
+func TestScheduleLimitsConcurrentChanges(t *testing.T) {
 	s := evenState(t, 32, 960)
 	require.Empty(t, Schedule(s.View(nil, 1), allMembers, noMembers))
 	addMembers(t, s, 33)
