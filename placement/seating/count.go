@@ -9,15 +9,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ForCluster is New for the tenants of a host cluster, whose replica count decides how many seats
-// they have.
+// ForCluster is like New, for the tenants of a host cluster. The host cluster's replica count
+// determines how many seats each tenant gets.
 func ForCluster(hosts []Host, v *clusterstate.View) *Plan {
 	p := New(hosts, v.Tenants())
 	p.replicas, p.scales = v.WantedReplicas(), replication.Scales(v.Map.ByID(clusterstate.FirstShard))
 	return p
 }
 
-// Wanted is how many seats a new tenant gets.
+// Wanted returns how many seats a new tenant gets.
 func (p *Plan) Wanted() int {
 	if p.replicas >= replication.Large {
 		return min(replication.Large, len(p.hosts))

@@ -32,7 +32,8 @@ type Plan struct {
 	tenants []*kvdpb.Tenant
 	// load counts the seats that stay on each host.
 	load map[uint64]int
-	// replicas is the host cluster's replica count, and scales whether it has the scaling default.
+	// replicas is the host cluster's replica count. scales is set if its default replica count
+	// grows with the cluster (see package replication).
 	replicas int
 	scales   bool
 }
@@ -78,8 +79,8 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	return seats
 }
 
-// best chooses a host for another seat among those that may allows. It prefers the zone with the
-// fewest hosts in beside, and then the host with the fewest seats.
+// best chooses a host for another seat, among the hosts for which may returns true. It prefers the
+// zone with the fewest of the hosts in beside, and then the host with the fewest seats.
 func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
 	for _, h := range p.hosts {
 		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
@@ -106,8 +107,8 @@ func (p *Plan) host(id uint64) (Host, bool) {
 	return Host{}, false
 }
 
-// Decide returns the next versions of the records that should change. even allows moves that only
-// even out the hosts.
+// Decide returns the next versions of the records that should change. If even is set, it also moves
+// seats just to balance the hosts.
 func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	room := maxConcurrentChanges
 	for _, t := range p.tenants {
@@ -133,7 +134,7 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	return next
 }
 
-// changes reports whether a seat joins or leaves.
+// changes reports whether one of a tenant's seats is joining or leaving.
 func changes(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
 }
@@ -153,7 +154,7 @@ func (p *Plan) runs(t *kvdpb.Tenant) bool {
 	return seats-down > seats/2
 }
 
-// spare is the best host for one more seat of a tenant.
+// spare returns the best host for one more seat of a tenant.
 func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	return p.best(beside, func(h Host) bool {
 		_, seat := clusterstate.SeatOn(t, h.ID)
@@ -161,8 +162,9 @@ func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	})
 }
 
-// vacates reports whether a tenant's seat is leaving a running host, which will then be spare. The
-// tenant does not remove a running member next to a lost one, so the lost seat must leave first.
+// vacates reports whether a tenant's seat is leaving a running host, which will then be free for
+// another seat. The tenant does not remove a running member while another is lost, so the lost seat
+// must leave first.
 func (p *Plan) vacates(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool {
 		h, known := p.host(s.Host)
@@ -188,7 +190,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		}
 		h, stays := p.host(seat.Host)
 		if stays && h.Lost {
-			// A tenant without a majority can only wait for its hosts.
+			// A tenant without quorum can only wait for its hosts to return.
 			_, replaceable := p.spare(t, nil)
 			replaceable = replaceable || p.vacates(t)
 			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))

@@ -64,7 +64,7 @@ func TestDecide(t *testing.T) {
 		{"without a majority", "1 2:lost 3:lost 4 5", "1 2 3", ""},
 		{"who joins is lost", "1 2 4:lost", "1 2 -3 +4", "1 2 -3 -4"},
 		{"a damaged seat goes first", "1 2 3", "1 2 -3", ""},
-		{"and comes anew", "1 2 3", "1 2 x3", "1 2 x3 +3"},
+		{"and is added again", "1 2 3", "1 2 x3", "1 2 x3 +3"},
 		{"two share a zone", "1:a 2:a 3:b 4:a 5:c", "1 2 3", "-1 2 3 +5"},
 		{"but not while one is down", "1:a 2:a 3:down 5:c", "1 2 3", ""},
 	} {
@@ -76,7 +76,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-func TestFewChangeAtATime(t *testing.T) {
+func TestConcurrentSeatMovesAreLimited(t *testing.T) {
 	var tenants []*kvdpb.Tenant
 	for i := range 200 {
 		tenants = append(tenants, tenantOf(i+1, "1 2 3"))
@@ -93,7 +93,7 @@ func TestFewChangeAtATime(t *testing.T) {
 	require.Empty(t, New(hosts, tenants).Decide(true))
 }
 
-func TestFounders(t *testing.T) {
+func TestChoiceOfInitialTenantHosts(t *testing.T) {
 	founders := func(hosts string, number uint32, all bool) string {
 		return words(New(hostsOf(hosts), nil).Founders(number, all))
 	}
