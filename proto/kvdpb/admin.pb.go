@@ -25,11 +25,11 @@ type ShardListRequest_Order int32
 
 const (
 	ShardListRequest_KEY ShardListRequest_Order = 0
-	// BUSIEST is by requests per second, LARGEST by size on disk.
+	// BUSIEST sorts by requests per second, and LARGEST by size on disk.
 	ShardListRequest_BUSIEST ShardListRequest_Order = 1
 	ShardListRequest_LARGEST ShardListRequest_Order = 2
-	// TROUBLED begins with shards without an owner, then those with a replica that is down or
-	// damaged, then those that change.
+	// TROUBLED lists shards without an owner first, then shards with a replica that is down or
+	// corrupt, and then shards with an operation in progress.
 	ShardListRequest_TROUBLED ShardListRequest_Order = 3
 )
 
@@ -88,7 +88,7 @@ type ShardReplica struct {
 	// being removed.
 	Joining bool `protobuf:"varint,5,opt,name=joining,proto3" json:"joining,omitempty"`
 	Leaving bool `protobuf:"varint,6,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	// replaces_member_id is the member whose replica leaves when this one votes, 0 for none.
+	// replaces_member_id is the member whose replica is removed once this replica votes, or 0.
 	ReplacesMemberId uint64 `protobuf:"varint,7,opt,name=replaces_member_id,json=replacesMemberId,proto3" json:"replaces_member_id,omitempty"`
 	// applied_index is the raft index that a joining replica has applied; 0 if it did not respond.
 	AppliedIndex uint64 `protobuf:"varint,8,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
@@ -96,7 +96,7 @@ type ShardReplica struct {
 	// from the others.
 	Rebuild bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	Corrupt bool `protobuf:"varint,10,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
-	// down: the member is not connected with the responding member.
+	// down means that the replica's member is not connected to the responding member.
 	Down          bool `protobuf:"varint,11,opt,name=down,proto3" json:"down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -209,18 +209,18 @@ func (x *ShardReplica) GetDown() bool {
 	return false
 }
 
-// ShardInfo describes one shard: what the range map says of it, and what its owner reports.
+// ShardInfo describes one shard. It combines the range map's entry with the owner's report.
 type ShardInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// start is the first key of the shard, as a user key. Empty: the start of the key space.
+	// start is the shard's first key, as a user key. Empty means the start of the key space.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	// end is the exclusive end of the shard's range, as a user key. Empty means the end of the key
 	// space.
 	End []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
-	// start_internal says that start lies in the internal key space, which sorts after all user keys.
+	// start_internal means that start is in the internal key space, which sorts after all user keys.
 	StartInternal bool `protobuf:"varint,4,opt,name=start_internal,json=startInternal,proto3" json:"start_internal,omitempty"`
-	// end_internal says that end lies in the internal key space.
+	// end_internal means that end is in the internal key space.
 	EndInternal bool   `protobuf:"varint,5,opt,name=end_internal,json=endInternal,proto3" json:"end_internal,omitempty"`
 	Generation  uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
 	// owner_member_id is 0 while no owner is known.
@@ -233,7 +233,7 @@ type ShardInfo struct {
 	// if the owner did not respond.
 	SizeBytes int64 `protobuf:"zigzag64,11,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	Keys      int64 `protobuf:"zigzag64,12,opt,name=keys,proto3" json:"keys,omitempty"`
-	// phase is a word for what the shard is doing: "serving", "claiming", "waiting", "splitting",
+	// phase is the shard's current activity: "serving", "claiming", "waiting", "splitting" or
 	// "unknown".
 	Phase string `protobuf:"bytes,13,opt,name=phase,proto3" json:"phase,omitempty"`
 	// applied_index is the raft index that the owner has applied.
@@ -243,7 +243,7 @@ type ShardInfo struct {
 	// operation describes the running operation and its progress, such as "move m1 to m4: copying (12
 	// of 340)". It is empty if there is none.
 	Operation string `protobuf:"bytes,16,opt,name=operation,proto3" json:"operation,omitempty"`
-	// preferred_owner_member_id is the member that shall own the shard, 0 for any.
+	// preferred_owner_member_id is the member that should own the shard, or 0 for no preference.
 	PreferredOwnerMemberId uint64 `protobuf:"varint,17,opt,name=preferred_owner_member_id,json=preferredOwnerMemberId,proto3" json:"preferred_owner_member_id,omitempty"`
 	// traffic is the owner's recent request rate. It is unset if the owner did not report it.
 	Traffic *Traffic `protobuf:"bytes,18,opt,name=traffic,proto3" json:"traffic,omitempty"`
@@ -495,7 +495,7 @@ type ShardListResponse struct {
 	Shards []*ShardInfo           `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
 	// map_version is the version of the range map that was read.
 	MapVersion uint64 `protobuf:"varint,2,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	// total is how many shards there are without limit and offset.
+	// total is the number of matching shards, regardless of limit and offset.
 	Total         uint32 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -642,7 +642,7 @@ func (x *ShardShowResponse) GetShard() *ShardInfo {
 
 type ShardSplitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// key is where the right half begins, as a user key. It need not exist. InvalidArgument if empty.
+	// key is the user key at which the right half begins. It need not exist, but must not be empty.
 	Key           []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -741,7 +741,7 @@ func (x *ShardMergeResponse) GetAbsorbedId() uint64 {
 
 type ShardSplitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// left keeps the id of the shard that was cut; right is the new one.
+	// left keeps the ID of the original shard. right is the new shard.
 	Left          *ShardInfo `protobuf:"bytes,1,opt,name=left,proto3" json:"left,omitempty"`
 	Right         *ShardInfo `protobuf:"bytes,2,opt,name=right,proto3" json:"right,omitempty"`
 	unknownFields protoimpl.UnknownFields

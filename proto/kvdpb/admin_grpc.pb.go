@@ -134,7 +134,7 @@ type ShardAdminClient interface {
 	// InvalidArgument if the limit has no rate or no target, and with FailedPrecondition if there are
 	// too many limits.
 	SetLimit(ctx context.Context, in *LimitSetRequest, opts ...grpc.CallOption) (*LimitSetResponse, error)
-	// RemoveLimit removes a limit. NotFound if there is none of that name.
+	// RemoveLimit removes a rate limit. It fails with NotFound if no limit has that name.
 	RemoveLimit(ctx context.Context, in *LimitRemoveRequest, opts ...grpc.CallOption) (*LimitRemoveResponse, error)
 }
 
@@ -493,7 +493,7 @@ type ShardAdminServer interface {
 	// InvalidArgument if the limit has no rate or no target, and with FailedPrecondition if there are
 	// too many limits.
 	SetLimit(context.Context, *LimitSetRequest) (*LimitSetResponse, error)
-	// RemoveLimit removes a limit. NotFound if there is none of that name.
+	// RemoveLimit removes a rate limit. It fails with NotFound if no limit has that name.
 	RemoveLimit(context.Context, *LimitRemoveRequest) (*LimitRemoveResponse, error)
 	mustEmbedUnimplementedShardAdminServer()
 }

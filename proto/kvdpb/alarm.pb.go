@@ -25,9 +25,9 @@ type Alarm_Type int32
 
 const (
 	Alarm_NONE Alarm_Type = 0
-	// NO_SPACE: writes that need space are refused.
+	// NO_SPACE rejects writes that need disk space.
 	Alarm_NO_SPACE Alarm_Type = 1
-	// CORRUPT: whatever reads or changes data by way of the log is refused.
+	// CORRUPT rejects all requests that read or change data through the Raft log.
 	Alarm_CORRUPT Alarm_Type = 2
 )
 
@@ -139,8 +139,8 @@ type Alarm struct {
 	Member uint64      `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
 	Type   Alarm_Type  `protobuf:"varint,2,opt,name=type,proto3,enum=kvdpb.Alarm_Type" json:"type,omitempty"`
 	Cause  Alarm_Cause `protobuf:"varint,3,opt,name=cause,proto3,enum=kvdpb.Alarm_Cause" json:"cause,omitempty"`
-	// shards are those whose replica on the member was found to differ, in ascending order. Such an
-	// alarm ends when none of these replicas is left.
+	// shards lists the shards whose replica on the member has diverged, in ascending order. Such an
+	// alarm clears once all of these replicas are gone.
 	Shards        []uint64 `protobuf:"varint,4,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -204,7 +204,7 @@ func (x *Alarm) GetShards() []uint64 {
 	return nil
 }
 
-// RaiseAlarm makes an alarm stand. One that stands already gets the shards that it did not have.
+// RaiseAlarm activates an alarm. If the alarm is already active, the command adds its shards to it.
 type RaiseAlarm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Alarm         *Alarm                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
@@ -249,11 +249,11 @@ func (x *RaiseAlarm) GetAlarm() *Alarm {
 	return nil
 }
 
-// ClearAlarm ends an alarm.
+// ClearAlarm deactivates an alarm.
 type ClearAlarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Alarm *Alarm                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
-	// any_cause: all alarms of the member and type end, whatever their causes.
+	// any_cause clears all alarms of this member and type, whatever their cause.
 	AnyCause      bool `protobuf:"varint,2,opt,name=any_cause,json=anyCause,proto3" json:"any_cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -303,10 +303,10 @@ func (x *ClearAlarm) GetAnyCause() bool {
 	return false
 }
 
-// Downgrade is what the cluster was told of going back to an older version.
+// Downgrade records the target of etcd's Downgrade call.
 type Downgrade struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// target is the version to go to, as in "3.6.0"; empty if none.
+	// target is the version to downgrade to, such as "3.6.0", or empty.
 	Target        string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

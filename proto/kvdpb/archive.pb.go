@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ArchiveFrame is what one frame holds: first the head, then blocks, at last the end.
+// ArchiveFrame is one frame of a log file. A file has a head frame, block frames and an end frame.
 type ArchiveFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Frame:
@@ -123,12 +123,12 @@ func (*ArchiveFrame_End) isArchiveFrame_Frame() {}
 type ArchiveHead struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// from is the first revision.
+	// from is the file's first revision.
 	From int64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
-	// run is the number that whoever wrote it drew when it began to, member_id the member.
+	// run is a random number that the writer chose when it started. member_id is the writer's member.
 	Run      uint64 `protobuf:"varint,3,opt,name=run,proto3" json:"run,omitempty"`
 	MemberId uint64 `protobuf:"varint,4,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// version is that of the kvd that wrote it.
+	// version is the kvd version that wrote the file.
 	Version       string `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -202,13 +202,14 @@ func (x *ArchiveHead) GetVersion() string {
 // ArchiveBlock is a part of the log.
 type ArchiveBlock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// changes are in the order of revisions, a revision never cut in two by the end.
+	// changes are in revision order. The end of the file never splits a revision.
 	Changes []*ArchiveChange `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
 	Moments []*ArchiveMoment `protobuf:"bytes,2,rep,name=moments,proto3" json:"moments,omitempty"`
 	Leases  *ArchiveLeases   `protobuf:"bytes,3,opt,name=leases,proto3" json:"leases,omitempty"`
 	Auth    *ArchiveAuth     `protobuf:"bytes,4,opt,name=auth,proto3" json:"auth,omitempty"`
 	Hashes  []*ArchiveHash   `protobuf:"bytes,5,rep,name=hashes,proto3" json:"hashes,omitempty"`
-	// observed says when leases and auth were observed. Without it, they were observed when the part ended.
+	// observed records when leases and auth were observed. If it is unset, they were observed at the
+	// end of the block.
 	Observed      *ArchiveObserved `protobuf:"bytes,6,opt,name=observed,proto3" json:"observed,omitempty"`
 	Config        *ArchiveConfig   `protobuf:"bytes,7,opt,name=config,proto3" json:"config,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -294,15 +295,15 @@ func (x *ArchiveBlock) GetConfig() *ArchiveConfig {
 	return nil
 }
 
-// ArchiveConfig is what a cluster has besides the content of a snapshot.
+// ArchiveConfig holds the cluster configuration that a snapshot does not contain.
 type ArchiveConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// at_ms is when the cluster had it, in milliseconds since 1970.
+	// at_ms is when the configuration was observed, in milliseconds since 1970.
 	AtMs int64 `protobuf:"varint,1,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
-	// settings are the cluster settings that are set, as kvctl shows them.
+	// settings holds the cluster settings that are set explicitly, as kvctl shows them.
 	Settings map[string]string `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Limits   []*Limit          `protobuf:"bytes,3,rep,name=limits,proto3" json:"limits,omitempty"`
-	// tenants are those in service.
+	// tenants lists the tenants in service.
 	Tenants []*ArchiveTenant `protobuf:"bytes,4,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// retired_ports are the positions in --tenant-ports that belonged to former tenants.
 	RetiredPorts []uint32 `protobuf:"varint,5,rep,packed,name=retired_ports,json=retiredPorts,proto3" json:"retired_ports,omitempty"`
@@ -552,12 +553,12 @@ func (x *ArchiveObserved) GetSinceMs() int64 {
 	return 0
 }
 
-// ArchiveChange is what a revision did to a key.
+// ArchiveChange is one revision's change to one key.
 type ArchiveChange struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Key      []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// value and all behind it are missing from a deletion.
+	// value, create_revision, version and lease are unset for a deletion.
 	Value          []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	CreateRevision int64  `protobuf:"varint,4,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	Version        int64  `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
@@ -699,10 +700,10 @@ func (x *ArchiveMoment) GetAtMs() int64 {
 	return 0
 }
 
-// ArchiveLeases tells how the leases have changed since they were told before.
+// ArchiveLeases holds the lease changes since the previous ArchiveLeases.
 type ArchiveLeases struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// all: there are no others than those granted here.
+	// all means that the granted leases in this message are the complete set.
 	All           bool            `protobuf:"varint,1,opt,name=all,proto3" json:"all,omitempty"`
 	Granted       []*ArchiveLease `protobuf:"bytes,2,rep,name=granted,proto3" json:"granted,omitempty"`
 	Ended         []int64         `protobuf:"fixed64,3,rep,packed,name=ended,proto3" json:"ended,omitempty"`
@@ -764,7 +765,7 @@ func (x *ArchiveLeases) GetEnded() []int64 {
 type ArchiveLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	// ttl is what was granted, in seconds.
+	// ttl is the granted TTL, in seconds.
 	Ttl           int64 `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -938,13 +939,14 @@ func (x *ArchiveHash) GetSum() uint32 {
 
 type ArchiveEnd struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// to is the last revision that the file reaches: nothing up to it is missing.
+	// to is the last revision that the file covers. No change up to it is missing.
 	To int64 `protobuf:"varint,1,opt,name=to,proto3" json:"to,omitempty"`
-	// changes counts them.
+	// changes is the number of changes in the file.
 	Changes uint64 `protobuf:"varint,2,opt,name=changes,proto3" json:"changes,omitempty"`
-	// A state file has no revisions, only changes to users, roles or leases, so file names do not show that one is missing.
-	// state_ms is the time in the name of this file if it is a state file. previous_state_ms is that of the last file that
-	// the writer stored and kept, if that was a state file.
+	// A state file has no revisions, only changes to users, roles or leases, so file names do not
+	// show that one is missing. state_ms is the time in the name of this file if it is a state file.
+	// previous_state_ms is the time in the name of the last file that the writer stored and kept, if
+	// that was a state file.
 	StateMs         int64 `protobuf:"varint,3,opt,name=state_ms,json=stateMs,proto3" json:"state_ms,omitempty"`
 	PreviousStateMs int64 `protobuf:"varint,4,opt,name=previous_state_ms,json=previousStateMs,proto3" json:"previous_state_ms,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -1022,7 +1024,7 @@ type ArchiverReportRequest struct {
 	// snapshot asks the writer to begin a new base snapshot.
 	Snapshot bool `protobuf:"varint,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// check_target asks any member whether it could write to this URL. check_undecided is set if the
-	// operator has chosen neither encryption keys nor to do without them.
+	// operator has neither configured encryption keys nor opted out of encryption.
 	CheckTarget    string `protobuf:"bytes,6,opt,name=check_target,json=checkTarget,proto3" json:"check_target,omitempty"`
 	CheckUndecided bool   `protobuf:"varint,7,opt,name=check_undecided,json=checkUndecided,proto3" json:"check_undecided,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -1115,7 +1117,7 @@ type ArchiverReport struct {
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	// writing means that this member writes the backup.
 	Writing bool `protobuf:"varint,2,opt,name=writing,proto3" json:"writing,omitempty"`
-	// revision is the last one that is stored.
+	// revision is the last stored revision.
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// behind_seconds is the age of the oldest change that is not stored yet.
 	BehindSeconds int64 `protobuf:"varint,4,opt,name=behind_seconds,json=behindSeconds,proto3" json:"behind_seconds,omitempty"`
@@ -1125,12 +1127,13 @@ type ArchiverReport struct {
 	// is its age.
 	BaseRevision int64 `protobuf:"varint,6,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"`
 	BaseSeconds  int64 `protobuf:"varint,7,opt,name=base_seconds,json=baseSeconds,proto3" json:"base_seconds,omitempty"`
-	// oldest_ms is the first moment that can be restored, in milliseconds since 1970; 0 if none can.
+	// oldest_ms is the earliest point in time that can be restored, in milliseconds since 1970, or 0
+	// if there is none.
 	OldestMs int64 `protobuf:"varint,8,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
 	// keys is the number of encryption keys, or 0 if the backup is not encrypted.
 	Keys uint32 `protobuf:"varint,9,opt,name=keys,proto3" json:"keys,omitempty"`
-	// gap_from and gap_to are the newest revisions that are missing in the backup for good; 0 if none
-	// are.
+	// gap_from and gap_to are the newest range of revisions that is permanently missing from the
+	// backup. They are 0 if there is no gap.
 	GapFrom int64 `protobuf:"varint,10,opt,name=gap_from,json=gapFrom,proto3" json:"gap_from,omitempty"`
 	GapTo   int64 `protobuf:"varint,11,opt,name=gap_to,json=gapTo,proto3" json:"gap_to,omitempty"`
 	// line is the timeline that this member writes; empty until it has listed the storage.

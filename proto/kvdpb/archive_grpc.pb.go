@@ -26,10 +26,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Archivers is what members ask each other to find out who writes the backup. It is served on the
-// peer port. Members of older releases do not know it.
+// Archivers lets members find out which member writes the continuous backup. It is served on the
+// peer port. Older releases do not implement it.
 type ArchiversClient interface {
-	// Report tells what a member does for the continuous backup.
+	// Report returns a member's role and progress in the continuous backup.
 	Report(ctx context.Context, in *ArchiverReportRequest, opts ...grpc.CallOption) (*ArchiverReport, error)
 }
 
@@ -55,10 +55,10 @@ func (c *archiversClient) Report(ctx context.Context, in *ArchiverReportRequest,
 // All implementations must embed UnimplementedArchiversServer
 // for forward compatibility.
 //
-// Archivers is what members ask each other to find out who writes the backup. It is served on the
-// peer port. Members of older releases do not know it.
+// Archivers lets members find out which member writes the continuous backup. It is served on the
+// peer port. Older releases do not implement it.
 type ArchiversServer interface {
-	// Report tells what a member does for the continuous backup.
+	// Report returns a member's role and progress in the continuous backup.
 	Report(context.Context, *ArchiverReportRequest) (*ArchiverReport, error)
 	mustEmbedUnimplementedArchiversServer()
 }

@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Type has etcd's numbers.
+// Type uses the same values as etcd.
 type AuthPermission_Type int32
 
 const (
@@ -71,15 +71,14 @@ func (AuthPermission_Type) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_auth_proto_rawDescGZIP(), []int{6, 0}
 }
 
-// AuthCommand changes users, roles or whether they count. It is a command of the
-// placement group.
+// AuthCommand changes users or roles, or enables or disables authentication. It is a Raft command
+// of the placement group.
 type AuthCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// id tells the command from every other one, so that it applies once however
-	// often it is sent.
+	// id uniquely identifies the command, so that it applies only once even if it is sent repeatedly.
 	Id uint64 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	// checked is the auth version under which the caller was found to be allowed
-	// to ask; the command is refused in any other one.
+	// checked is the auth version under which the caller was authorized. The command is rejected if
+	// the version has changed since.
 	Checked uint64 `protobuf:"varint,2,opt,name=checked,proto3" json:"checked,omitempty"`
 	// Types that are valid to be assigned to Change:
 	//
@@ -303,11 +302,11 @@ func (*AuthCommand_GrantPermission) isAuthCommand_Change() {}
 
 func (*AuthCommand_RevokePermission) isAuthCommand_Change() {}
 
-// AuthSwitch turns auth on or off.
+// AuthSwitch enables or disables authentication.
 type AuthSwitch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	On    bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
-	// secret signs the simple tokens from here on. It was drawn by the proposer.
+	// secret is the new key for signing simple tokens. The proposer generates it.
 	Secret        []byte `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -402,11 +401,11 @@ func (x *AuthName) GetName() string {
 	return ""
 }
 
-// AuthPutUser adds a user, or gives it another password.
+// AuthPutUser adds a user or changes its password.
 type AuthPutUser struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// password_hash is bcrypt's, computed before the command was proposed.
+	// password_hash is the bcrypt hash, which is computed before the command is proposed.
 	PasswordHash  []byte `protobuf:"bytes,2,opt,name=password_hash,json=passwordHash,proto3" json:"password_hash,omitempty"`
 	NoPassword    bool   `protobuf:"varint,3,opt,name=no_password,json=noPassword,proto3" json:"no_password,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -464,7 +463,7 @@ func (x *AuthPutUser) GetNoPassword() bool {
 	return false
 }
 
-// AuthGrant gives a user a role, or takes it away.
+// AuthGrant grants a role to a user, or revokes it.
 type AuthGrant struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -517,7 +516,7 @@ func (x *AuthGrant) GetRole() string {
 	return ""
 }
 
-// AuthGrantPermission gives a role a permission, or takes it away.
+// AuthGrantPermission grants a permission to a role, or revokes it.
 type AuthGrantPermission struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
@@ -575,7 +574,7 @@ type AuthPermission struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Type  AuthPermission_Type    `protobuf:"varint,1,opt,name=type,proto3,enum=kvdpb.AuthPermission_Type" json:"type,omitempty"`
 	Key   []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// range_end: empty is the one key, "\0" all keys from key on.
+	// range_end is empty for a single key, and "\0" for all keys from key on.
 	RangeEnd      []byte `protobuf:"bytes,3,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -640,8 +639,8 @@ type AuthUser struct {
 	NoPassword   bool                   `protobuf:"varint,3,opt,name=no_password,json=noPassword,proto3" json:"no_password,omitempty"`
 	// roles are sorted.
 	Roles []string `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
-	// generation is the auth revision at which the user was added or its password
-	// last changed. Tokens of another generation are void.
+	// generation is the auth revision at which the user was added or its password last changed.
+	// Tokens from another generation are invalid.
 	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -766,11 +765,11 @@ func (x *AuthRole) GetPermissions() []*AuthPermission {
 	return nil
 }
 
-// AuthOutcome is what became of a command, for its repetition.
+// AuthOutcome is the recorded result of a command. It is returned if the command is repeated.
 type AuthOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	// refusal is etcd's text; empty if the command applied.
+	// refusal is etcd's error message, or empty if the command was applied.
 	Refusal       string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -820,11 +819,11 @@ func (x *AuthOutcome) GetRefusal() string {
 	return ""
 }
 
-// AuthState is the replicated state of auth.
+// AuthState is the replicated state of users, roles and authentication.
 type AuthState struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Enabled bool                   `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
-	// revision rises with every change, as in etcd. A new cluster's is 1.
+	// revision increases with every change, as in etcd. It is 1 in a new cluster.
 	Revision      uint64         `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Secret        []byte         `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	Recent        []*AuthOutcome `protobuf:"bytes,4,rep,name=recent,proto3" json:"recent,omitempty"`

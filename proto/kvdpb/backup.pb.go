@@ -24,14 +24,15 @@ const (
 type RowsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// generation and applied come from the owner: every write of the shard up to revision is applied
-	// at that raft index. A generation of zero is any.
+	// generation and applied come from the owner. At the Raft index applied, the shard has applied
+	// all its writes up to revision. A generation of 0 matches any generation.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	Applied    uint64 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	Revision   int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// start is the first encoded key wanted; empty for the shard's first.
+	// start is the first encoded key to send. Empty means the shard's first key.
 	Start []byte `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`
-	// compact_revision is where the wanted history begins; older releases send all that there is.
+	// compact_revision is the revision at which the requested history begins. Older releases ignore
+	// it and send all their history.
 	CompactRevision int64 `protobuf:"varint,6,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -111,16 +112,16 @@ func (x *RowsRequest) GetCompactRevision() int64 {
 
 type RowsChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the first chunk, which has no rows: the span of the shard, and the revision from which on
-	// its history is whole.
+	// The first chunk has no rows. It has the shard's span, and the revision from which its history
+	// is complete.
 	Start           []byte `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
 	End             []byte `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
 	CompactRevision int64  `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// leases are the records of client leases that the shard holds. They come before the rows, also
-	// where start skips some.
+	// leases holds the shard's lease records. They are sent before the rows, and are complete even if
+	// the request's start skips some keys.
 	Leases []*LeaseRecord `protobuf:"bytes,5,rep,name=leases,proto3" json:"leases,omitempty"`
-	// rows are those of a snapshot file, each as lengths of key and value (varints), key, value: of
-	// each key, newest first.
+	// rows holds rows in the format of a snapshot file. Each has the lengths of key and value as
+	// varints, followed by the key and the value. A key's versions are ordered newest first.
 	Rows          []byte `protobuf:"bytes,4,opt,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -191,14 +192,14 @@ func (x *RowsChunk) GetRows() []byte {
 	return nil
 }
 
-// Birth is what a restore leaves in the data directory of a member: how the cluster begins. It is
+// Birth is the bootstrap configuration that a restore stores in a member's data directory. It is
 // the same on all members that were restored from one file with the same flags.
 type Birth struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// init holds the members, this one among them.
+	// init lists the initial members, including this one.
 	Init *PlacementInit `protobuf:"bytes,2,opt,name=init,proto3" json:"init,omitempty"`
-	// separate_wal: the restore was given a --wal-dir, so the member must be as well.
+	// separate_wal means that the restore used --wal-dir, so the member must use it too.
 	SeparateWal   bool `protobuf:"varint,3,opt,name=separate_wal,json=separateWal,proto3" json:"separate_wal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,13 +26,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Backup hands the history and the leases of a shard to a member that saves a snapshot of the
-// cluster and has no replica of the shard. It is served on the peer port.
+// Backup sends a shard's history and leases to a member that is saving a snapshot but has no
+// replica of that shard. It is served on the peer port.
 type BackupClient interface {
-	// Rows streams what the member's replica of a shard holds up to a revision. The first chunk is
-	// sent as soon as the replica's state is pinned: from then on no compaction, split or move takes
-	// anything away. Aborted if the replica cannot vouch for it: its generation is another one, or
-	// what the revision needs is compacted.
+	// Rows streams the contents of the member's replica of a shard, up to a revision. The first chunk
+	// is sent as soon as the replica's state is pinned, after which no compaction, split or move
+	// affects the stream. It fails with Aborted if the replica has another generation, or if the
+	// required history is compacted.
 	Rows(ctx context.Context, in *RowsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RowsChunk], error)
 }
 
@@ -67,13 +67,13 @@ type Backup_RowsClient = grpc.ServerStreamingClient[RowsChunk]
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
 //
-// Backup hands the history and the leases of a shard to a member that saves a snapshot of the
-// cluster and has no replica of the shard. It is served on the peer port.
+// Backup sends a shard's history and leases to a member that is saving a snapshot but has no
+// replica of that shard. It is served on the peer port.
 type BackupServer interface {
-	// Rows streams what the member's replica of a shard holds up to a revision. The first chunk is
-	// sent as soon as the replica's state is pinned: from then on no compaction, split or move takes
-	// anything away. Aborted if the replica cannot vouch for it: its generation is another one, or
-	// what the revision needs is compacted.
+	// Rows streams the contents of the member's replica of a shard, up to a revision. The first chunk
+	// is sent as soon as the replica's state is pinned, after which no compaction, split or move
+	// affects the stream. It fails with Aborted if the replica has another generation, or if the
+	// required history is compacted.
 	Rows(*RowsRequest, grpc.ServerStreamingServer[RowsChunk]) error
 	mustEmbedUnimplementedBackupServer()
 }

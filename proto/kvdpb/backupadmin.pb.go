@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// BackupChangeRequest has the settings backup-*. Unset fields keep their values.
+// BackupChangeRequest holds the backup-* cluster settings. Unset fields keep their values.
 type BackupChangeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Target string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
@@ -29,7 +29,8 @@ type BackupChangeRequest struct {
 	EncryptTo *string `protobuf:"bytes,2,opt,name=encrypt_to,json=encryptTo,proto3,oneof" json:"encrypt_to,omitempty"`
 	KeepDays  *uint32 `protobuf:"varint,3,opt,name=keep_days,json=keepDays,proto3,oneof" json:"keep_days,omitempty"`
 	Tenants   *bool   `protobuf:"varint,4,opt,name=tenants,proto3,oneof" json:"tenants,omitempty"`
-	// skip_check is for returning to a previous target, which may be unavailable.
+	// skip_check skips the check of the target. Use it to return to a previous target that may be
+	// unavailable.
 	SkipCheck     bool `protobuf:"varint,5,opt,name=skip_check,json=skipCheck,proto3" json:"skip_check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

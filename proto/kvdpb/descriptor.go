@@ -1,27 +1,27 @@
 package kvdpb
 
-// ReplicaOn returns the replica that a member has of the shard; nil if it has none.
+// ReplicaOn returns the shard's replica on a member, or nil if there is none.
 func (d *Descriptor) ReplicaOn(member uint64) *Replica {
 	return d.first(func(r *Replica) bool { return r.Member == member })
 }
 
-// ReplicaByID returns a replica of the shard; nil if there is none with that id.
+// ReplicaByID returns the shard's replica with the given ID, or nil if there is none.
 func (d *Descriptor) ReplicaByID(id uint64) *Replica {
 	return d.first(func(r *Replica) bool { return r.Replica == id })
 }
 
-// Changing returns the replica whose change is under way; nil if none is.
+// Changing returns the replica that is joining, leaving or being rebuilt, or nil if there is none.
 func (d *Descriptor) Changing() *Replica {
 	return d.first(func(r *Replica) bool { return r.Joining || r.Leaving || r.Rebuild })
 }
 
-// VoterOn returns the replica of a member if it is a lasting voter; nil otherwise.
+// VoterOn returns the replica on a member if it votes and is not leaving, and otherwise nil.
 func (d *Descriptor) VoterOn(member uint64) *Replica {
 	return d.first(func(r *Replica) bool { return r.Member == member && r.LastingVoter() })
 }
 
-// LastingVoter tells whether the replica votes and does not leave. Only such a one is given a shard
-// to own.
+// LastingVoter reports whether the replica votes and is not leaving. Only such a replica may become
+// the shard's owner.
 func (r *Replica) LastingVoter() bool { return !r.NonVoting && !r.Leaving }
 
 func (d *Descriptor) first(wanted func(*Replica) bool) *Replica {

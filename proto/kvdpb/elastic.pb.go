@@ -21,14 +21,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// AddMember makes a process part of the cluster. Its replica in the placement
-// group follows as a non-voting one until it has caught up.
+// AddMember adds a member to the cluster. Its replica of the placement group is non-voting until it
+// has caught up.
 type AddMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// member carries id, peer URLs and whether it is a learner; the rest is
-	// filled in when the command applies.
+	// member has the ID, the peer URLs and the learner flag. The other fields are filled in when the
+	// command is applied.
 	Member *Member `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
-	// max_learners bounds the learners of the cluster.
+	// max_learners is the maximum number of learners in the cluster.
 	MaxLearners   uint64 `protobuf:"varint,2,opt,name=max_learners,json=maxLearners,proto3" json:"max_learners,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -78,7 +78,7 @@ func (x *AddMember) GetMaxLearners() uint64 {
 	return 0
 }
 
-// PromoteMember makes a voter of a learner.
+// PromoteMember promotes a learner to a voting member.
 type PromoteMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -123,8 +123,8 @@ func (x *PromoteMember) GetId() uint64 {
 	return 0
 }
 
-// RemoveMember takes a member out of the cluster, permanently. It departs: it stays reachable until
-// none of its replicas belongs to a group any more.
+// RemoveMember permanently removes a member. The member is first marked as departing, and stays
+// reachable until all its replicas have left their Raft groups.
 type RemoveMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -169,7 +169,7 @@ func (x *RemoveMember) GetId() uint64 {
 	return 0
 }
 
-// SetPeerURLs replaces where a member is reached by the others.
+// SetPeerURLs replaces a member's peer URLs.
 type SetPeerURLs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -222,7 +222,7 @@ func (x *SetPeerURLs) GetPeerUrls() []string {
 	return nil
 }
 
-// ForgetMember ends a departure: no group has a replica of the member.
+// ForgetMember completes a member's removal, once no Raft group has a replica on it.
 type ForgetMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -267,16 +267,15 @@ func (x *ForgetMember) GetId() uint64 {
 	return 0
 }
 
-// AddReplica adds a non-voting replica of a shard, which is to vote once it has
-// caught up.
+// AddReplica adds a non-voting replica to a shard. It becomes a voter once it has caught up.
 type AddReplica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// config is that of the descriptor which the request was decided on.
+	// config is the Descriptor.config on which the request is based.
 	Config uint64 `protobuf:"varint,2,opt,name=config,proto3" json:"config,omitempty"`
 	Member uint64 `protobuf:"varint,3,opt,name=member,proto3" json:"member,omitempty"`
-	// replaces is the replica that leaves in the same entry in which the new one
-	// is told to vote; zero for none. This is how a replica moves.
+	// replaces is the replica that starts leaving when the new replica is promoted, or 0. A replica
+	// move is an addition with this field set.
 	Replaces      uint64 `protobuf:"varint,4,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -340,7 +339,7 @@ func (x *AddReplica) GetReplaces() uint64 {
 	return 0
 }
 
-// PromoteReplica says that a joining replica votes in its raft group.
+// PromoteReplica records that a joining replica has become a voter in its Raft group.
 type PromoteReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -393,7 +392,8 @@ func (x *PromoteReplica) GetReplica() uint64 {
 	return 0
 }
 
-// RemoveReplica lets a replica leave, permanently. A joining one is given up.
+// RemoveReplica marks a replica as leaving, which cannot be undone. For a joining replica, it
+// cancels the addition.
 type RemoveReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -454,7 +454,7 @@ func (x *RemoveReplica) GetReplica() uint64 {
 	return 0
 }
 
-// DropReplica says that a leaving replica is not part of its raft group.
+// DropReplica records that a leaving replica has left its Raft group.
 type DropReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -507,14 +507,14 @@ func (x *DropReplica) GetReplica() uint64 {
 	return 0
 }
 
-// RebuildReplica has the replica of a member made anew from the others.
+// RebuildReplica recreates a member's replica from the other replicas.
 type RebuildReplica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// config is that of the descriptor which the request was decided on.
+	// config is the Descriptor.config on which the request is based.
 	Config  uint64 `protobuf:"varint,2,opt,name=config,proto3" json:"config,omitempty"`
 	Replica uint64 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`
-	// cancel takes it back, as long as the replica does not leave.
+	// cancel cancels the rebuild, unless the old replica is already leaving.
 	Cancel        bool `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -578,12 +578,12 @@ func (x *RebuildReplica) GetCancel() bool {
 	return false
 }
 
-// PreferOwner asks for a shard to be owned by a member; zero takes it back.
+// PreferOwner sets a shard's preferred owner. Member 0 clears the preference.
 type PreferOwner struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shard  uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Member uint64                 `protobuf:"varint,2,opt,name=member,proto3" json:"member,omitempty"`
-	// automatic: the scheduler asks, and may take it back.
+	// automatic means that the balancer has set the preference, and may clear it.
 	Automatic     bool `protobuf:"varint,3,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -640,8 +640,8 @@ func (x *PreferOwner) GetAutomatic() bool {
 	return false
 }
 
-// ClusterSettings are settings that change at run time and hold for the whole
-// cluster. A field that is not set has its default.
+// ClusterSettings are the cluster-wide settings that can change at run time. An unset field has its
+// default value.
 type ClusterSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// replicas is the number of replicas per shard, if there are enough members. The default is 3, or
@@ -649,7 +649,7 @@ type ClusterSettings struct {
 	Replicas *uint32 `protobuf:"varint,1,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
 	// repair rebuilds replicas that are missing or on departed members. Default on.
 	Repair *bool `protobuf:"varint,2,opt,name=repair,proto3,oneof" json:"repair,omitempty"`
-	// balance_replicas evens out the replicas of the members. Default on.
+	// balance_replicas equalizes the number of replicas per member. Default on.
 	BalanceReplicas *bool `protobuf:"varint,3,opt,name=balance_replicas,json=balanceReplicas,proto3,oneof" json:"balance_replicas,omitempty"`
 	// owners_follow_sequencer moves ownerships to the sequencer's member, unless a
 	// shard prefers another. Default on.
@@ -662,42 +662,42 @@ type ClusterSettings struct {
 	SplitBytes *uint64 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3,oneof" json:"split_bytes,omitempty"`
 	// split_writes is the number of writes per second at which a shard is split. Default 20,000.
 	SplitWrites *uint64 `protobuf:"varint,8,opt,name=split_writes,json=splitWrites,proto3,oneof" json:"split_writes,omitempty"`
-	// max_changes bounds the replica changes that the scheduler has in progress at once, for every
-	// eight members. Default 4.
+	// max_changes limits the scheduler's concurrent replica changes, per eight members. Default 4.
 	MaxChanges *uint32 `protobuf:"varint,9,opt,name=max_changes,json=maxChanges,proto3,oneof" json:"max_changes,omitempty"`
-	// balance_owners spreads owners over the members: where they do not follow the sequencer, or
-	// where that member's CPU use is above spread_owners_cpu, in percent of its CPUs. Default on, and
-	// 80.
+	// balance_owners spreads owners over the members if they do not follow the sequencer, or if the
+	// CPU utilization of the sequencer's member exceeds spread_owners_cpu, in percent. Defaults: on,
+	// and 80.
 	BalanceOwners   *bool   `protobuf:"varint,10,opt,name=balance_owners,json=balanceOwners,proto3,oneof" json:"balance_owners,omitempty"`
 	SpreadOwnersCpu *uint32 `protobuf:"varint,11,opt,name=spread_owners_cpu,json=spreadOwnersCpu,proto3,oneof" json:"spread_owners_cpu,omitempty"`
-	// max_splits_per_minute and max_transfers_per_minute bound what the scheduler begins. Default 6
-	// and 12.
+	// max_splits_per_minute and max_transfers_per_minute limit the automatic splits and ownership
+	// transfers. Defaults: 6 and 12.
 	MaxSplitsPerMinute    *uint32 `protobuf:"varint,12,opt,name=max_splits_per_minute,json=maxSplitsPerMinute,proto3,oneof" json:"max_splits_per_minute,omitempty"`
 	MaxTransfersPerMinute *uint32 `protobuf:"varint,13,opt,name=max_transfers_per_minute,json=maxTransfersPerMinute,proto3,oneof" json:"max_transfers_per_minute,omitempty"`
-	// merge_small merges neighbors that have long been cold and together take no more than
-	// merge_bytes, and a quarter of split_bytes; max_merges_per_minute bounds what the scheduler
-	// begins. Default off, 16 MiB, and 2.
+	// merge_small merges adjacent shards that have been cold for a long time, if their combined size
+	// is at most merge_bytes and at most a quarter of split_bytes. max_merges_per_minute limits these
+	// merges. Defaults: off, 16 MiB and 2.
 	MergeSmall         *bool   `protobuf:"varint,14,opt,name=merge_small,json=mergeSmall,proto3,oneof" json:"merge_small,omitempty"`
 	MergeBytes         *uint64 `protobuf:"varint,15,opt,name=merge_bytes,json=mergeBytes,proto3,oneof" json:"merge_bytes,omitempty"`
 	MaxMergesPerMinute *uint32 `protobuf:"varint,16,opt,name=max_merges_per_minute,json=maxMergesPerMinute,proto3,oneof" json:"max_merges_per_minute,omitempty"`
-	// repair_after_seconds is how long a member is away until its replicas are rebuilt on others.
-	// Default 1,800.
+	// repair_after_seconds is how long a member may be down before its replicas are rebuilt on other
+	// members. Default 1,800.
 	RepairAfterSeconds *uint32 `protobuf:"varint,21,opt,name=repair_after_seconds,json=repairAfterSeconds,proto3,oneof" json:"repair_after_seconds,omitempty"`
-	// merge_after_seconds is how long neighbors must have been cold until they are merged. Default
+	// merge_after_seconds is how long adjacent shards must be cold before they are merged. Default
 	// 600.
 	MergeAfterSeconds *uint32 `protobuf:"varint,22,opt,name=merge_after_seconds,json=mergeAfterSeconds,proto3,oneof" json:"merge_after_seconds,omitempty"`
-	// raise_level lets the cluster's level rise once all members know the next one. Default on. Unlike
-	// all later fields it may be set at level 0: see placement, type setting.
+	// raise_level lets the cluster compatibility level rise once all members support the next level.
+	// Default on. Unlike all later fields, it may be set at level 0; see the type setting in package
+	// clusterstate.
 	RaiseLevel *bool `protobuf:"varint,23,opt,name=raise_level,json=raiseLevel,proto3,oneof" json:"raise_level,omitempty"`
-	// backup_target is where the continuous backup goes, empty for none; backup_keep_days is for how
-	// long it can be restored. Since level 3. Default none, and 30.
+	// backup_target is the URL of the continuous backup, or empty. backup_keep_days is its retention
+	// period. Since level 3. Defaults: empty, and 30.
 	BackupTarget   *string `protobuf:"bytes,24,opt,name=backup_target,json=backupTarget,proto3,oneof" json:"backup_target,omitempty"`
 	BackupKeepDays *uint32 `protobuf:"varint,25,opt,name=backup_keep_days,json=backupKeepDays,proto3,oneof" json:"backup_keep_days,omitempty"`
 	// history_seconds is how long history is kept below the compaction revision; 0 keeps none. Default
 	// 3,600. Since level 3.
 	HistorySeconds *uint32 `protobuf:"varint,26,opt,name=history_seconds,json=historySeconds,proto3,oneof" json:"history_seconds,omitempty"`
-	// backup_encrypt_to are the public keys of who can read the backup, separated by commas; empty for
-	// one that is not encrypted. Since level 3. Default empty.
+	// backup_encrypt_to lists the public keys that the backup is encrypted to, separated by commas.
+	// Empty means no encryption. Since level 3. Default empty.
 	BackupEncryptTo *string `protobuf:"bytes,27,opt,name=backup_encrypt_to,json=backupEncryptTo,proto3,oneof" json:"backup_encrypt_to,omitempty"`
 	// backup_tenants includes all tenants in the continuous backup. Since level 5. Default off.
 	BackupTenants *bool `protobuf:"varint,40,opt,name=backup_tenants,json=backupTenants,proto3,oneof" json:"backup_tenants,omitempty"`
@@ -903,11 +903,11 @@ func (x *ClusterSettings) GetBackupTenants() bool {
 	return false
 }
 
-// SetClusterSettings replaces the settings if nobody else has since.
+// SetClusterSettings replaces the settings, unless they have changed since they were read.
 type SetClusterSettings struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Settings *ClusterSettings       `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	// version is that of the settings which the change was made on.
+	// version is the version of the settings on which the change is based.
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -959,9 +959,10 @@ func (x *SetClusterSettings) GetVersion() uint64 {
 
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// peer_urls are where the other members reach the process.
+	// peer_urls are the URLs at which the other members can reach the process.
 	PeerUrls []string `protobuf:"bytes,1,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
-	// level is the highest that the process knows. One that does not know the cluster's is refused.
+	// level is the highest compatibility level that the process supports. The request is rejected if
+	// that is below the cluster's level.
 	Level         uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1013,9 +1014,10 @@ func (x *JoinRequest) GetLevel() uint32 {
 
 type MembershipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// local asks for what this member knows, without waiting for anything.
+	// local requests this member's local view, without waiting for it to be current.
 	Local bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
-	// level is the highest that the process knows. One that does not know the cluster's is refused.
+	// level is the highest compatibility level that the process supports. The request is rejected if
+	// that is below the cluster's level.
 	Level         uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1069,9 +1071,9 @@ type MembershipResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Members   []*Member              `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
-	// removed lists the ids that were removed permanently.
+	// removed lists the IDs of the permanently removed members.
 	Removed []uint64 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
-	// level is the cluster's.
+	// level is the cluster compatibility level.
 	Level         uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

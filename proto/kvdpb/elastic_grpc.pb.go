@@ -27,14 +27,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Membership is what a process asks before it is a member. It is served on the
-// peer port.
+// Membership serves processes that are not members yet. It is served on the peer port.
 type MembershipClient interface {
-	// Describe answers who the cluster is. It is for processes that do not know
-	// its id yet.
+	// Describe returns the cluster's ID and members. The caller need not know the cluster ID.
 	Describe(ctx context.Context, in *MembershipRequest, opts ...grpc.CallOption) (*MembershipResponse, error)
-	// Join takes a process into the cluster as a learner, unless it is in it, and answers like
-	// Describe. It is for processes that do not know the cluster yet.
+	// Join adds the calling process as a learner, unless it is already a member, and responds like
+	// Describe. The caller need not know the cluster ID.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*MembershipResponse, error)
 }
 
@@ -70,14 +68,12 @@ func (c *membershipClient) Join(ctx context.Context, in *JoinRequest, opts ...gr
 // All implementations must embed UnimplementedMembershipServer
 // for forward compatibility.
 //
-// Membership is what a process asks before it is a member. It is served on the
-// peer port.
+// Membership serves processes that are not members yet. It is served on the peer port.
 type MembershipServer interface {
-	// Describe answers who the cluster is. It is for processes that do not know
-	// its id yet.
+	// Describe returns the cluster's ID and members. The caller need not know the cluster ID.
 	Describe(context.Context, *MembershipRequest) (*MembershipResponse, error)
-	// Join takes a process into the cluster as a learner, unless it is in it, and answers like
-	// Describe. It is for processes that do not know the cluster yet.
+	// Join adds the calling process as a learner, unless it is already a member, and responds like
+	// Describe. The caller need not know the cluster ID.
 	Join(context.Context, *JoinRequest) (*MembershipResponse, error)
 	mustEmbedUnimplementedMembershipServer()
 }

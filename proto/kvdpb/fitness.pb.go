@@ -59,11 +59,12 @@ func (*FitnessRequest) Descriptor() ([]byte, []int) {
 
 type FitnessResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// no_sequencer: the member has no direct connection to a serving sequencer.
+	// no_sequencer means that the member has no direct connection to a serving sequencer.
 	NoSequencer bool `protobuf:"varint,1,opt,name=no_sequencer,json=noSequencer,proto3" json:"no_sequencer,omitempty"`
-	// slow_disk: several syncs of the raft log in a row were slow, and the disk has not recovered yet.
+	// slow_disk means that several consecutive syncs of the Raft log were slow, and that the disk has
+	// not recovered yet.
 	SlowDisk bool `protobuf:"varint,2,opt,name=slow_disk,json=slowDisk,proto3" json:"slow_disk,omitempty"`
-	// recent_slow_sync: a sync of the raft log was slow in the last seconds.
+	// recent_slow_sync means that a sync of the Raft log was slow in the last few seconds.
 	RecentSlowSync bool `protobuf:"varint,3,opt,name=recent_slow_sync,json=recentSlowSync,proto3" json:"recent_slow_sync,omitempty"`
 	// relayed lists the members that this member reaches only through a relay. It is empty for tenants.
 	Relayed []*RelayedLink `protobuf:"bytes,4,rep,name=relayed,proto3" json:"relayed,omitempty"`

@@ -27,7 +27,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Fitness reports whether a member is able to own shards. It is served on the peer port. Members of
-// older releases do not know it, and count as fit.
+// older releases do not implement it, and count as fit.
 type FitnessClient interface {
 	Check(ctx context.Context, in *FitnessRequest, opts ...grpc.CallOption) (*FitnessResponse, error)
 }
@@ -55,7 +55,7 @@ func (c *fitnessClient) Check(ctx context.Context, in *FitnessRequest, opts ...g
 // for forward compatibility.
 //
 // Fitness reports whether a member is able to own shards. It is served on the peer port. Members of
-// older releases do not know it, and count as fit.
+// older releases do not implement it, and count as fit.
 type FitnessServer interface {
 	Check(context.Context, *FitnessRequest) (*FitnessResponse, error)
 	mustEmbedUnimplementedFitnessServer()

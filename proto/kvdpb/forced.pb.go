@@ -21,19 +21,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ForceNewCluster makes a cluster of one member, which has a replica of every
-// shard. It is written into that member's own log, behind all else, while no
-// member runs; nobody can propose it.
+// ForceNewCluster reduces the cluster to one member, which has a replica of every shard. It is
+// never proposed. It is appended directly to that member's log while no member is running.
 type ForceNewCluster struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Member uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
-	// revision is the largest, compact_revision the largest compaction revision
-	// that is found in the logs and stores of the member's shards. Those of this
-	// group may lag behind.
+	// revision and compact_revision are the highest revision and compaction revision in the logs and
+	// stores of the member's shards. The placement group's own values may be lower.
 	Revision        int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	CompactRevision int64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// empty_shard gives the member a new, empty replica of the cluster's only shard, of which it has
-	// no data. Since level 5.
+	// empty_shard gives the member a new, empty replica of the cluster's only shard, because the
+	// member has none of that shard's data. Since level 5.
 	EmptyShard    bool `protobuf:"varint,4,opt,name=empty_shard,json=emptyShard,proto3" json:"empty_shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

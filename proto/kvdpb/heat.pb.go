@@ -130,7 +130,8 @@ type HeatResponse struct {
 	ColumnSeconds float64 `protobuf:"fixed64,3,opt,name=column_seconds,json=columnSeconds,proto3" json:"column_seconds,omitempty"`
 	// observed_seconds is how far back any member has data. Older columns are empty.
 	ObservedSeconds int64 `protobuf:"varint,4,opt,name=observed_seconds,json=observedSeconds,proto3" json:"observed_seconds,omitempty"`
-	// silent are the members that did not respond: requests that clients sent to them are missing.
+	// silent lists the members that did not respond. The requests that clients sent to them are
+	// missing.
 	Silent []*SilentMember `protobuf:"bytes,5,rep,name=silent,proto3" json:"silent,omitempty"`
 	// clients are the busiest clients in the key range and period, in descending order.
 	Clients       []*HeatClient `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
@@ -405,7 +406,7 @@ type HeatReportRequest struct {
 	End     []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
 	Seconds uint32                 `protobuf:"varint,3,opt,name=seconds,proto3" json:"seconds,omitempty"`
 	Columns uint32                 `protobuf:"varint,4,opt,name=columns,proto3" json:"columns,omitempty"`
-	// spots is how many ranges of keys to tell of each column at most.
+	// spots is the maximum number of key ranges to report per column.
 	Spots         uint32 `protobuf:"varint,5,opt,name=spots,proto3" json:"spots,omitempty"`
 	SecondsAgo    uint32 `protobuf:"varint,6,opt,name=seconds_ago,json=secondsAgo,proto3" json:"seconds_ago,omitempty"`
 	Clients       uint32 `protobuf:"varint,7,opt,name=clients,proto3" json:"clients,omitempty"`
@@ -494,10 +495,11 @@ func (x *HeatReportRequest) GetClients() uint32 {
 
 type HeatReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// columns begin with the oldest.
+	// columns are ordered oldest first.
 	Columns         []*HeatSpots `protobuf:"bytes,1,rep,name=columns,proto3" json:"columns,omitempty"`
 	ObservedSeconds int64        `protobuf:"varint,2,opt,name=observed_seconds,json=observedSeconds,proto3" json:"observed_seconds,omitempty"`
-	// seconds_ago is that of the request; members of older releases tell of the present.
+	// seconds_ago echoes the request. Older releases ignore that field and report the period that
+	// ends now.
 	SecondsAgo    uint32        `protobuf:"varint,3,opt,name=seconds_ago,json=secondsAgo,proto3" json:"seconds_ago,omitempty"`
 	Clients       []*HeatClient `protobuf:"bytes,4,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -606,16 +608,16 @@ func (x *HeatSpots) GetSpots() []*HeatSpot {
 	return nil
 }
 
-// HeatSpot is a range of keys that had requests.
+// HeatSpot is a key range with its request counts.
 type HeatSpot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// first and last are beginnings of keys.
+	// first and last are key prefixes that bound the range.
 	First []byte `protobuf:"bytes,1,opt,name=first,proto3" json:"first,omitempty"`
 	Last  []byte `protobuf:"bytes,2,opt,name=last,proto3" json:"last,omitempty"`
-	// reads and writes are how many requests there were.
+	// reads and writes are request counts.
 	Reads  float64 `protobuf:"fixed64,3,opt,name=reads,proto3" json:"reads,omitempty"`
 	Writes float64 `protobuf:"fixed64,4,opt,name=writes,proto3" json:"writes,omitempty"`
-	// clients are told in what a member keeps on its disk alone.
+	// clients is set only in the records that a member stores on disk.
 	Clients       []*HeatClient `protobuf:"bytes,5,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -686,16 +688,16 @@ func (x *HeatSpot) GetClients() []*HeatClient {
 	return nil
 }
 
-// HeatStep is a step of time as a member keeps it on its disk.
+// HeatStep is one time interval of the heat map, as a member stores it on disk.
 type HeatStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// from and to are nanoseconds since 1970.
 	From int64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	To   int64 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
-	// tier is 0 for the shortest steps.
+	// tier is the resolution of the interval. Tier 0 has the shortest intervals.
 	Tier  uint32      `protobuf:"varint,3,opt,name=tier,proto3" json:"tier,omitempty"`
 	Spots []*HeatSpot `protobuf:"bytes,4,rep,name=spots,proto3" json:"spots,omitempty"`
-	// pace is missing in what older releases wrote.
+	// pace is unset in records from older releases.
 	Pace          *PaceStep `protobuf:"bytes,5,opt,name=pace,proto3" json:"pace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

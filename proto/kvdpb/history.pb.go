@@ -278,10 +278,11 @@ func (*HistoryReachRequest) Descriptor() ([]byte, []int) {
 
 type HistoryReachResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// oldest is the oldest moment that can be read, newest the present.
+	// oldest is the oldest moment that can be read, and newest is the current one.
 	Oldest *HistoryMoment `protobuf:"bytes,1,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	Newest *HistoryMoment `protobuf:"bytes,2,opt,name=newest,proto3" json:"newest,omitempty"`
-	// compact_revision is the oldest revision that etcd's own calls read; 0 if nothing was compacted.
+	// compact_revision is the oldest revision that etcd's API can read, or 0 if nothing was
+	// compacted.
 	CompactRevision int64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// timed is the oldest revision with a known time. It is unset if there is none.
 	Timed         *HistoryMoment `protobuf:"bytes,4,opt,name=timed,proto3" json:"timed,omitempty"`
@@ -612,7 +613,7 @@ func (x *HistoryRangeRequest) GetMaxCreateRevision() int64 {
 
 type HistoryRangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision is what was read.
+	// revision is the revision that was read.
 	Revision int64         `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Kvs      []*HistoryKey `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
 	// more and count are as in etcd's RangeResponse, and are set in the last message.
@@ -680,7 +681,8 @@ func (x *HistoryRangeResponse) GetCount() int64 {
 	return 0
 }
 
-// HistoryKey is a key as it was. It has the fields of etcd's KeyValue, with the same numbers.
+// HistoryKey is a key at a past revision. It has the fields of etcd's KeyValue, with the same
+// numbers.
 type HistoryKey struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Key            []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -904,7 +906,7 @@ func (x *HistoryVersionsResponse) GetOldest() int64 {
 type HistoryVersion struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Moment *HistoryMoment         `protobuf:"bytes,1,opt,name=moment,proto3" json:"moment,omitempty"`
-	// deleted: the revision deleted the key. It has no version, lease or value then.
+	// deleted means that the revision deleted the key. It then has no version, lease or value.
 	Deleted        bool   `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	CreateRevision int64  `protobuf:"varint,3,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	Version        int64  `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
@@ -1004,7 +1006,7 @@ func (x *HistoryVersion) GetWriter() *HistoryWriter {
 	return nil
 }
 
-// HistoryWriter is who changed a key.
+// HistoryWriter identifies the author of a change.
 type HistoryWriter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Cause HistoryWriter_Cause    `protobuf:"varint,1,opt,name=cause,proto3,enum=kvdpb.HistoryWriter_Cause" json:"cause,omitempty"`

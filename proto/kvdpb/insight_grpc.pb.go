@@ -31,20 +31,22 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Insights is what the member that is asked how the cluster is used asks the others. It is served on
-// the peer port. Members of older releases do not know it, or not all of it.
+// Insights reports one member's usage statistics. The member that receives a diagnostic request
+// uses it to query the other members. It is served on the peer port. Older releases implement only
+// some of its methods, or none.
 type InsightsClient interface {
-	// Space tells what takes the room in some of this member's replicas.
+	// Space reports which keys use the disk space in some of this member's replicas.
 	Space(ctx context.Context, in *SpaceSurveyRequest, opts ...grpc.CallOption) (*SpaceResponse, error)
-	// Heat tells which keys this member's clients have asked for when.
+	// Heat reports the requests of this member's clients by key range and time.
 	Heat(ctx context.Context, in *HeatReportRequest, opts ...grpc.CallOption) (*HeatReport, error)
-	// Pace tells how many requests this member's clients have sent when, and how long they took.
+	// Pace reports the request counts and latencies of this member's clients over time.
 	Pace(ctx context.Context, in *PaceReportRequest, opts ...grpc.CallOption) (*PaceReport, error)
-	// Activity tells what this member's clients did of late, and what its shards were slow with.
+	// Activity reports the recent requests of this member's clients, and the slowest writes of its
+	// shards.
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error)
-	// Watches tells how far the watches of this member's clients are.
+	// Watches reports the progress of the watches on this member.
 	Watches(ctx context.Context, in *WatchesRequest, opts ...grpc.CallOption) (*WatchesResponse, error)
-	// Limits tells what this member's clients have used of limits.
+	// Limits reports how much of each rate limit this member's clients have used.
 	Limits(ctx context.Context, in *LimitsRequest, opts ...grpc.CallOption) (*LimitsResponse, error)
 }
 
@@ -120,20 +122,22 @@ func (c *insightsClient) Limits(ctx context.Context, in *LimitsRequest, opts ...
 // All implementations must embed UnimplementedInsightsServer
 // for forward compatibility.
 //
-// Insights is what the member that is asked how the cluster is used asks the others. It is served on
-// the peer port. Members of older releases do not know it, or not all of it.
+// Insights reports one member's usage statistics. The member that receives a diagnostic request
+// uses it to query the other members. It is served on the peer port. Older releases implement only
+// some of its methods, or none.
 type InsightsServer interface {
-	// Space tells what takes the room in some of this member's replicas.
+	// Space reports which keys use the disk space in some of this member's replicas.
 	Space(context.Context, *SpaceSurveyRequest) (*SpaceResponse, error)
-	// Heat tells which keys this member's clients have asked for when.
+	// Heat reports the requests of this member's clients by key range and time.
 	Heat(context.Context, *HeatReportRequest) (*HeatReport, error)
-	// Pace tells how many requests this member's clients have sent when, and how long they took.
+	// Pace reports the request counts and latencies of this member's clients over time.
 	Pace(context.Context, *PaceReportRequest) (*PaceReport, error)
-	// Activity tells what this member's clients did of late, and what its shards were slow with.
+	// Activity reports the recent requests of this member's clients, and the slowest writes of its
+	// shards.
 	Activity(context.Context, *ActivityRequest) (*ActivityResponse, error)
-	// Watches tells how far the watches of this member's clients are.
+	// Watches reports the progress of the watches on this member.
 	Watches(context.Context, *WatchesRequest) (*WatchesResponse, error)
-	// Limits tells what this member's clients have used of limits.
+	// Limits reports how much of each rate limit this member's clients have used.
 	Limits(context.Context, *LimitsRequest) (*LimitsResponse, error)
 	mustEmbedUnimplementedInsightsServer()
 }

@@ -21,11 +21,11 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// StateCall names the raft indexes at which the caller knows the checksum of its own replica.
+// StateCall lists the Raft indexes at which the caller knows the checksum of its own replica.
 type StateCall struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Indexes []uint64               `protobuf:"varint,1,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
-	// scheme says what the checksum covers. Only checksums of one scheme can be compared.
+	// scheme is the version of the checksum. Only checksums of the same scheme can be compared.
 	Scheme        uint32 `protobuf:"varint,2,opt,name=scheme,proto3" json:"scheme,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -75,7 +75,8 @@ func (x *StateCall) GetScheme() uint32 {
 	return 0
 }
 
-// StateAnswer answers a StateCall, for the largest of the indexes that it can.
+// StateAnswer is the response to a StateCall. It uses the highest requested index that the member
+// has.
 type StateAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -128,17 +129,18 @@ func (x *StateAnswer) GetHash() uint64 {
 	return 0
 }
 
-// HashCall names what is hashed: the history of a shard up to a revision.
+// HashCall selects the data to hash: a shard's history up to a revision.
 type HashCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// generation is that of the descriptor that the copy must have.
+	// generation is the descriptor generation that the replica must have.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	// applied is the raft index that the copy must contain: all up to revision is applied there.
+	// applied is the Raft index that the replica must have applied. It includes all writes up to
+	// revision.
 	Applied  uint64 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	Revision int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// compact_revision is where the history to compare begins; 0 is where the copy's own does. Older
-	// releases always take that.
+	// compact_revision is the revision at which the hashed history begins. 0 means the replica's own
+	// compaction revision, which older releases always use.
 	CompactRevision int64 `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -209,15 +211,15 @@ func (x *HashCall) GetCompactRevision() int64 {
 	return 0
 }
 
-// HashAnswer answers a HashCall.
+// HashAnswer is the response to a HashCall.
 type HashAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Hash  uint32                 `protobuf:"varint,1,opt,name=hash,proto3" json:"hash,omitempty"`
-	// compact_revision is what the copy's history begins at. Hashes of different ones cannot be
-	// compared.
+	// compact_revision is the revision at which the hashed history begins. Hashes can be compared
+	// only if it is equal.
 	CompactRevision int64 `protobuf:"varint,2,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// lease_hash is the checksum of the copy's lease records, lease_state that of the state they
-	// belong to. Hashes of different states cannot be compared.
+	// lease_hash is the checksum of the replica's lease records, and lease_state is the checksum of
+	// the shard state that they belong to. Lease hashes can be compared only if lease_state is equal.
 	LeaseState    uint64 `protobuf:"fixed64,3,opt,name=lease_state,json=leaseState,proto3" json:"lease_state,omitempty"`
 	LeaseHash     uint64 `protobuf:"fixed64,4,opt,name=lease_hash,json=leaseHash,proto3" json:"lease_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields

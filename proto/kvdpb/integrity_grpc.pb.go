@@ -27,15 +27,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Integrity is what members ask each other to find out whether their copies of a
-// shard are the same. It is served on the peer port.
+// Integrity lets members check that their replicas of a shard are identical. It is served on the
+// peer port.
 type IntegrityClient interface {
-	// Hash gives the checksum of the member's copy of a shard. It fails where there is none, or none
-	// like the one asked for.
+	// Hash returns the checksum of the member's replica of a shard. It fails if the member has no
+	// replica that matches the request.
 	Hash(ctx context.Context, in *HashCall, opts ...grpc.CallOption) (*HashAnswer, error)
-	// State gives the checksum of the member's replica of the placement group, as it was at one of
-	// the raft indexes asked for. FailedPrecondition if it remembers none of them, or
-	// reckons by another scheme.
+	// State returns the checksum of the member's placement replica at one of the requested Raft
+	// indexes. It fails with FailedPrecondition if the member has none of these indexes, or uses
+	// another checksum scheme.
 	State(ctx context.Context, in *StateCall, opts ...grpc.CallOption) (*StateAnswer, error)
 }
 
@@ -71,15 +71,15 @@ func (c *integrityClient) State(ctx context.Context, in *StateCall, opts ...grpc
 // All implementations must embed UnimplementedIntegrityServer
 // for forward compatibility.
 //
-// Integrity is what members ask each other to find out whether their copies of a
-// shard are the same. It is served on the peer port.
+// Integrity lets members check that their replicas of a shard are identical. It is served on the
+// peer port.
 type IntegrityServer interface {
-	// Hash gives the checksum of the member's copy of a shard. It fails where there is none, or none
-	// like the one asked for.
+	// Hash returns the checksum of the member's replica of a shard. It fails if the member has no
+	// replica that matches the request.
 	Hash(context.Context, *HashCall) (*HashAnswer, error)
-	// State gives the checksum of the member's replica of the placement group, as it was at one of
-	// the raft indexes asked for. FailedPrecondition if it remembers none of them, or
-	// reckons by another scheme.
+	// State returns the checksum of the member's placement replica at one of the requested Raft
+	// indexes. It fails with FailedPrecondition if the member has none of these indexes, or uses
+	// another checksum scheme.
 	State(context.Context, *StateCall) (*StateAnswer, error)
 	mustEmbedUnimplementedIntegrityServer()
 }

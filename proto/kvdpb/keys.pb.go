@@ -106,9 +106,9 @@ func (x *TreeRequest) GetFrom() []byte {
 
 type TreeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision is the one that was read at.
+	// revision is the revision that was read.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// nodes are the children in the order of their keys.
+	// nodes holds the children, in key order.
 	Nodes []*TreeNode `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// next is the value of from for the next page, or empty on the last page. A short or empty page
 	// is not necessarily the last one.
@@ -186,9 +186,10 @@ type TreeNode struct {
 	Name []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// key means that prefix + name is itself a key. The fields from create_revision on describe it.
 	Key bool `protobuf:"varint,2,opt,name=key,proto3" json:"key,omitempty"`
-	// children: there are longer keys that begin with prefix and name.
+	// children means that there are longer keys that begin with prefix + name.
 	Children bool `protobuf:"varint,3,opt,name=children,proto3" json:"children,omitempty"`
-	// keys is how many keys begin with prefix and name. at_least: there may be more.
+	// keys is the number of keys that begin with prefix + name. at_least means that it is a lower
+	// bound.
 	Keys    int64 `protobuf:"varint,4,opt,name=keys,proto3" json:"keys,omitempty"`
 	AtLeast bool  `protobuf:"varint,5,opt,name=at_least,json=atLeast,proto3" json:"at_least,omitempty"`
 	// bytes is the size of these keys and their values. estimated means that it is based on a sample.
@@ -380,8 +381,8 @@ func (x *TreeGap) GetWhy() string {
 	return ""
 }
 
-// ChildrenRequest asks a member for the children in [start, end) of one shard, as a ScanRequest asks
-// for keys.
+// ChildrenRequest asks a member for the children in [start, end) of one shard. It selects the
+// replica and revision like a ScanRequest.
 type ChildrenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -495,7 +496,7 @@ func (x *ChildrenRequest) GetLimit() uint32 {
 type ChildrenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Nodes []*TreeNode            `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// end is the encoded key up to which the children are told.
+	// end is the encoded key up to which the response is complete.
 	End           []byte `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

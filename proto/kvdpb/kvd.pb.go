@@ -27,9 +27,9 @@ const (
 type Descriptor_Phase int32
 
 const (
-	// LIVE: part of the range map.
+	// LIVE means that the shard is part of the range map.
 	Descriptor_LIVE Descriptor_Phase = 0
-	// SEEDING: its span is still routed to the parent.
+	// SEEDING means that the shard's span is still routed to its parent.
 	Descriptor_SEEDING Descriptor_Phase = 1
 )
 
@@ -76,18 +76,17 @@ func (Descriptor_Phase) EnumDescriptor() ([]byte, []int) {
 type Replica struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Member uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
-	// replica ids rise and are never used again within a shard.
+	// replica is the replica's ID. IDs increase and are never reused within a shard.
 	Replica   uint64 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
 	NonVoting bool   `protobuf:"varint,3,opt,name=non_voting,json=nonVoting,proto3" json:"non_voting,omitempty"`
-	// joining: the replica was added after the group's beginning and does not vote
-	// yet. A joining replica is non-voting.
+	// joining means that the replica was added after the group was created, and does not vote yet.
 	Joining bool `protobuf:"varint,40,opt,name=joining,proto3" json:"joining,omitempty"`
-	// leaving: the replica is to be taken out of the group. There is no way back.
+	// leaving means that the replica is being removed from the group. That cannot be undone.
 	Leaving bool `protobuf:"varint,41,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	// replaces is the replica that leaves once this one, which is joining, votes.
+	// replaces is set on a joining replica. It names the replica that leaves once this one votes.
 	Replaces uint64 `protobuf:"varint,42,opt,name=replaces,proto3" json:"replaces,omitempty"`
-	// rebuild: the data of the replica is given up, and its member gets it anew from
-	// the others, as a new replica. It stays set until that votes.
+	// rebuild means that the replica's data is discarded, and that its member gets a new replica
+	// copied from the others. It stays set until the new replica votes.
 	Rebuild       bool `protobuf:"varint,43,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -172,42 +171,42 @@ func (x *Replica) GetRebuild() bool {
 	return false
 }
 
-// Descriptor says which keys a shard holds and who holds them.
+// Descriptor holds a shard's key range and its replicas.
 type Descriptor struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	// start and end bound the encoded keys (package keyspace), end exclusive.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
-	// generation rises with every change of the range.
+	// generation increases with every change of the key range.
 	Generation uint64     `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
 	Replicas   []*Replica `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// initial is the list that the raft group was (or is to be) started with. It
-	// is written once and kept beside later replica lists, because a late first
-	// start must use it.
+	// initial lists the replicas with which the Raft group is bootstrapped. It never changes, because
+	// a replica that starts late for the first time must use the same list.
 	Initial []*Replica `protobuf:"bytes,6,rep,name=initial,proto3" json:"initial,omitempty"`
-	// parent is the shard that this one was split from; zero for one that was
-	// made at bootstrap. A split-born group starts from seeds.
+	// parent is the shard that this one was split from, or 0 for a shard that was created at
+	// bootstrap. A shard that comes from a split starts from seeds, which are copies of the parent's
+	// data.
 	Parent uint64 `protobuf:"varint,7,opt,name=parent,proto3" json:"parent,omitempty"`
-	// phase of a split-born shard's beginning.
+	// phase shows whether a shard that comes from a split is live yet.
 	Phase Descriptor_Phase `protobuf:"varint,8,opt,name=phase,proto3,enum=kvdpb.Descriptor_Phase" json:"phase,omitempty"`
 	// seeded lists the members that confirmed a durable seed.
 	Seeded []uint64 `protobuf:"varint,9,rep,packed,name=seeded,proto3" json:"seeded,omitempty"`
-	// config rises with every change of replicas; generation does not.
+	// config increases with every change of the replicas, which does not affect generation.
 	Config uint64 `protobuf:"varint,40,opt,name=config,proto3" json:"config,omitempty"`
-	// next_replica is the id that the next replica gets; never below those that
-	// were given before. Zero while no replica was added.
+	// next_replica is the ID for the next replica, so that IDs are never reused. It is 0 until a
+	// replica is added.
 	NextReplica uint64 `protobuf:"varint,41,opt,name=next_replica,json=nextReplica,proto3" json:"next_replica,omitempty"`
-	// preferred_owner is the member that shall own the shard; zero for any.
+	// preferred_owner is the member that should own the shard, or 0 for no preference.
 	PreferredOwner uint64 `protobuf:"varint,42,opt,name=preferred_owner,json=preferredOwner,proto3" json:"preferred_owner,omitempty"`
-	// preferred_automatically: the preference is the scheduler's.
+	// preferred_automatically means that the balancer has set the preference.
 	PreferredAutomatically bool `protobuf:"varint,43,opt,name=preferred_automatically,json=preferredAutomatically,proto3" json:"preferred_automatically,omitempty"`
 	// merge is set while the shard is being merged with a neighbor.
 	Merge *Merge `protobuf:"bytes,44,opt,name=merge,proto3" json:"merge,omitempty"`
-	// merge_failure says why the last merge with the right neighbor came to nothing.
+	// merge_failure describes why the last merge with the right neighbor failed.
 	MergeFailure *MergeFailure `protobuf:"bytes,45,opt,name=merge_failure,json=mergeFailure,proto3" json:"merge_failure,omitempty"`
-	// restored says that the group began from a snapshot file: as with a
-	// split-born one, each of its initial members holds a seed before it starts.
+	// restored means that the group was created from a snapshot file. As after a split, each initial
+	// member holds a seed before the group starts.
 	Restored      bool `protobuf:"varint,70,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -355,7 +354,7 @@ func (x *Descriptor) GetRestored() bool {
 	return false
 }
 
-// Member is one kvd process as the cluster knows it.
+// Member is the cluster's record of one member.
 type Member struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Id         uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -363,11 +362,11 @@ type Member struct {
 	PeerUrls   []string               `protobuf:"bytes,3,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
 	ClientUrls []string               `protobuf:"bytes,4,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	Learner    bool                   `protobuf:"varint,5,opt,name=learner,proto3" json:"learner,omitempty"`
-	// replica id of this member in the placement group.
+	// replica is the ID of this member's replica in the placement group.
 	Replica uint64 `protobuf:"varint,6,opt,name=replica,proto3" json:"replica,omitempty"`
-	// votes: that replica votes, or shall as soon as it has caught up.
+	// votes means that the placement replica votes, or will vote once it has caught up.
 	Votes bool `protobuf:"varint,40,opt,name=votes,proto3" json:"votes,omitempty"`
-	// zone is what fails together with this member; empty if nobody said. Since level 4.
+	// zone is the member's failure domain, or empty. Since level 4.
 	Zone          string `protobuf:"bytes,41,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -468,7 +467,7 @@ type Ownership struct {
 	Incarnation uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Serving     bool                   `protobuf:"varint,5,opt,name=serving,proto3" json:"serving,omitempty"`
 	Released    bool                   `protobuf:"varint,6,opt,name=released,proto3" json:"released,omitempty"`
-	// must_wait: the owner may serve only after the wait-out.
+	// must_wait means that the owner may serve only after its predecessors' read leases have expired.
 	MustWait bool `protobuf:"varint,7,opt,name=must_wait,json=mustWait,proto3" json:"must_wait,omitempty"`
 	// next_seq is the sequence number that the next command of the epoch must carry.
 	NextSeq uint64 `protobuf:"varint,8,opt,name=next_seq,json=nextSeq,proto3" json:"next_seq,omitempty"`
@@ -580,15 +579,15 @@ func (x *Ownership) GetPriorLeaseMillis() uint32 {
 	return 0
 }
 
-// Claim makes its proposer the owner if the previous epoch still stands.
+// Claim makes its proposer the owner, if the epoch that it succeeds is still the current one.
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PreviousEpoch uint64                 `protobuf:"varint,1,opt,name=previous_epoch,json=previousEpoch,proto3" json:"previous_epoch,omitempty"`
 	Member        uint64                 `protobuf:"varint,2,opt,name=member,proto3" json:"member,omitempty"`
 	Replica       uint64                 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// level is the cluster's level as the claimant has applied it; of a shard's claim alone. It may
-	// raise the shard's, and never lowers it.
+	// level is the cluster compatibility level as the claimant has applied it. It is set only in a
+	// shard's claim, and can raise the shard's level but never lower it.
 	Level uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
 	// read_lease_millis is the duration of the new epoch's read leases; 0 is the default. From level 5.
 	ReadLeaseMillis uint32 `protobuf:"varint,6,opt,name=read_lease_millis,json=readLeaseMillis,proto3" json:"read_lease_millis,omitempty"`
@@ -668,7 +667,8 @@ func (x *Claim) GetReadLeaseMillis() uint32 {
 	return 0
 }
 
-// Serving says that the owner of the epoch has waited out its predecessors.
+// Serving records that the owner of the epoch has waited until its predecessors' read leases
+// expired.
 type Serving struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -713,7 +713,7 @@ func (x *Serving) GetEpoch() uint64 {
 	return 0
 }
 
-// Release says that the owner of the epoch stopped serving for good.
+// Release records that the owner of the epoch has permanently stopped serving.
 type Release struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`

@@ -21,24 +21,25 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// LeaseRecord is a client lease as the shard that holds its key keeps it.
+// LeaseRecord is the stored form of a client lease. It is kept by the shard that holds the record's
+// key.
 type LeaseRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// ttl is what was granted, in seconds.
+	// ttl is the granted TTL, in seconds.
 	Ttl int64 `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// remaining_ms is what of it was left at the last checkpoint; 0 stands for all of it. A new owner
-	// counts from here.
+	// remaining_ms is the remaining TTL at the last checkpoint. 0 means the full TTL. A new owner
+	// resumes the countdown from this value.
 	RemainingMs int64 `protobuf:"varint,3,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
-	// revoking: the lease is being revoked. Nothing can be attached to it any more, and it never
-	// comes back.
+	// revoking means that the lease is being revoked. No more keys can be attached, and the
+	// revocation cannot be undone.
 	Revoking bool `protobuf:"varint,4,opt,name=revoking,proto3" json:"revoking,omitempty"`
-	// spans are where keys may be attached to it.
+	// spans are the key ranges in which keys may be attached to the lease.
 	Spans []*LeaseSpan `protobuf:"bytes,5,rep,name=spans,proto3" json:"spans,omitempty"`
-	// nonce tells a repeated grant from another client's with the same id.
+	// nonce distinguishes a retried grant from another client's grant with the same ID.
 	Nonce uint64 `protobuf:"varint,6,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	// revoker is who is revoking it, in the encoding of mvcc/writers; it is missing if its time was
-	// over. Since level 3.
+	// revoker identifies the client that is revoking the lease, in the encoding of mvcc/writers. It
+	// is empty if the lease has expired. Since level 3.
 	Revoker       []byte `protobuf:"bytes,7,opt,name=revoker,proto3" json:"revoker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -176,9 +177,8 @@ func (x *LeaseSpan) GetEnd() []byte {
 	return nil
 }
 
-// ShardLeases is a raft command: what an owner decided about the leases whose
-// records the shard holds. It takes no revision and has its place in a sequence
-// of its own within the epoch.
+// ShardLeases is a Raft command with an owner's changes to the shard's lease records. It uses no
+// revision. These commands have their own sequence numbers within the epoch.
 type ShardLeases struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -247,8 +247,8 @@ func (x *ShardLeases) GetDrop() []int64 {
 	return nil
 }
 
-// LeaseCall is a step for the owner of a shard. All but attached are for the
-// shard that holds the record's key. Each may be repeated.
+// LeaseCall is one step for a shard's owner. Every step except attached goes to the shard that
+// holds the lease record. All steps can be retried.
 type LeaseCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -266,12 +266,13 @@ type LeaseCall struct {
 	//	*LeaseCall_Take
 	//	*LeaseCall_Checked
 	Step isLeaseCall_Step `protobuf_oneof:"step"`
-	// deleted is, of a drop, the revision at which the lease's keys were deleted; 0 if it had none.
+	// deleted is set with drop. It is the revision at which the lease's keys were deleted, or 0 if
+	// the lease had no keys.
 	Deleted int64 `protobuf:"varint,11,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// revoker is, of a revoke, who asks for it.
+	// revoker is set with revoke. It identifies the client that revokes the lease.
 	Revoker []byte `protobuf:"bytes,13,opt,name=revoker,proto3" json:"revoker,omitempty"`
-	// nonce, in a revoke or a drop, is that of the record which the caller means. A record with another
-	// one belongs to a later lease with the same id, and is treated as not found.
+	// nonce is set with revoke or drop, and identifies the intended record. A record with another
+	// nonce belongs to a later lease with the same ID, and is treated as not found.
 	Nonce *uint64 `protobuf:"varint,14,opt,name=nonce,proto3,oneof" json:"nonce,omitempty"`
 	// repeated says that an earlier attempt of this call may have been carried out.
 	Repeated bool `protobuf:"varint,15,opt,name=repeated,proto3" json:"repeated,omitempty"`
@@ -495,17 +496,17 @@ type LeaseCall_Attached struct {
 }
 
 type LeaseCall_Drop struct {
-	// drop removes the record of a lease that is being revoked and has no keys any more.
+	// drop removes the record of a revoked lease whose keys have been deleted.
 	Drop int64 `protobuf:"varint,9,opt,name=drop,proto3,oneof"`
 }
 
 type LeaseCall_Inspect struct {
-	// inspect shows a lease to the member that ends it.
+	// inspect returns a lease's state to the member that is ending the lease.
 	Inspect int64 `protobuf:"varint,10,opt,name=inspect,proto3,oneof"`
 }
 
 type LeaseCall_Take struct {
-	// take makes a lease what it is at the source of a standby. Since level 2.
+	// take updates a standby's lease to match the source cluster. Since level 2.
 	Take *LeaseTake `protobuf:"bytes,12,opt,name=take,proto3,oneof"`
 }
 
@@ -607,11 +608,11 @@ func (x *LeaseGrant) GetClientId() bool {
 	return false
 }
 
-// LeaseTake is a lease of a standby's source.
+// LeaseTake describes a lease of a standby's source cluster.
 type LeaseTake struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// ttl is what was granted, in seconds; 0 if there is no such lease any more.
+	// ttl is the granted TTL in seconds, or 0 if the lease no longer exists.
 	Ttl int64 `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// auth is the auth version of the standby's session.
 	Auth          uint64 `protobuf:"varint,3,opt,name=auth,proto3" json:"auth,omitempty"`
@@ -670,11 +671,10 @@ func (x *LeaseTake) GetAuth() uint64 {
 	return 0
 }
 
-// LeaseList asks for the leases of the shard that come after one in the order of keys, a page at a
-// time.
+// LeaseList requests one page of the shard's leases, in the order of their record keys.
 type LeaseList struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// after is the encoded key of a record; empty begins with the first.
+	// after is the encoded key of the record after which the page starts. Empty means the first page.
 	After         []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -717,7 +717,7 @@ func (x *LeaseList) GetAfter() []byte {
 	return nil
 }
 
-// LeaseRegister says that keys of a span are about to be attached.
+// LeaseRegister announces that keys in a span are about to be attached to a lease.
 type LeaseRegister struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -770,13 +770,13 @@ func (x *LeaseRegister) GetSpan() *LeaseSpan {
 	return nil
 }
 
-// LeaseAttached asks for the keys of a span that are attached to a lease, as far as the span lies
-// in the shard. Its start does.
+// LeaseAttached requests the keys in a span that are attached to a lease. The span must start in
+// the shard, and the response covers only the part inside the shard.
 type LeaseAttached struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Span  *LeaseSpan             `protobuf:"bytes,2,opt,name=span,proto3" json:"span,omitempty"`
-	// fence makes sure first that nothing is attached any more without registering again.
+	// fence first ensures that no more keys can be attached without a new registration.
 	Fence         bool `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -833,20 +833,21 @@ func (x *LeaseAttached) GetFence() bool {
 	return false
 }
 
-// LeaseAnswer answers a LeaseCall.
+// LeaseAnswer is the response to a LeaseCall.
 type LeaseAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// failure is what went wrong, in the encoding of the request channel.
+	// failure is the error, in the encoding of the request channel.
 	Failure []byte `protobuf:"bytes,1,opt,name=failure,proto3" json:"failure,omitempty"`
-	// revision is a current one; of revoke, the one at which the lease's keys were deleted.
+	// revision is the current revision. For revoke, it is the revision at which the lease's keys were
+	// deleted.
 	Revision int64        `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Leases   []*LeaseInfo `protobuf:"bytes,3,rep,name=leases,proto3" json:"leases,omitempty"`
-	// keys are encoded.
+	// keys holds encoded keys.
 	Keys [][]byte `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`
-	// more: the page is not the last one.
+	// more means that another page follows.
 	More bool `protobuf:"varint,5,opt,name=more,proto3" json:"more,omitempty"`
-	// end is, of a list and of attached keys, where the part of the span ends that the shard answered
-	// for.
+	// end is set for list and attached. It is the end of the part of the span that the response
+	// covers.
 	End           []byte `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -924,11 +925,11 @@ func (x *LeaseAnswer) GetEnd() []byte {
 	return nil
 }
 
-// LeaseInfo is a lease as its owner sees it now.
+// LeaseInfo is the current state of a lease at its owner.
 type LeaseInfo struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Record *LeaseRecord           `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
-	// remaining_ms is what is left of its time, negative if it is over.
+	// remaining_ms is the remaining TTL. It is negative if the lease has expired.
 	RemainingMs   int64 `protobuf:"varint,2,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

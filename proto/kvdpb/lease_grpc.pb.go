@@ -26,11 +26,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Leases is what members ask each other about client leases. It is served on the
-// peer port.
+// Leases carries requests about client leases between members. It is served on the peer port.
 type LeasesClient interface {
-	// Call carries out one step at the owner of a shard. Whatever goes wrong there is part of the
-	// answer.
+	// Call executes one step at a shard's owner. An error at the owner is returned in the response.
 	Call(ctx context.Context, in *LeaseCall, opts ...grpc.CallOption) (*LeaseAnswer, error)
 }
 
@@ -56,11 +54,9 @@ func (c *leasesClient) Call(ctx context.Context, in *LeaseCall, opts ...grpc.Cal
 // All implementations must embed UnimplementedLeasesServer
 // for forward compatibility.
 //
-// Leases is what members ask each other about client leases. It is served on the
-// peer port.
+// Leases carries requests about client leases between members. It is served on the peer port.
 type LeasesServer interface {
-	// Call carries out one step at the owner of a shard. Whatever goes wrong there is part of the
-	// answer.
+	// Call executes one step at a shard's owner. An error at the owner is returned in the response.
 	Call(context.Context, *LeaseCall) (*LeaseAnswer, error)
 	mustEmbedUnimplementedLeasesServer()
 }

@@ -21,13 +21,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// RaiseLevel makes a level the cluster's, permanently (package version). It applies only if the
-// members are still those that were asked: each of them knows the level and has stamped its data
-// directory with it.
+// RaiseLevel permanently raises the cluster compatibility level (package version). It applies only
+// if the membership has not changed since all members confirmed that they support the level and
+// marked their data directories with it.
 type RaiseLevel struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	// members are the ids of all members, those that depart included, in rising order.
+	// members lists the IDs of all members, including departing ones, in ascending order.
 	Members       []uint64 `protobuf:"varint,2,rep,packed,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -77,11 +77,11 @@ func (x *RaiseLevel) GetMembers() []uint64 {
 	return nil
 }
 
-// LevelRequest asks a member which levels it knows.
+// LevelRequest asks a member which compatibility levels it supports.
 type LevelRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// stamp asks it to mark its data directory first, so that a kvd which does not know the level
-	// refuses the directory from then on; 0 asks for nothing.
+	// stamp, unless 0, makes the member first mark its data directory with this level. A release that
+	// does not support the level then refuses to open the directory.
 	Stamp         uint32 `protobuf:"varint,1,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -124,10 +124,10 @@ func (x *LevelRequest) GetStamp() uint32 {
 	return 0
 }
 
-// LevelReport answers it. A member of the first release does not know the question.
+// LevelReport is the response to a LevelRequest. The first release does not implement the request.
 type LevelReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// version is that of the member's kvd, newest the highest level that it knows.
+	// version is the member's kvd version, and newest is the highest level that it supports.
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	Newest  uint32 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
 	// stamped is the level that its data directory is marked with.
@@ -187,7 +187,7 @@ func (x *LevelReport) GetStamped() uint32 {
 	return 0
 }
 
-// ShardRaise tells a shard's log of the cluster's level while its owner stays.
+// ShardRaise records a new cluster compatibility level in a shard's log, without a change of owner.
 type ShardRaise struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`

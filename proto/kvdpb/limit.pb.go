@@ -158,8 +158,8 @@ func (x *Limit) GetBytes() uint64 {
 	return 0
 }
 
-// ChangeLimit puts after in the place of before, which has the same name. before is missing for a new
-// limit, after for one that is removed.
+// ChangeLimit replaces the limit before with the limit after, which has the same name. before is
+// unset for a new limit, and after is unset for a removal.
 type ChangeLimit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Before        *Limit                 `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
@@ -461,9 +461,9 @@ func (*LimitsRequest) Descriptor() ([]byte, []int) {
 
 type LimitsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limits are in the order of their names.
+	// limits is sorted by name.
 	Limits []*LimitState `protobuf:"bytes,1,rep,name=limits,proto3" json:"limits,omitempty"`
-	// silent are the members that did not respond: what their clients did is missing.
+	// silent lists the members that did not respond. Their clients' usage is missing.
 	Silent        []*SilentMember `protobuf:"bytes,2,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -709,7 +709,7 @@ func (x *LimitShareRequest) GetNeeds() []*LimitAmount {
 
 type LimitShareResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// shares lacks limits that were removed.
+	// shares omits the limits that were removed.
 	Shares        []*LimitAmount `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -752,7 +752,7 @@ func (x *LimitShareResponse) GetShares() []*LimitAmount {
 	return nil
 }
 
-// LimitAmount is so much in a second under a limit.
+// LimitAmount is an amount per second under one rate limit.
 type LimitAmount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`

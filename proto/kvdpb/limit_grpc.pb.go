@@ -26,10 +26,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Limits shares limits out among the members. The member that holds the sequencer serves it to the
-// others.
+// Limits divides the rate limits among the members. The sequencer's member serves it.
 type LimitsClient interface {
-	// Share answers what a member may use of limits from here on, for what it needs.
+	// Share returns a member's new share of each rate limit, based on its demand.
 	Share(ctx context.Context, in *LimitShareRequest, opts ...grpc.CallOption) (*LimitShareResponse, error)
 }
 
@@ -55,10 +54,9 @@ func (c *limitsClient) Share(ctx context.Context, in *LimitShareRequest, opts ..
 // All implementations must embed UnimplementedLimitsServer
 // for forward compatibility.
 //
-// Limits shares limits out among the members. The member that holds the sequencer serves it to the
-// others.
+// Limits divides the rate limits among the members. The sequencer's member serves it.
 type LimitsServer interface {
-	// Share answers what a member may use of limits from here on, for what it needs.
+	// Share returns a member's new share of each rate limit, based on its demand.
 	Share(context.Context, *LimitShareRequest) (*LimitShareResponse, error)
 	mustEmbedUnimplementedLimitsServer()
 }

@@ -24,11 +24,12 @@ const (
 type Merge_Phase int32
 
 const (
-	// COPYING: right freezes its keys, left takes them over where nobody sees them.
+	// COPYING means that the left shard copies the right shard's keys, which are frozen for the
+	// last pass. The copy is not visible to clients.
 	Merge_COPYING Merge_Phase = 0
-	// ABORTING: right gets its keys back, left throws its copy away.
+	// ABORTING means that the right shard resumes serving, and the left shard discards its copy.
 	Merge_ABORTING Merge_Phase = 1
-	// SURRENDERED: right has given its keys up permanently.
+	// SURRENDERED means that the right shard has permanently given up its keys.
 	Merge_SURRENDERED Merge_Phase = 2
 )
 
@@ -73,21 +74,21 @@ func (Merge_Phase) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_merge_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// Merge is a merge of two neighbors that is in progress. The descriptors of both carry it.
+// Merge describes a merge of two adjacent shards that is in progress. Both descriptors contain it.
 type Merge struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// attempt numbers merges; it rises, and no two merges of a cluster have the same.
+	// attempt identifies the merge. It increases, and is unique within the cluster.
 	Attempt uint64 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// left lives on and gets the keys of right, which dies.
+	// left is the surviving shard. It takes over the keys of right, which is deleted.
 	Left  uint64      `protobuf:"varint,2,opt,name=left,proto3" json:"left,omitempty"`
 	Right uint64      `protobuf:"varint,3,opt,name=right,proto3" json:"right,omitempty"`
 	Phase Merge_Phase `protobuf:"varint,4,opt,name=phase,proto3,enum=kvdpb.Merge_Phase" json:"phase,omitempty"`
-	// generation is what left has afterwards.
+	// generation is the left shard's generation after the merge.
 	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
-	// spared: the right owner had stopped before it surrendered, so that left need
-	// not wait for anybody's read lease.
+	// spared means that the right shard's owner had stopped serving before it surrendered, so the
+	// left shard need not wait for any read lease to expire.
 	Spared bool `protobuf:"varint,6,opt,name=spared,proto3" json:"spared,omitempty"`
-	// reason says why the merge is being given up.
+	// reason explains why the merge is being aborted.
 	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -172,7 +173,7 @@ func (x *Merge) GetReason() string {
 	return ""
 }
 
-// MergeFailure is why the last merge of a shard with its right neighbor came to nothing.
+// MergeFailure describes why a shard's last merge with its right neighbor failed.
 type MergeFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -225,7 +226,7 @@ func (x *MergeFailure) GetReason() string {
 	return ""
 }
 
-// BeginMerge begins a merge of two neighbors.
+// BeginMerge starts a merge of two adjacent shards.
 type BeginMerge struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Left            uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
@@ -294,7 +295,7 @@ func (x *BeginMerge) GetRightGeneration() uint64 {
 	return 0
 }
 
-// AbortMerge gives a merge up that has not passed the point of no return.
+// AbortMerge aborts a merge that has not passed the point of no return.
 type AbortMerge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
@@ -355,8 +356,8 @@ func (x *AbortMerge) GetReason() string {
 	return ""
 }
 
-// MergeAborted says that the right shard serves its keys again and the left one
-// has thrown its copy away.
+// MergeAborted records that the right shard serves again, and that the left shard has discarded its
+// copy.
 type MergeAborted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
@@ -409,7 +410,7 @@ func (x *MergeAborted) GetAttempt() uint64 {
 	return 0
 }
 
-// MergeSurrendered says that the right shard's log holds Surrender.
+// MergeSurrendered records that the right shard's log holds ShardSurrender.
 type MergeSurrendered struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
@@ -470,8 +471,7 @@ func (x *MergeSurrendered) GetSpared() bool {
 	return false
 }
 
-// MergeDone says that the left shard's log holds Absorb. The right one is dead
-// from here on.
+// MergeDone records that the left shard's log holds ShardAbsorb. It deletes the right shard.
 type MergeDone struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
@@ -524,14 +524,14 @@ func (x *MergeDone) GetAttempt() uint64 {
 	return 0
 }
 
-// ShardFreeze, in the right shard's log: nothing of it changes any more, until
-// Unfreeze. Its owner has stopped serving before it proposes it.
+// ShardFreeze is a command of the right shard. It blocks all changes until ShardUnfreeze. The owner
+// stops serving before it proposes the command.
 type ShardFreeze struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Epoch   uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Attempt uint64                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Left    uint64                 `protobuf:"varint,3,opt,name=left,proto3" json:"left,omitempty"`
-	// start and end are the span of the shard as the merge was decided on.
+	// start and end are the shard's span at the time when the merge was started.
 	Start         []byte `protobuf:"bytes,4,opt,name=start,proto3" json:"start,omitempty"`
 	End           []byte `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -603,8 +603,8 @@ func (x *ShardFreeze) GetEnd() []byte {
 	return nil
 }
 
-// ShardUnfreeze, in the right shard's log, ends the attempt, whether it was frozen
-// for that or not: a late Freeze of it does not apply any more.
+// ShardUnfreeze is a command of the right shard. It ends the merge attempt even if the shard is not
+// frozen yet, so that a late ShardFreeze of that attempt is rejected.
 type ShardUnfreeze struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -649,8 +649,8 @@ func (x *ShardUnfreeze) GetAttempt() uint64 {
 	return 0
 }
 
-// ShardSurrender, in the right shard's log, is the point of no return: its keys are
-// the left one's.
+// ShardSurrender is a command of the right shard, and the merge's point of no return. From then on,
+// its keys belong to the left shard.
 type ShardSurrender struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -703,7 +703,7 @@ func (x *ShardSurrender) GetAttempt() uint64 {
 	return 0
 }
 
-// ShardAbsorbBegin, in the left shard's log, makes room for what is to be absorbed.
+// ShardAbsorbBegin is a command of the left shard. It prepares the shard to receive the copy.
 type ShardAbsorbBegin struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attempt uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -711,7 +711,7 @@ type ShardAbsorbBegin struct {
 	// start and end are the span of the right shard.
 	Start []byte `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
-	// generation is what the left shard has afterwards.
+	// generation is the left shard's generation after the merge.
 	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -793,14 +793,15 @@ type AbsorbedVersion struct {
 	Version   int64                  `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
 	Lease     int64                  `protobuf:"varint,7,opt,name=lease,proto3" json:"lease,omitempty"`
 	Tombstone bool                   `protobuf:"varint,8,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
-	// newest: nothing newer of the key is in the copy yet.
+	// newest means that the copy has no newer version of the key yet.
 	Newest bool `protobuf:"varint,9,opt,name=newest,proto3" json:"newest,omitempty"`
-	// detach is the lease that the version takes the key from, if a version before it is in
-	// the copy already.
+	// detach is the lease that this version detaches the key from. It is set if an earlier version is
+	// already in the copy.
 	Detach int64 `protobuf:"varint,10,opt,name=detach,proto3" json:"detach,omitempty"`
-	// ended is, of a deletion, the put of the same revision that it ends. Since level 1.
+	// ended is set on a deletion of a key that the same revision has put, and holds that put. Since
+	// level 1.
 	Ended *EndedPut `protobuf:"bytes,11,opt,name=ended,proto3" json:"ended,omitempty"`
-	// writer is who wrote the version, in the encoding of mvcc/writers. Since level 3.
+	// writer identifies the version's author, in the encoding of mvcc/writers. Since level 3.
 	Writer        []byte `protobuf:"bytes,12,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -920,26 +921,27 @@ func (x *AbsorbedVersion) GetWriter() []byte {
 	return nil
 }
 
-// ShardAbsorbChunk, in the left shard's log, is a part of a copy of the right one. It is
-// made in passes: of the first, or one that begins again, the first chunk names no mark; one
-// that goes on brings what was written since the mark that its first chunk names. The last
-// pass is made of the frozen shard, and seals the copy.
+// ShardAbsorbChunk is a command of the left shard with one part of the right shard's data. The data
+// is copied in passes. A pass that starts from scratch has no goes_on in its first chunk. An
+// incremental pass copies the writes since the mark in goes_on. The last pass reads the frozen
+// shard and seals the copy.
 type ShardAbsorbChunk struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attempt uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// pass numbers the passes, in rising order; index the chunks of one, from 0 on.
+	// pass is the number of the pass, which increases. index numbers the chunks of a pass, from 0.
 	Pass     uint64             `protobuf:"varint,2,opt,name=pass,proto3" json:"pass,omitempty"`
 	Index    uint64             `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Versions []*AbsorbedVersion `protobuf:"bytes,4,rep,name=versions,proto3" json:"versions,omitempty"`
-	// leases come in the pass that seals only.
+	// leases is set only in the last pass.
 	Leases []*LeaseRecord `protobuf:"bytes,5,rep,name=leases,proto3" json:"leases,omitempty"`
-	// seal is set in the last chunk of a copy, which is whole then.
+	// seal is set in the last chunk, which completes the copy.
 	Seal *AbsorbSeal `protobuf:"bytes,6,opt,name=seal,proto3" json:"seal,omitempty"`
-	// epoch is the ownership of the left shard whose owner made the pass: nobody else adds
-	// to it.
+	// epoch is the left shard's ownership under which the pass was made. No other owner may add to
+	// the pass.
 	Epoch uint64 `protobuf:"varint,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// goes_on is, in the first chunk of a pass, the mark that it goes on from, and begin, if
-	// there is none, the revision that the history in the copy begins at.
+	// goes_on is set in the first chunk of an incremental pass, and is the mark that the pass
+	// continues from. In a pass that starts from scratch, begin is the revision at which the copied
+	// history begins.
 	GoesOn *AbsorbMark `protobuf:"bytes,8,opt,name=goes_on,json=goesOn,proto3" json:"goes_on,omitempty"`
 	Begin  int64       `protobuf:"varint,9,opt,name=begin,proto3" json:"begin,omitempty"`
 	// mark is set in the last chunk of a pass before the freeze.
@@ -1048,12 +1050,12 @@ func (x *ShardAbsorbChunk) GetMark() *AbsorbMark {
 	return nil
 }
 
-// AbsorbMark says how far a copy is that was begun before the freeze.
+// AbsorbMark is the progress of a copy before the right shard is frozen.
 type AbsorbMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision: every version up to it is in the copy.
+	// revision is the revision up to which the copy has every version.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// ready: little was written since, the shard may freeze.
+	// ready means that little was written after revision, so the shard may be frozen.
 	Ready         bool `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1103,13 +1105,13 @@ func (x *AbsorbMark) GetReady() bool {
 	return false
 }
 
-// AbsorbSeal is what the right shard was at when it froze.
+// AbsorbSeal is the right shard's position when it was frozen.
 type AbsorbSeal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision is the largest that it had applied.
+	// revision is the highest revision that the right shard had applied.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// compact_revision is its compaction revision; the history of the copy begins there or
-	// before.
+	// compact_revision is the right shard's compaction revision. The copied history begins at or
+	// before it.
 	CompactRevision int64 `protobuf:"varint,2,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1159,7 +1161,8 @@ func (x *AbsorbSeal) GetCompactRevision() int64 {
 	return 0
 }
 
-// ShardAbsorbDiscard, in the left shard's log, ends the attempt and drops its copy.
+// ShardAbsorbDiscard is a command of the left shard. It ends the merge attempt and discards the
+// copy.
 type ShardAbsorbDiscard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -1204,8 +1207,8 @@ func (x *ShardAbsorbDiscard) GetAttempt() uint64 {
 	return 0
 }
 
-// ShardAbsorb, in the left shard's log, makes the copy part of the shard. It has
-// its place in the epoch's sequence like a batch of writes.
+// ShardAbsorb is a command of the left shard. It makes the copy part of the shard. Like a batch of
+// writes, it has a sequence number in the epoch.
 type ShardAbsorb struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1266,12 +1269,12 @@ func (x *ShardAbsorb) GetAttempt() uint64 {
 	return 0
 }
 
-// ShardFrozen is the state of a right shard from Freeze on.
+// ShardFrozen is the right shard's merge state after ShardFreeze.
 type ShardFrozen struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attempt uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// epoch is the ownership that froze it, surrendered_in the one that gave it up,
-	// zero before that.
+	// epoch is the ownership that froze the shard. surrendered_in is the ownership that surrendered
+	// it, or 0.
 	Epoch         uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	SurrenderedIn uint64 `protobuf:"varint,3,opt,name=surrendered_in,json=surrenderedIn,proto3" json:"surrendered_in,omitempty"`
 	Left          uint64 `protobuf:"varint,4,opt,name=left,proto3" json:"left,omitempty"`
@@ -1337,22 +1340,22 @@ func (x *ShardFrozen) GetLeft() uint64 {
 	return 0
 }
 
-// ShardAbsorbing is the state of a left shard from AbsorbBegin on.
+// ShardAbsorbing is the left shard's merge state after ShardAbsorbBegin.
 type ShardAbsorbing struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Begin *ShardAbsorbBegin      `protobuf:"bytes,1,opt,name=begin,proto3" json:"begin,omitempty"`
-	// pass is the last pass that was begun, next the index of its next chunk.
+	// pass is the most recently started pass, and next is the index of its next chunk.
 	Pass uint64 `protobuf:"varint,2,opt,name=pass,proto3" json:"pass,omitempty"`
 	Next uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
-	// seal is set once the copy is whole.
+	// seal is set once the copy is complete.
 	Seal *AbsorbSeal `protobuf:"bytes,4,opt,name=seal,proto3" json:"seal,omitempty"`
 	// newest is the largest revision in any chunk.
 	Newest int64 `protobuf:"varint,5,opt,name=newest,proto3" json:"newest,omitempty"`
-	// mark is how far the copy is for certain; unset until a first pass is done.
+	// mark is the progress as of the last completed pass. It is unset until the first pass is done.
 	Mark *AbsorbMark `protobuf:"bytes,6,opt,name=mark,proto3" json:"mark,omitempty"`
-	// from is the revision that the history of the copy begins at.
+	// from is the revision at which the copied history begins.
 	From int64 `protobuf:"varint,7,opt,name=from,proto3" json:"from,omitempty"`
-	// bytes is what was copied since a pass began at nothing.
+	// bytes is the amount copied since the last pass that started from scratch.
 	Bytes         int64 `protobuf:"varint,8,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -76,7 +76,7 @@ func (x *ShardTransferRequest) GetMemberId() uint64 {
 
 type ShardTransferResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// owner_member_id owns the shard now; 0 if any may.
+	// owner_member_id is the shard's new owner, or 0 if the preference was removed.
 	OwnerMemberId uint64 `protobuf:"varint,1,opt,name=owner_member_id,json=ownerMemberId,proto3" json:"owner_member_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -444,7 +444,7 @@ type Setting struct {
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Value   string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	Default string                 `protobuf:"bytes,3,opt,name=default,proto3" json:"default,omitempty"`
-	// set: the value was set, and is not just the default.
+	// set means that the value was set explicitly, even if it equals the default.
 	Set           bool   `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`
 	Description   string `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -891,7 +891,7 @@ func (x *MemberVersion) GetConnected() bool {
 
 type LoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// split_bytes is the size above which the middle of a shard is wanted.
+	// split_bytes is the shard size above which the report includes a split key.
 	SplitBytes    int64 `protobuf:"varint,1,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -937,11 +937,11 @@ func (x *LoadRequest) GetSplitBytes() int64 {
 type LoadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*ShardLoad           `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
-	// cpu_micros is the processor time that the process has used, cpus how many processors it may
-	// use.
+	// cpu_micros is the CPU time that the process has used, and cpus is the number of CPUs that it
+	// may use.
 	CpuMicros int64  `protobuf:"varint,2,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
 	Cpus      uint32 `protobuf:"varint,3,opt,name=cpus,proto3" json:"cpus,omitempty"`
-	// incarnation tells apart the runs that the sums begin with.
+	// incarnation identifies the run of the process. The counters start at zero in each run.
 	Incarnation   uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1005,19 +1005,20 @@ func (x *LoadReport) GetIncarnation() uint64 {
 	return 0
 }
 
-// ShardLoad is a shard that the reporting member owns.
+// ShardLoad is the load of a shard that the reporting member owns.
 type ShardLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Bytes int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// writes is a sum that grows as long as the process runs.
+	// writes is a cumulative count for this run of the process.
 	Writes int64 `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
-	// middle and balanced are encoded keys that halve size and writes; empty if there is none.
+	// middle and balanced are the encoded split keys that halve the size and the writes. Each is
+	// empty if there is no such key.
 	Middle   []byte `protobuf:"bytes,4,opt,name=middle,proto3" json:"middle,omitempty"`
 	Balanced []byte `protobuf:"bytes,5,opt,name=balanced,proto3" json:"balanced,omitempty"`
-	// reads is a sum like writes; the first release does not tell it.
+	// reads is a cumulative count, like writes. The first release does not report it.
 	Reads int64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
-	// cross_shard is a sum like writes, of the cross-shard transactions that used the shard. Older
+	// cross_shard is the cumulative count of the cross-shard transactions that used the shard. Older
 	// releases leave it at 0.
 	CrossShard    int64 `protobuf:"varint,7,opt,name=cross_shard,json=crossShard,proto3" json:"cross_shard,omitempty"`
 	unknownFields protoimpl.UnknownFields

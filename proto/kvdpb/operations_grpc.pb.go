@@ -28,16 +28,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Loads is what the sequencer's member asks the others, to decide what to split and whose owners to
-// hand over. It is served on the peer port.
+// Loads lets the sequencer's member collect load reports, from which it decides on splits and
+// ownership transfers. It is served on the peer port.
 type LoadsClient interface {
-	// Report tells what the owners on this member hold and have to do.
+	// Report returns the size and load of the shards that this member owns.
 	Report(ctx context.Context, in *LoadRequest, opts ...grpc.CallOption) (*LoadReport, error)
-	// Pass looks at the cluster at once and carries out what is to be done. Aborted on a member that
-	// is not the sequencer.
+	// Pass runs the balancer immediately and carries out its decisions. It fails with Aborted on a
+	// member that is not the sequencer.
 	Pass(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (*RebalanceResponse, error)
-	// MoveLeader makes another member the leader in place of this one. Aborted on a member that does
-	// not lead.
+	// MoveLeader transfers the leadership from this member to another. It fails with Aborted on a
+	// member that is not the leader.
 	MoveLeader(ctx context.Context, in *MoveLeaderRequest, opts ...grpc.CallOption) (*MoveLeaderResponse, error)
 }
 
@@ -83,16 +83,16 @@ func (c *loadsClient) MoveLeader(ctx context.Context, in *MoveLeaderRequest, opt
 // All implementations must embed UnimplementedLoadsServer
 // for forward compatibility.
 //
-// Loads is what the sequencer's member asks the others, to decide what to split and whose owners to
-// hand over. It is served on the peer port.
+// Loads lets the sequencer's member collect load reports, from which it decides on splits and
+// ownership transfers. It is served on the peer port.
 type LoadsServer interface {
-	// Report tells what the owners on this member hold and have to do.
+	// Report returns the size and load of the shards that this member owns.
 	Report(context.Context, *LoadRequest) (*LoadReport, error)
-	// Pass looks at the cluster at once and carries out what is to be done. Aborted on a member that
-	// is not the sequencer.
+	// Pass runs the balancer immediately and carries out its decisions. It fails with Aborted on a
+	// member that is not the sequencer.
 	Pass(context.Context, *RebalanceRequest) (*RebalanceResponse, error)
-	// MoveLeader makes another member the leader in place of this one. Aborted on a member that does
-	// not lead.
+	// MoveLeader transfers the leadership from this member to another. It fails with Aborted on a
+	// member that is not the leader.
 	MoveLeader(context.Context, *MoveLeaderRequest) (*MoveLeaderResponse, error)
 	mustEmbedUnimplementedLoadsServer()
 }

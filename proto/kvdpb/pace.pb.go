@@ -84,7 +84,8 @@ type PaceResponse struct {
 	// column_seconds is the duration of a column. Columns are aligned to the members' clocks, so the
 	// newest one covers between 1/6 and 7/6 of this duration.
 	ColumnSeconds float64 `protobuf:"fixed64,3,opt,name=column_seconds,json=columnSeconds,proto3" json:"column_seconds,omitempty"`
-	// silent are the members that did not respond: requests that clients sent to them are missing.
+	// silent lists the members that did not respond. The requests that clients sent to them are
+	// missing.
 	Silent        []*SilentMember `protobuf:"bytes,4,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -345,7 +346,7 @@ func (x *PaceReportRequest) GetColumns() uint32 {
 
 type PaceReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// steps are the columns, the oldest first.
+	// steps holds one entry per column, oldest first.
 	Steps         []*PaceStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -388,16 +389,17 @@ func (x *PaceReport) GetSteps() []*PaceStep {
 	return nil
 }
 
-// PaceStep is what clients asked of a member in a step of time. Parts of requests come from steps
-// that lie in two columns.
+// PaceStep holds a member's request counts for one time interval. Counts may be fractional, because
+// a recorded interval can overlap two columns.
 type PaceStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// seconds is how long the member counted.
+	// seconds is the part of the interval for which the member has data.
 	Seconds float64 `protobuf:"fixed64,1,opt,name=seconds,proto3" json:"seconds,omitempty"`
 	Writes  float64 `protobuf:"fixed64,2,opt,name=writes,proto3" json:"writes,omitempty"`
 	Failed  float64 `protobuf:"fixed64,3,opt,name=failed,proto3" json:"failed,omitempty"`
-	// requests are those that took no longer than the limit at the same place, and longer than the one
-	// before it. The limits ascend. What took longer than all counts with the last.
+	// requests is a latency histogram. requests[i] counts the requests with a latency above
+	// limits_micros[i-1] and at most limits_micros[i]. The last bucket also counts all slower
+	// requests.
 	Requests      []float64 `protobuf:"fixed64,4,rep,packed,name=requests,proto3" json:"requests,omitempty"`
 	LimitsMicros  []int64   `protobuf:"varint,5,rep,packed,name=limits_micros,json=limitsMicros,proto3" json:"limits_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -25,7 +25,7 @@ type PlacementResult_Rejection int32
 
 const (
 	PlacementResult_NONE PlacementResult_Rejection = 0
-	// STALE: the epoch, generation or state that the command was made for has gone.
+	// STALE: the epoch, generation or state on which the command is based is outdated.
 	PlacementResult_STALE PlacementResult_Rejection = 1
 	// NOT_FOUND: the shard or member does not exist.
 	PlacementResult_NOT_FOUND PlacementResult_Rejection = 2
@@ -33,14 +33,14 @@ const (
 	PlacementResult_INVALID PlacementResult_Rejection = 3
 	// COMPACTED: the revision is already compacted.
 	PlacementResult_COMPACTED PlacementResult_Rejection = 4
-	// DEPOSED: the ownership under which the command was proposed does not stand
-	// or does not serve. It had no effect and may be sent to the owner.
+	// DEPOSED: the ownership under which the command was proposed has ended or is not serving. The
+	// command had no effect, and may be sent to the current owner.
 	PlacementResult_DEPOSED PlacementResult_Rejection = 5
-	// AUTH_REFUSED: a change of users and roles that etcd would refuse; the reason
-	// is etcd's text.
+	// AUTH_REFUSED: etcd would reject this change of users or roles. The reason is etcd's error
+	// message.
 	PlacementResult_AUTH_REFUSED PlacementResult_Rejection = 20
-	// MEMBER_EXISTS, PEER_URL_EXISTS, NOT_LEARNER, TOO_MANY_LEARNERS: etcd's
-	// reasons against a change of members.
+	// MEMBER_EXISTS, PEER_URL_EXISTS, NOT_LEARNER and TOO_MANY_LEARNERS are etcd's reasons for
+	// rejecting a membership change.
 	PlacementResult_MEMBER_EXISTS     PlacementResult_Rejection = 40
 	PlacementResult_PEER_URL_EXISTS   PlacementResult_Rejection = 41
 	PlacementResult_NOT_LEARNER       PlacementResult_Rejection = 42
@@ -778,13 +778,14 @@ func (*PlacementCommand_ChangeLimit) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_ChangeTenants) isPlacementCommand_Command() {}
 
-// KeepHistory says what is kept of the history below the compaction revision, and when revisions came
-// into being. Since level 3.
+// KeepHistory sets how much history is retained below the compaction revision, and records the
+// timestamp of a revision. Since level 3.
 type KeepHistory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// floor is the oldest revision to keep; a lower one than before changes nothing.
+	// floor is the oldest revision to keep. A value below the current floor has no effect.
 	Floor int64 `protobuf:"varint,1,opt,name=floor,proto3" json:"floor,omitempty"`
-	// revision was the newest at unix_millis by the sequencer's clock; 0 if that is not said.
+	// revision was the newest revision at unix_millis, on the sequencer's clock. It is 0 if the
+	// command records no timestamp.
 	Revision      int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	UnixMillis    int64 `protobuf:"varint,3,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -842,15 +843,17 @@ func (x *KeepHistory) GetUnixMillis() int64 {
 	return 0
 }
 
-// NoteBackup says how far the continuous backup is. Whoever writes it says so before each file, and
-// replicas keep what is not stored for a while. Since level 3.
+// NoteBackup records the progress of the continuous backup. The writer proposes it before each
+// file, and replicas retain the history that is not stored yet for a limited time. Since level 3.
 type NoteBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// stored is the last revision that is stored; 0 if that is not said.
+	// stored is the last stored revision. 0 leaves the recorded value unchanged.
 	Stored int64 `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
-	// storing is the last one that is about to be. A storage that has more is that of another history.
+	// storing is the last revision that is about to be stored. If the storage has later revisions,
+	// they belong to another timeline.
 	Storing int64 `protobuf:"varint,2,opt,name=storing,proto3" json:"storing,omitempty"`
-	// id names the cluster's directories at the backup target. The first id that is noted stays. Since level 5.
+	// id names the cluster's directories at the backup target. Once recorded, it never changes. Since
+	// level 5.
 	Id uint64 `protobuf:"fixed64,3,opt,name=id,proto3" json:"id,omitempty"`
 	// lines is the number of the cluster's current timeline plus one. It never decreases. Since level 5.
 	Lines uint32 `protobuf:"varint,4,opt,name=lines,proto3" json:"lines,omitempty"`
@@ -925,14 +928,14 @@ func (x *NoteBackup) GetIncluded() *NoteBackup {
 	return nil
 }
 
-// RevisionTimes are times of revisions, in the order of these.
+// RevisionTimes is a block of revision timestamps, in revision order.
 type RevisionTimes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision was the newest at unix_millis.
+	// revision was the newest revision at unix_millis.
 	Revision   int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	UnixMillis int64 `protobuf:"varint,2,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
-	// more are count further ones: for each an unsigned varint, how much larger the revision is than
-	// the one before, and a signed one, how many milliseconds later that was.
+	// more holds the remaining timestamps, and count is their number. Each is encoded relative to the
+	// previous one: an unsigned varint for the revision, and a signed varint for the milliseconds.
 	More          []byte `protobuf:"bytes,3,opt,name=more,proto3" json:"more,omitempty"`
 	Count         uint32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -997,21 +1000,21 @@ func (x *RevisionTimes) GetCount() uint32 {
 	return 0
 }
 
-// PlacementInit is the first entry: what --initial-cluster says.
+// PlacementInit is the first log entry. It holds the configuration from --initial-cluster.
 type PlacementInit struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Members   []*Member              `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
-	// shards are the first descriptors; they tile the whole key space.
+	// shards holds the initial descriptors, which cover the whole key space.
 	Shards []*Descriptor `protobuf:"bytes,3,rep,name=shards,proto3" json:"shards,omitempty"`
-	// revision is the current one of a cluster that begins from a snapshot file,
-	// compact_revision its compaction revision; both are zero for one that begins
-	// empty.
+	// revision and compact_revision are the current revision and the compaction revision of a cluster
+	// that is restored from a snapshot file. Both are 0 for a cluster that starts empty.
 	Revision        int64 `protobuf:"varint,70,opt,name=revision,proto3" json:"revision,omitempty"`
 	CompactRevision int64 `protobuf:"varint,71,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// auth holds the users and roles of a cluster that begins from a snapshot file.
+	// auth holds the users and roles of a cluster that is restored from a snapshot file.
 	Auth *AuthState `protobuf:"bytes,72,opt,name=auth,proto3" json:"auth,omitempty"`
-	// level is that at which a tenant begins; other clusters begin at level 0. Since level 4.
+	// level is a tenant's initial compatibility level. Other clusters start at level 0. Since level
+	// 4.
 	Level         uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1096,8 +1099,8 @@ func (x *PlacementInit) GetLevel() uint32 {
 	return 0
 }
 
-// PlacementServing says that the sequencer of the epoch has waited out its
-// predecessors, and gives it its first window in the same entry.
+// PlacementServing records that the epoch's sequencer has waited until its predecessors' leases
+// expired. The same entry opens its first revision window.
 type PlacementServing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1150,9 +1153,9 @@ func (x *PlacementServing) GetWindowEnd() int64 {
 	return 0
 }
 
-// ExtendWindow lets the sequencer of the epoch hand out revisions below end. It
-// also gives back the unused end of a window, so that an idle cluster loses few
-// revisions in a crash; seq orders it among the windows of the epoch.
+// ExtendWindow lets the epoch's sequencer assign revisions below end. It can also shrink the
+// window, so that an idle cluster skips few revisions after a crash. seq orders these commands
+// within the epoch.
 type ExtendWindow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1213,8 +1216,8 @@ func (x *ExtendWindow) GetSeq() uint64 {
 	return 0
 }
 
-// PlacementRelease is an orderly hand-over of the sequencer: the exact next
-// revision, which becomes the end of the window, and each member's last answer.
+// PlacementRelease is a graceful handover of the sequencer. It holds the exact next revision, which
+// becomes the end of the window, and the last response to each member.
 type PlacementRelease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1275,8 +1278,8 @@ func (x *PlacementRelease) GetAnswers() []*SequencerAnswer {
 	return nil
 }
 
-// SequencerAnswer is the last answer that the sequencer gave to a member, kept
-// so that a repeated message gets the same revisions.
+// SequencerAnswer is the sequencer's last response to a member. It is kept so that a retried
+// request gets the same revisions.
 type SequencerAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Member        uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
@@ -1398,7 +1401,7 @@ func (x *CompactHistory) GetRevision() int64 {
 	return 0
 }
 
-// UpdateMember replaces what the member says of itself (name, client URLs).
+// UpdateMember replaces the attributes that a member publishes, such as its name and client URLs.
 type UpdateMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Member        *Member                `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
@@ -1443,8 +1446,8 @@ func (x *UpdateMember) GetMember() *Member {
 	return nil
 }
 
-// BeginSplit reserves a child of parent that begins at key: its id and its
-// initial replicas, which are all the replicas of the parent.
+// BeginSplit reserves a child shard that begins at key. It assigns the child's ID, and places its
+// initial replicas on the same members as the parent's.
 type BeginSplit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -1505,9 +1508,8 @@ func (x *BeginSplit) GetKey() []byte {
 	return nil
 }
 
-// ConfirmSeed says that a member holds a durable seed of the child. With a
-// majority of confirmations the child goes live and the parent shrinks, in the
-// same entry.
+// ConfirmSeed records that a member holds a durable seed of the child. The entry that completes a
+// majority also makes the child live and shrinks the parent.
 type ConfirmSeed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Child         uint64                 `protobuf:"varint,1,opt,name=child,proto3" json:"child,omitempty"`
@@ -1560,7 +1562,7 @@ func (x *ConfirmSeed) GetMember() uint64 {
 	return 0
 }
 
-// AbortSplit gives up a reserved child whose Split entry can no longer apply.
+// AbortSplit abandons a reserved child whose ShardSplit entry can no longer be applied.
 type AbortSplit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Child         uint64                 `protobuf:"varint,1,opt,name=child,proto3" json:"child,omitempty"`
@@ -1605,7 +1607,7 @@ func (x *AbortSplit) GetChild() uint64 {
 	return 0
 }
 
-// PlacementResult is what applying a PlacementCommand gave.
+// PlacementResult is the result of applying a PlacementCommand.
 type PlacementResult struct {
 	state           protoimpl.MessageState    `protogen:"open.v1"`
 	Rejection       PlacementResult_Rejection `protobuf:"varint,1,opt,name=rejection,proto3,enum=kvdpb.PlacementResult_Rejection" json:"rejection,omitempty"`
@@ -1613,11 +1615,11 @@ type PlacementResult struct {
 	Descriptor_     *Descriptor               `protobuf:"bytes,3,opt,name=descriptor,proto3" json:"descriptor,omitempty"`
 	Version         uint64                    `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	CompactRevision int64                     `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// members are those after a change of members.
+	// members is the new member list after a membership change.
 	Members []*Member `protobuf:"bytes,40,rep,name=members,proto3" json:"members,omitempty"`
-	// standby is that after a change of it.
+	// standby is the new state after a StandbyCommand.
 	Standby *Standby `protobuf:"bytes,61,opt,name=standby,proto3" json:"standby,omitempty"`
-	// backup is what is known of it by now.
+	// backup is the recorded progress of the continuous backup.
 	Backup        *NoteBackup `protobuf:"bytes,62,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1709,51 +1711,50 @@ func (x *PlacementResult) GetBackup() *NoteBackup {
 	return nil
 }
 
-// PlacementState is the whole replicated state of the placement group, as
-// snapshots carry it.
+// PlacementState is the complete replicated state of the placement group, as stored in snapshots.
 type PlacementState struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Version   uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Members   []*Member              `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	Shards    []*Descriptor          `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
-	// dead lists ids of shards that were aborted or absorbed; never used again.
+	// dead lists the IDs of the shards whose split was aborted or that were merged away. They are
+	// never reused.
 	Dead            []uint64   `protobuf:"varint,5,rep,packed,name=dead,proto3" json:"dead,omitempty"`
 	NextShard       uint64     `protobuf:"varint,6,opt,name=next_shard,json=nextShard,proto3" json:"next_shard,omitempty"`
 	WindowEnd       int64      `protobuf:"varint,7,opt,name=window_end,json=windowEnd,proto3" json:"window_end,omitempty"`
 	CompactRevision int64      `protobuf:"varint,8,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	Ownership       *Ownership `protobuf:"bytes,9,opt,name=ownership,proto3" json:"ownership,omitempty"`
-	// released is the hand-over that the last Release left, until its successor
-	// serves.
+	// released is the last release. It is kept until the next sequencer serves.
 	Released    *PlacementRelease `protobuf:"bytes,10,opt,name=released,proto3" json:"released,omitempty"`
 	Initialized bool              `protobuf:"varint,11,opt,name=initialized,proto3" json:"initialized,omitempty"`
 	Auth        *AuthState        `protobuf:"bytes,20,opt,name=auth,proto3" json:"auth,omitempty"`
-	// alarms that stand, by member, type and cause.
+	// alarms lists the active alarms, sorted by member, type and cause.
 	Alarms    []*Alarm   `protobuf:"bytes,30,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	Downgrade *Downgrade `protobuf:"bytes,31,opt,name=downgrade,proto3" json:"downgrade,omitempty"`
-	// departing are members that were removed and still have replicas.
+	// departing lists the removed members that still have replicas.
 	Departing []*Member `protobuf:"bytes,40,rep,name=departing,proto3" json:"departing,omitempty"`
-	// removed lists ids of members that are gone, permanently.
+	// removed lists the IDs of the members whose removal is complete.
 	Removed []uint64 `protobuf:"varint,41,rep,packed,name=removed,proto3" json:"removed,omitempty"`
-	// next_replica is the id that the next member's replica of this group gets.
+	// next_replica is the placement replica ID for the next member.
 	NextReplica     uint64           `protobuf:"varint,42,opt,name=next_replica,json=nextReplica,proto3" json:"next_replica,omitempty"`
 	Settings        *ClusterSettings `protobuf:"bytes,43,opt,name=settings,proto3" json:"settings,omitempty"`
 	SettingsVersion uint64           `protobuf:"varint,44,opt,name=settings_version,json=settingsVersion,proto3" json:"settings_version,omitempty"`
-	// level of the cluster (package version).
+	// level is the cluster compatibility level (package version).
 	Level uint32 `protobuf:"varint,60,opt,name=level,proto3" json:"level,omitempty"`
-	// standby is missing in an ordinary cluster. Since level 2.
+	// standby is set only if the cluster is a standby. Since level 2.
 	Standby *Standby `protobuf:"bytes,61,opt,name=standby,proto3" json:"standby,omitempty"`
-	// origin is whose place the cluster took when it was opened. Since level 2.
+	// origin is the source that this cluster replaced at the cutover. Since level 2.
 	Origin *StandbyOrigin `protobuf:"bytes,62,opt,name=origin,proto3" json:"origin,omitempty"`
-	// history_floor is the oldest revision that replicas keep, at or below compact_revision. Since
-	// level 3, as are times.
+	// history_floor is the oldest revision that replicas keep, at or below compact_revision. It and
+	// times exist since level 3.
 	HistoryFloor int64            `protobuf:"varint,63,opt,name=history_floor,json=historyFloor,proto3" json:"history_floor,omitempty"`
 	Times        []*RevisionTimes `protobuf:"bytes,64,rep,name=times,proto3" json:"times,omitempty"`
-	// backup is missing until there was one. Since level 3.
+	// backup is unset until a continuous backup has recorded progress. Since level 3.
 	Backup *NoteBackup `protobuf:"bytes,65,opt,name=backup,proto3" json:"backup,omitempty"`
-	// limits are in the order of their names. Since level 3.
+	// limits is sorted by name. Since level 3.
 	Limits []*Limit `protobuf:"bytes,66,rep,name=limits,proto3" json:"limits,omitempty"`
-	// tenants are in the order of their numbers, last_tenant is the largest that was ever given. Since
+	// tenants is sorted by number. last_tenant is the highest number that was ever assigned. Since
 	// level 4.
 	Tenants    []*Tenant `protobuf:"bytes,67,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	LastTenant uint32    `protobuf:"varint,68,opt,name=last_tenant,json=lastTenant,proto3" json:"last_tenant,omitempty"`
@@ -1998,7 +1999,7 @@ func (x *PlacementState) GetUsedTenantPorts() []byte {
 
 type LastWriteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// term is the raft term of the sequencer that asks.
+	// term is the Raft term of the calling sequencer.
 	Term          uint64 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

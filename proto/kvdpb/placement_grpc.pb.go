@@ -30,21 +30,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Sequencer messages travel on the request channel of the mesh in a compact
-// encoding of their own (package placement); commands for the placement owner
-// travel by this service on the peer port.
+// Placement carries commands to the owner of the placement group. It is served on the peer port.
+// Sequencer messages do not use it: they have a compact encoding and travel on the mesh's request
+// channel (package placement).
 type PlacementClient interface {
 	Update(ctx context.Context, in *PlacementCommand, opts ...grpc.CallOption) (*PlacementResult, error)
-	// CaughtUp answers once this member has applied all changes that were finished
-	// when it was asked.
+	// CaughtUp returns once this member has applied all changes that had finished before the call.
 	CaughtUp(ctx context.Context, in *CaughtUpRequest, opts ...grpc.CallOption) (*CaughtUpResponse, error)
-	// Remove is Update with RemoveMember, which the owner judges unless it is forced. Members of older
-	// releases do not know it.
+	// Remove is like Update with a RemoveMember command, but the owner checks that the removal is
+	// safe, unless it is forced. Older releases do not implement it.
 	Remove(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*PlacementResult, error)
-	// Level tells what this member knows of the cluster's levels, and marks its data directory where
-	// that is asked for. FailedPrecondition while the cluster's level is held back.
+	// Level reports the compatibility levels that this member supports, and marks its data directory
+	// if requested. It fails with FailedPrecondition while the cluster's level is held back.
 	Level(ctx context.Context, in *LevelRequest, opts ...grpc.CallOption) (*LevelReport, error)
-	// LastWrite reports until when this member may have stored writes before an outage. Since level 5.
+	// LastWrite reports the latest time at which this member may have stored a write before an
+	// outage. Since level 5.
 	LastWrite(ctx context.Context, in *LastWriteRequest, opts ...grpc.CallOption) (*LastWriteResponse, error)
 }
 
@@ -110,21 +110,21 @@ func (c *placementClient) LastWrite(ctx context.Context, in *LastWriteRequest, o
 // All implementations must embed UnimplementedPlacementServer
 // for forward compatibility.
 //
-// Sequencer messages travel on the request channel of the mesh in a compact
-// encoding of their own (package placement); commands for the placement owner
-// travel by this service on the peer port.
+// Placement carries commands to the owner of the placement group. It is served on the peer port.
+// Sequencer messages do not use it: they have a compact encoding and travel on the mesh's request
+// channel (package placement).
 type PlacementServer interface {
 	Update(context.Context, *PlacementCommand) (*PlacementResult, error)
-	// CaughtUp answers once this member has applied all changes that were finished
-	// when it was asked.
+	// CaughtUp returns once this member has applied all changes that had finished before the call.
 	CaughtUp(context.Context, *CaughtUpRequest) (*CaughtUpResponse, error)
-	// Remove is Update with RemoveMember, which the owner judges unless it is forced. Members of older
-	// releases do not know it.
+	// Remove is like Update with a RemoveMember command, but the owner checks that the removal is
+	// safe, unless it is forced. Older releases do not implement it.
 	Remove(context.Context, *RemoveMemberRequest) (*PlacementResult, error)
-	// Level tells what this member knows of the cluster's levels, and marks its data directory where
-	// that is asked for. FailedPrecondition while the cluster's level is held back.
+	// Level reports the compatibility levels that this member supports, and marks its data directory
+	// if requested. It fails with FailedPrecondition while the cluster's level is held back.
 	Level(context.Context, *LevelRequest) (*LevelReport, error)
-	// LastWrite reports until when this member may have stored writes before an outage. Since level 5.
+	// LastWrite reports the latest time at which this member may have stored a write before an
+	// outage. Since level 5.
 	LastWrite(context.Context, *LastWriteRequest) (*LastWriteResponse, error)
 	mustEmbedUnimplementedPlacementServer()
 }

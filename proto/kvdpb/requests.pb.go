@@ -197,7 +197,8 @@ type RequestsResponse struct {
 	// busiest_users is empty with authentication disabled.
 	BusiestClients []*ClientTraffic `protobuf:"bytes,2,rep,name=busiest_clients,json=busiestClients,proto3" json:"busiest_clients,omitempty"`
 	BusiestUsers   []*UserTraffic   `protobuf:"bytes,3,rep,name=busiest_users,json=busiestUsers,proto3" json:"busiest_users,omitempty"`
-	// silent are the members that did not respond: requests that clients sent to them are missing.
+	// silent lists the members that did not respond. The requests that clients sent to them are
+	// missing.
 	Silent        []*SilentMember `protobuf:"bytes,4,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -314,7 +315,7 @@ func (x *UserTraffic) GetTraffic() *Traffic {
 	return nil
 }
 
-// SlowRequest is a request that took long.
+// SlowRequest describes one slow request.
 type SlowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// method is the short name of a KV method, such as Put, or the full name of any other method.
@@ -331,8 +332,9 @@ type SlowRequest struct {
 	Seconds    float64 `protobuf:"fixed64,7,opt,name=seconds,proto3" json:"seconds,omitempty"`
 	// error is empty if the request succeeded.
 	Error string `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
-	// gateway_member is the member that the client sent it to, owner_member the one that carried it
-	// out. shard and owner_member are 0 if no single shard had all of its keys.
+	// gateway_member_id is the member that received the request, and owner_member_id is the member
+	// that executed it. shard and owner_member_id are 0 if the request's keys were not all in one
+	// shard.
 	GatewayMemberId   uint64 `protobuf:"varint,9,opt,name=gateway_member_id,json=gatewayMemberId,proto3" json:"gateway_member_id,omitempty"`
 	GatewayMemberName string `protobuf:"bytes,10,opt,name=gateway_member_name,json=gatewayMemberName,proto3" json:"gateway_member_name,omitempty"`
 	Shard             uint64 `protobuf:"varint,11,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -550,7 +552,7 @@ func (x *RequestPart) GetSeconds() float64 {
 	return 0
 }
 
-// ActivityRequest asks a member for what its clients did of late.
+// ActivityRequest asks a member for its clients' recent requests.
 type ActivityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Limit         uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -600,8 +602,8 @@ type ActivityResponse struct {
 	Slowest []*SlowRequest         `protobuf:"bytes,1,rep,name=slowest,proto3" json:"slowest,omitempty"`
 	Clients []*ClientTraffic       `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"`
 	Users   []*UserTraffic         `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
-	// writes are the slowest writes that the member's own shards have seen, whoever sent them. Only
-	// shard, revision and parts are set.
+	// writes lists the slowest writes of the shards that the member owns, from the clients of all
+	// members. Only shard, revision and parts are set.
 	Writes        []*SlowRequest `protobuf:"bytes,4,rep,name=writes,proto3" json:"writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -712,11 +714,11 @@ func (x *WatchesRequest) GetLimit() uint32 {
 
 type WatchesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// watches begin with those that are the furthest behind.
+	// watches is sorted by lag, highest first.
 	Watches []*WatchState `protobuf:"bytes,1,rep,name=watches,proto3" json:"watches,omitempty"`
 	// total is the number of watches, regardless of limit.
 	Total uint64 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
-	// silent are the members that did not respond: watches there are missing.
+	// silent lists the members that did not respond. Their watches are missing.
 	Silent        []*SilentMember `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -783,7 +785,7 @@ type WatchState struct {
 	User string `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
 	// id is the watch ID within the client's stream.
 	Id int64 `protobuf:"varint,5,opt,name=id,proto3" json:"id,omitempty"`
-	// key and range_end are as in a request for a watch.
+	// key and range_end are as in etcd's WatchCreateRequest.
 	Key      []byte           `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
 	RangeEnd []byte           `protobuf:"bytes,7,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	Phase    WatchState_Phase `protobuf:"varint,8,opt,name=phase,proto3,enum=kvdpb.WatchState_Phase" json:"phase,omitempty"`
@@ -791,7 +793,7 @@ type WatchState struct {
 	Behind int64 `protobuf:"varint,9,opt,name=behind,proto3" json:"behind,omitempty"`
 	// queued_bytes is the unsent data of all watches on the same stream.
 	QueuedBytes int64 `protobuf:"varint,10,opt,name=queued_bytes,json=queuedBytes,proto3" json:"queued_bytes,omitempty"`
-	// seconds is for how long its stream has been open.
+	// seconds is how long the watch's stream has been open.
 	Seconds       float64 `protobuf:"fixed64,11,opt,name=seconds,proto3" json:"seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1019,8 +1021,8 @@ type LeaseState struct {
 	// expiry.
 	TtlSeconds  int64   `protobuf:"varint,2,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	LeftSeconds float64 `protobuf:"fixed64,3,opt,name=left_seconds,json=leftSeconds,proto3" json:"left_seconds,omitempty"`
-	// keys are the first hundred of the keys that are attached, key_count is how many there are; -1 if
-	// they were not asked for, or could not be read.
+	// keys holds the first 100 attached keys. key_count is their total number, or -1 if the keys were
+	// not requested or could not be read.
 	Keys          [][]byte `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`
 	KeyCount      int64    `protobuf:"varint,5,opt,name=key_count,json=keyCount,proto3" json:"key_count,omitempty"`
 	unknownFields protoimpl.UnknownFields

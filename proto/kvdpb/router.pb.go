@@ -21,16 +21,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ShardVersionsRequest names a copy of a shard as a ScanRequest does, and what to read of it.
+// ShardVersionsRequest selects a replica like a ScanRequest, and the versions to read from it.
 type ShardVersionsRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Shard      uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Generation uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	Applied    uint64                 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
-	// oldest and newest are the revisions to look at.
+	// oldest and newest bound the revisions to search.
 	Oldest int64 `protobuf:"varint,4,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	Newest int64 `protobuf:"varint,5,opt,name=newest,proto3" json:"newest,omitempty"`
-	// versions is complete; its before is not looked at.
+	// versions is the client's request with its defaults filled in. Its field before is ignored.
 	Versions      *HistoryVersionsRequest `protobuf:"bytes,6,opt,name=versions,proto3" json:"versions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -108,7 +108,7 @@ func (x *ShardVersionsRequest) GetVersions() *HistoryVersionsRequest {
 	return nil
 }
 
-// ScanRequest asks for [start, end) at a revision, as the owner confirmed it.
+// ScanRequest requests the keys in [start, end) at a revision that the owner has confirmed.
 type ScanRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -116,11 +116,11 @@ type ScanRequest struct {
 	Start    []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End      []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	Revision int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// generation and applied come from the owner: every write of the shard up to revision is applied
-	// at that raft index.
+	// generation and applied come from the owner. At the Raft index applied, the shard has applied
+	// all its writes up to revision.
 	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	Applied    uint64 `protobuf:"varint,6,opt,name=applied,proto3" json:"applied,omitempty"`
-	// limit is the largest number of keys to send; 0 is all.
+	// limit is the maximum number of keys to send. 0 means no limit.
 	Limit         int64 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	KeysOnly      bool  `protobuf:"varint,8,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
 	Descending    bool  `protobuf:"varint,9,opt,name=descending,proto3" json:"descending,omitempty"`
@@ -221,7 +221,7 @@ func (x *ScanRequest) GetDescending() bool {
 	return false
 }
 
-// HashRequest names a copy of a shard as a ScanRequest does.
+// HashRequest selects a replica like a ScanRequest.
 type HashRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -334,10 +334,10 @@ func (x *HashResponse) GetSum() uint32 {
 	return 0
 }
 
-// ScanChunk is a part of the answer, in the order asked for.
+// ScanChunk is one part of the response, in the requested order.
 type ScanChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// kvs is an encoded etcdserverpb.RangeResponse with nothing but kvs, whose keys are user keys.
+	// kvs is an encoded etcdserverpb.RangeResponse in which only kvs is set. Its keys are user keys.
 	Kvs           []byte `protobuf:"bytes,1,opt,name=kvs,proto3" json:"kvs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -383,8 +383,8 @@ func (x *ScanChunk) GetKvs() []byte {
 type DescribeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []uint64               `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
-	// brief leaves out sizes and numbers of keys, which take longer to find out than all else. Members
-	// of older releases tell them.
+	// brief omits sizes and key counts, which are the most expensive fields. Older releases report
+	// them anyway.
 	Brief         bool `protobuf:"varint,2,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -437,7 +437,7 @@ func (x *DescribeRequest) GetBrief() bool {
 type DescribeResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Replicas []*ReplicaStatus       `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// no_room says why the member cannot take another shard; empty if it can.
+	// no_room is the reason why the member cannot take another shard, or empty if it can.
 	NoRoom        string `protobuf:"bytes,2,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -487,22 +487,23 @@ func (x *DescribeResponse) GetNoRoom() string {
 	return ""
 }
 
-// ReplicaStatus is what one replica says of itself.
+// ReplicaStatus is a replica's report on its own state.
 type ReplicaStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// owner_member owns the shard as far as the replica knows; 0 if it knows of none.
+	// owner_member is the shard's owner as known to the replica, or 0 if it is unknown.
 	OwnerMember  uint64 `protobuf:"varint,2,opt,name=owner_member,json=ownerMember,proto3" json:"owner_member,omitempty"`
 	Epoch        uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	AppliedIndex uint64 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	Revision     int64  `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	SizeBytes    int64  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	Keys         int64  `protobuf:"varint,7,opt,name=keys,proto3" json:"keys,omitempty"`
-	// phase is a word for what the replica is doing, see ShardInfo.
+	// phase is the replica's current activity; see ShardInfo.
 	Phase string `protobuf:"bytes,8,opt,name=phase,proto3" json:"phase,omitempty"`
-	// replica is the id of the replica that answers.
+	// replica is the ID of the responding replica.
 	Replica uint64 `protobuf:"varint,9,opt,name=replica,proto3" json:"replica,omitempty"`
-	// traffic is what the replica served of late as the owner; missing if nobody has measured it.
+	// traffic is the replica's recent request rate as the owner. It is unset if it has not been
+	// measured.
 	Traffic *Traffic `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	// awaited_keys is set by an owner whose writes are blocked by undecided cross-shard transactions.
 	// It holds encoded keys of the shards that have to report the outcomes.
@@ -761,7 +762,7 @@ func (x *CancelSplitsRequest) GetShard() uint64 {
 
 type CancelSplitsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// keys are the encoded keys at which the shard is not split any more.
+	// keys lists the encoded split keys of the canceled splits.
 	Keys          [][]byte `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

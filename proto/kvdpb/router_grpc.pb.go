@@ -32,28 +32,28 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Shards is what gateways ask of other members in bulk or rarely. It is served
-// on the peer port; requests of clients travel on the request channel of the
-// mesh in a compact encoding of their own (package router).
+// Shards carries bulk and infrequent requests between members. It is served on the peer port.
+// Ordinary client requests do not use it: they have a compact encoding and travel on the mesh's
+// request channel (package router).
 type ShardsClient interface {
-	// Scan streams what a replica holds of a span at one revision. Aborted if the replica cannot
-	// vouch for it: its generation is another one, or history that is needed was collected.
+	// Scan streams a replica's keys in a span at one revision. It fails with Aborted if the replica
+	// has another generation, or if the required history has been garbage collected.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanChunk], error)
-	// Describe answers what this member's replicas report of themselves.
+	// Describe returns the status of this member's replicas.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
-	// Hash computes the checksum of what a replica holds at one revision. Aborted where a Scan would
-	// be.
+	// Hash computes the checksum of a replica's data at one revision. It fails with Aborted in the
+	// same cases as Scan.
 	Hash(ctx context.Context, in *HashRequest, opts ...grpc.CallOption) (*HashResponse, error)
-	// Split cuts a shard that this member owns. Aborted if it does not own it.
+	// Split splits a shard. It fails with Aborted if this member does not own the shard.
 	Split(ctx context.Context, in *SplitRequest, opts ...grpc.CallOption) (*SplitResponse, error)
-	// CancelSplits ends the splits of a shard that this member has begun, or keeps waiting, and that
-	// are not past their point of no return.
+	// CancelSplits cancels the splits of a shard that this member has started or queued, unless they
+	// have passed their point of no return.
 	CancelSplits(ctx context.Context, in *CancelSplitsRequest, opts ...grpc.CallOption) (*CancelSplitsResponse, error)
-	// Children lists the children of a prefix in one shard. Aborted where a Scan would be. Members of
-	// older releases do not know it.
+	// Children lists the children of a prefix in one shard. It fails with Aborted in the same cases
+	// as Scan. Older releases do not implement it.
 	Children(ctx context.Context, in *ChildrenRequest, opts ...grpc.CallOption) (*ChildrenResponse, error)
-	// Versions lists what became of one key. Aborted where a Scan would be. Members of older releases
-	// do not know it.
+	// Versions lists the versions of one key. It fails with Aborted in the same cases as Scan. Older
+	// releases do not implement it.
 	Versions(ctx context.Context, in *ShardVersionsRequest, opts ...grpc.CallOption) (*HistoryVersionsResponse, error)
 }
 
@@ -148,28 +148,28 @@ func (c *shardsClient) Versions(ctx context.Context, in *ShardVersionsRequest, o
 // All implementations must embed UnimplementedShardsServer
 // for forward compatibility.
 //
-// Shards is what gateways ask of other members in bulk or rarely. It is served
-// on the peer port; requests of clients travel on the request channel of the
-// mesh in a compact encoding of their own (package router).
+// Shards carries bulk and infrequent requests between members. It is served on the peer port.
+// Ordinary client requests do not use it: they have a compact encoding and travel on the mesh's
+// request channel (package router).
 type ShardsServer interface {
-	// Scan streams what a replica holds of a span at one revision. Aborted if the replica cannot
-	// vouch for it: its generation is another one, or history that is needed was collected.
+	// Scan streams a replica's keys in a span at one revision. It fails with Aborted if the replica
+	// has another generation, or if the required history has been garbage collected.
 	Scan(*ScanRequest, grpc.ServerStreamingServer[ScanChunk]) error
-	// Describe answers what this member's replicas report of themselves.
+	// Describe returns the status of this member's replicas.
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
-	// Hash computes the checksum of what a replica holds at one revision. Aborted where a Scan would
-	// be.
+	// Hash computes the checksum of a replica's data at one revision. It fails with Aborted in the
+	// same cases as Scan.
 	Hash(context.Context, *HashRequest) (*HashResponse, error)
-	// Split cuts a shard that this member owns. Aborted if it does not own it.
+	// Split splits a shard. It fails with Aborted if this member does not own the shard.
 	Split(context.Context, *SplitRequest) (*SplitResponse, error)
-	// CancelSplits ends the splits of a shard that this member has begun, or keeps waiting, and that
-	// are not past their point of no return.
+	// CancelSplits cancels the splits of a shard that this member has started or queued, unless they
+	// have passed their point of no return.
 	CancelSplits(context.Context, *CancelSplitsRequest) (*CancelSplitsResponse, error)
-	// Children lists the children of a prefix in one shard. Aborted where a Scan would be. Members of
-	// older releases do not know it.
+	// Children lists the children of a prefix in one shard. It fails with Aborted in the same cases
+	// as Scan. Older releases do not implement it.
 	Children(context.Context, *ChildrenRequest) (*ChildrenResponse, error)
-	// Versions lists what became of one key. Aborted where a Scan would be. Members of older releases
-	// do not know it.
+	// Versions lists the versions of one key. It fails with Aborted in the same cases as Scan. Older
+	// releases do not implement it.
 	Versions(context.Context, *ShardVersionsRequest) (*HistoryVersionsResponse, error)
 	mustEmbedUnimplementedShardsServer()
 }

@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ReachedRequest has an index of the raft log for each group.
+// ReachedRequest has one Raft index per group.
 type ReachedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Groups        []uint64               `protobuf:"varint,1,rep,packed,name=groups,proto3" json:"groups,omitempty"`
@@ -76,11 +76,11 @@ func (x *ReachedRequest) GetIndexes() []uint64 {
 
 type ReachedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// behind are the groups whose replica here runs and has not got so far.
+	// behind lists the groups whose local replica is running but has not reached the index.
 	Behind []uint64 `protobuf:"varint,1,rep,packed,name=behind,proto3" json:"behind,omitempty"`
-	// unsound are the groups without a replica here that is whole.
+	// unsound lists the groups whose local replica is missing or corrupt.
 	Unsound []uint64 `protobuf:"varint,2,rep,packed,name=unsound,proto3" json:"unsound,omitempty"`
-	// ready: the member says of itself that it is ready.
+	// ready means that the member reports itself as ready.
 	Ready         bool `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -139,7 +139,7 @@ func (x *ReachedResponse) GetReady() bool {
 
 type SafeToStopRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// members would stop together. Each is a name or a hexadecimal member ID.
+	// members lists the members that would stop together. Each is a name or a hexadecimal member ID.
 	Members []string `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	// for_good checks for the permanent loss of the members and their disks.
 	ForGood       bool `protobuf:"varint,2,opt,name=for_good,json=forGood,proto3" json:"for_good,omitempty"`
@@ -291,7 +291,7 @@ func (x *SafeToStopResponse) GetMajority() bool {
 type RemoveMemberRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// force removes the member even if that costs data.
+	// force removes the member even if that loses data.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,11 +26,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Safety is what the member that judges asks the others. It is served on the peer port. Members of
-// older releases do not know it.
+// Safety lets the member that runs a safe-to-stop check query the other members. It is served on
+// the peer port. Older releases do not implement it.
 type SafetyClient interface {
-	// Reached tells which replicas of the member have not applied what they are asked about. It
-	// answers as soon as all have, and after a second with those that have not.
+	// Reached reports which of the member's replicas have not applied the requested Raft indexes. It
+	// responds as soon as all of them have, or after one second.
 	Reached(ctx context.Context, in *ReachedRequest, opts ...grpc.CallOption) (*ReachedResponse, error)
 }
 
@@ -56,11 +56,11 @@ func (c *safetyClient) Reached(ctx context.Context, in *ReachedRequest, opts ...
 // All implementations must embed UnimplementedSafetyServer
 // for forward compatibility.
 //
-// Safety is what the member that judges asks the others. It is served on the peer port. Members of
-// older releases do not know it.
+// Safety lets the member that runs a safe-to-stop check query the other members. It is served on
+// the peer port. Older releases do not implement it.
 type SafetyServer interface {
-	// Reached tells which replicas of the member have not applied what they are asked about. It
-	// answers as soon as all have, and after a second with those that have not.
+	// Reached reports which of the member's replicas have not applied the requested Raft indexes. It
+	// responds as soon as all of them have, or after one second.
 	Reached(context.Context, *ReachedRequest) (*ReachedResponse, error)
 	mustEmbedUnimplementedSafetyServer()
 }

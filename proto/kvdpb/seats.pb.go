@@ -23,13 +23,13 @@ const (
 
 type SeatsReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// numbers are the tenants to tell of; empty for all.
+	// numbers selects the tenants to report on. Empty means all tenants.
 	Numbers []uint32 `protobuf:"varint,1,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
-	// newest: the host first acts on the newest records, and waits a moment for the seats to serve.
+	// newest makes the host first act on the newest records, and wait briefly for the seats to serve.
 	Newest bool `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
-	// brief leaves out figures and URLs.
+	// brief omits usage statistics and URLs.
 	Brief bool `protobuf:"varint,3,opt,name=brief,proto3" json:"brief,omitempty"`
-	// sender describes the host that asks. Older releases do not send it.
+	// sender describes the calling host. Older releases do not send it.
 	Sender *HostFacts `protobuf:"bytes,30,opt,name=sender,proto3" json:"sender,omitempty"`
 	// check_certificates asks for certificate_warnings.
 	CheckCertificates bool `protobuf:"varint,31,opt,name=check_certificates,json=checkCertificates,proto3" json:"check_certificates,omitempty"`
@@ -105,11 +105,12 @@ func (x *SeatsReportRequest) GetCheckCertificates() bool {
 type SeatsReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Seats []*SeatReport          `protobuf:"bytes,1,rep,name=seats,proto3" json:"seats,omitempty"`
-	// host describes the host that answers. Older releases do not send it.
+	// host describes the responding host. Older releases do not send it.
 	Host *HostFacts `protobuf:"bytes,30,opt,name=host,proto3" json:"host,omitempty"`
 	// certificate_warnings are the problems with this host's files in --tenant-cert-dir, by tenant number.
 	CertificateWarnings map[uint32]string `protobuf:"bytes,31,rep,name=certificate_warnings,json=certificateWarnings,proto3" json:"certificate_warnings,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// copying are the tenants whose seat here receives a snapshot that has advanced in the last minutes.
+	// copying lists the tenants whose local seat is receiving a snapshot that has made progress in
+	// the last few minutes.
 	Copying []uint32 `protobuf:"varint,32,rep,packed,name=copying,proto3" json:"copying,omitempty"`
 	// port_warnings are the ports that this host cannot open, by tenant number. It omits the tenants
 	// with a seat here, whose SeatReport has the failure.
@@ -183,7 +184,7 @@ func (x *SeatsReportResponse) GetPortWarnings() map[uint32]string {
 	return nil
 }
 
-// HostFacts is what all hosts must agree on.
+// HostFacts holds the settings that all hosts must agree on.
 type HostFacts struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -309,7 +310,7 @@ func (x *SeatsLookRequest) GetNumbers() []uint32 {
 
 type SeatsLookResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// groups has none of a tenant whose seat here cannot tell.
+	// groups omits the tenants whose local seat cannot report.
 	Groups        []*SeatsLookResponse_Group `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -430,7 +431,7 @@ func (x *SeatsSeedRequest) GetData() []byte {
 
 type SeatsSeedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// bytes is about what the rows take.
+	// bytes is the approximate size of the restored rows.
 	Bytes         int64 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -475,17 +476,17 @@ func (x *SeatsSeedResponse) GetBytes() int64 {
 
 type SeatsCarryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// number and door_version are those of the record under which the client was let in.
+	// number and door_version identify the tenant record under which the client was admitted.
 	Number      uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	DoorVersion uint64 `protobuf:"varint,2,opt,name=door_version,json=doorVersion,proto3" json:"door_version,omitempty"`
-	// grpc: the connection speaks nothing else.
+	// grpc means that the connection carries only gRPC.
 	Grpc bool `protobuf:"varint,3,opt,name=grpc,proto3" json:"grpc,omitempty"`
-	// address is the client's, secure tells that it came with TLS, and certificate is its own in DER
-	// form if the tenant's CA has signed it.
+	// address is the client's address, and secure means that the client uses TLS. certificate is the
+	// client's certificate in DER form, if the tenant's CA has signed it.
 	Address     string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
 	Secure      bool   `protobuf:"varint,5,opt,name=secure,proto3" json:"secure,omitempty"`
 	Certificate []byte `protobuf:"bytes,6,opt,name=certificate,proto3" json:"certificate,omitempty"`
-	// administrator: it is root of the first cluster.
+	// administrator means that the client is root of the host cluster.
 	Administrator bool   `protobuf:"varint,7,opt,name=administrator,proto3" json:"administrator,omitempty"`
 	Data          []byte `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`
 	// administrator_user and administrator_certificate identify the administrator in the audit log.

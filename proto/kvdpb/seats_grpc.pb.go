@@ -29,15 +29,17 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Seats is what hosts ask each other about their tenants, on the peer port. Since level 4.
+// Seats lets hosts query each other about their tenant members (seats). It is served on the peer
+// port. Since level 4.
 type SeatsClient interface {
 	Report(ctx context.Context, in *SeatsReportRequest, opts ...grpc.CallOption) (*SeatsReportResponse, error)
-	// Look finds out how far the voters of all raft groups of some tenants can be counted on.
+	// Look reports how far each voter in the Raft groups of the given tenants counts toward quorum.
 	Look(ctx context.Context, in *SeatsLookRequest, opts ...grpc.CallOption) (*SeatsLookResponse, error)
-	// Seed makes the stores of a founder of a snapshot. The first message has all but data.
+	// Seed creates the stores of a tenant's initial member from a snapshot. The first message has all
+	// fields except data.
 	Seed(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SeatsSeedRequest, SeatsSeedResponse], error)
-	// Carry brings a client's connection to a seat. The first message has all but data, and the first
-	// answer, which is empty, says that the seat has taken it.
+	// Carry forwards a client's connection to a seat. The first message has all fields except data.
+	// The first response is empty, and confirms that the seat has accepted the connection.
 	Carry(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SeatsCarryRequest, CarriedBytes], error)
 }
 
@@ -99,15 +101,17 @@ type Seats_CarryClient = grpc.BidiStreamingClient[SeatsCarryRequest, CarriedByte
 // All implementations must embed UnimplementedSeatsServer
 // for forward compatibility.
 //
-// Seats is what hosts ask each other about their tenants, on the peer port. Since level 4.
+// Seats lets hosts query each other about their tenant members (seats). It is served on the peer
+// port. Since level 4.
 type SeatsServer interface {
 	Report(context.Context, *SeatsReportRequest) (*SeatsReportResponse, error)
-	// Look finds out how far the voters of all raft groups of some tenants can be counted on.
+	// Look reports how far each voter in the Raft groups of the given tenants counts toward quorum.
 	Look(context.Context, *SeatsLookRequest) (*SeatsLookResponse, error)
-	// Seed makes the stores of a founder of a snapshot. The first message has all but data.
+	// Seed creates the stores of a tenant's initial member from a snapshot. The first message has all
+	// fields except data.
 	Seed(grpc.ClientStreamingServer[SeatsSeedRequest, SeatsSeedResponse]) error
-	// Carry brings a client's connection to a seat. The first message has all but data, and the first
-	// answer, which is empty, says that the seat has taken it.
+	// Carry forwards a client's connection to a seat. The first message has all fields except data.
+	// The first response is empty, and confirms that the seat has accepted the connection.
 	Carry(grpc.BidiStreamingServer[SeatsCarryRequest, CarriedBytes]) error
 	mustEmbedUnimplementedSeatsServer()
 }

@@ -25,7 +25,7 @@ const (
 // response (proto/servedby), and send later requests for these keys directly to the owner.
 type ServedBy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// gateway_member_id is the member that the client asked.
+	// gateway_member_id is the member that received the request.
 	GatewayMemberId uint64 `protobuf:"varint,1,opt,name=gateway_member_id,json=gatewayMemberId,proto3" json:"gateway_member_id,omitempty"`
 	// owner_member_id owns the shard that holds all keys of the request. It is 0 if the request
 	// spanned shards or needed no owner.

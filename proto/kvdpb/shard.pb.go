@@ -21,8 +21,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ShardCommand is a raft command of a shard's group other than a batch of
-// writes (which has a compact encoding of its own, package shard/command).
+// ShardCommand is any Raft command of a shard except a batch of writes, which has its own compact
+// encoding (package shard/command).
 type ShardCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Command:
@@ -345,8 +345,8 @@ func (*ShardCommand_Absorb) isShardCommand_Command() {}
 
 func (*ShardCommand_Raise) isShardCommand_Command() {}
 
-// ShardInit is the first entry of every group. On a split-born group it fails
-// hard on a replica that has no seed.
+// ShardInit is the first entry of every shard. If the shard comes from a split, applying it is a
+// fatal error on a replica that has no seed.
 type ShardInit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Descriptor_   *Descriptor            `protobuf:"bytes,1,opt,name=descriptor,proto3" json:"descriptor,omitempty"`
@@ -397,7 +397,7 @@ type ShardSplit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Epoch uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Child *Descriptor            `protobuf:"bytes,2,opt,name=child,proto3" json:"child,omitempty"`
-	// generation of the parent after the split; the child begins with the same.
+	// generation is the parent's generation after the split. The child starts with the same value.
 	Generation    uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -507,7 +507,7 @@ func (x *ShardSplitDone) GetChild() uint64 {
 	return 0
 }
 
-// ShardCompact tells the replicas that history below revision may be collected.
+// ShardCompact allows the replicas to garbage collect the history below revision.
 type ShardCompact struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -552,28 +552,27 @@ func (x *ShardCompact) GetRevision() int64 {
 	return 0
 }
 
-// ShardState is the replicated state of a shard beside its keys; replicas keep
-// it as one local record of their store.
+// ShardState is a shard's replicated state other than its keys. Replicas store it as one local
+// record.
 type ShardState struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Descriptor_ *Descriptor            `protobuf:"bytes,1,opt,name=descriptor,proto3" json:"descriptor,omitempty"`
 	Ownership   *Ownership             `protobuf:"bytes,2,opt,name=ownership,proto3" json:"ownership,omitempty"`
 	Initialized bool                   `protobuf:"varint,3,opt,name=initialized,proto3" json:"initialized,omitempty"`
-	// pending is the child of a split that is not done.
+	// pending is the child of a split that has not finished.
 	Pending *Descriptor `protobuf:"bytes,4,opt,name=pending,proto3" json:"pending,omitempty"`
-	// pending_revision is the largest revision that the shard had applied when
-	// the split did. The child begins with it, so that all its replicas do,
-	// whenever their seeds are made.
+	// pending_revision is the shard's highest applied revision at the time of the split. The child
+	// starts at this revision on all its replicas, no matter when their seeds are created.
 	PendingRevision int64 `protobuf:"varint,5,opt,name=pending_revision,json=pendingRevision,proto3" json:"pending_revision,omitempty"`
-	// lease_seq is the place of the epoch's next ShardLeases.
+	// lease_seq is the sequence number of the epoch's next ShardLeases command.
 	LeaseSeq uint64 `protobuf:"varint,20,opt,name=lease_seq,json=leaseSeq,proto3" json:"lease_seq,omitempty"`
 	// frozen is set while the shard is the right one of a merge.
 	Frozen *ShardFrozen `protobuf:"bytes,30,opt,name=frozen,proto3" json:"frozen,omitempty"`
 	// absorbing is set while the shard is the left one of a merge.
 	Absorbing *ShardAbsorbing `protobuf:"bytes,31,opt,name=absorbing,proto3" json:"absorbing,omitempty"`
-	// merge_floor is the largest attempt to merge that is over here.
+	// merge_floor is the highest merge attempt that has ended in this shard.
 	MergeFloor uint64 `protobuf:"varint,32,opt,name=merge_floor,json=mergeFloor,proto3" json:"merge_floor,omitempty"`
-	// level is the cluster's level as this log knows it.
+	// level is the cluster compatibility level as recorded in this shard's log.
 	Level         uint32 `protobuf:"varint,40,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

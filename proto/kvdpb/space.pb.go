@@ -75,13 +75,13 @@ func (x *SpaceRequest) GetLimit() uint32 {
 	return 0
 }
 
-// SpaceResponse tells how large keys and values are, in one replica of each shard.
+// SpaceResponse reports the size of keys and values, counting one replica of each shard.
 type SpaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// prefixes are the largest prefixes one path segment below the requested one, in descending
 	// order. For an empty prefix, they extend to the second slash or colon.
 	Prefixes []*SpaceUse `protobuf:"bytes,1,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
-	// kinds are the largest kinds of Kubernetes' objects, the largest first.
+	// kinds lists the largest kinds of Kubernetes objects, in descending order of size.
 	Kinds []*SpaceUse `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	Total *SpaceUse   `protobuf:"bytes,3,opt,name=total,proto3" json:"total,omitempty"`
 	// estimated means that the numbers are approximate, for example because they are based on a
@@ -179,7 +179,7 @@ func (x *SpaceResponse) GetMissingShards() uint32 {
 // SpaceUse is the storage usage of a set of keys.
 type SpaceUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefix is what the keys begin with, as users write them.
+	// prefix is the user key prefix.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// kind is set instead of prefix for a Kubernetes object kind, such as pods or
 	// widgets.example.com.
@@ -354,13 +354,13 @@ func (x *SilentMember) GetOlderRelease() bool {
 	return false
 }
 
-// SpaceSurveyRequest asks a member for the room in its replicas of some shards.
+// SpaceSurveyRequest asks a member for the space usage of its replicas of the given shards.
 type SpaceSurveyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Limit  uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	Shards []uint64               `protobuf:"varint,3,rep,packed,name=shards,proto3" json:"shards,omitempty"`
-	// rows is about how many versions of keys to read at most.
+	// rows is an approximate limit on the number of key versions to read.
 	Rows          uint64 `protobuf:"varint,4,opt,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

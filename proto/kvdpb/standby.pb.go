@@ -21,8 +21,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Standby is what the placement group remembers while the cluster follows another one, its source.
-// The revision that it has reached is the one before the end of the revision window.
+// Standby is the replicated state of a cluster that copies another cluster, its source. The
+// revision that the standby has reached is the end of the revision window minus one.
 type Standby struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// source is the source's cluster ID, and name lists its endpoints for display.
@@ -136,7 +136,7 @@ func (x *Standby) GetComparison() *StandbyComparison {
 // StandbyProgress is a feeder's progress report.
 type StandbyProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// feeder says where it runs.
+	// feeder describes where the feeder runs.
 	Feeder string `protobuf:"bytes,1,opt,name=feeder,proto3" json:"feeder,omitempty"`
 	// phase is "saving", "copying", "following" or "lagging". A lagging feeder is following, but the
 	// standby was last known to be current elapsed_ms ago.
@@ -227,11 +227,11 @@ func (x *StandbyProgress) GetAtMs() int64 {
 // StandbyComparison is the result of comparing the standby with its source.
 type StandbyComparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// keys were compared at revisions from first to last.
+	// keys is the number of keys that were compared, at revisions from first to last.
 	Keys  int64 `protobuf:"varint,1,opt,name=keys,proto3" json:"keys,omitempty"`
 	First int64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
 	Last  int64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// difference describes what differs; empty for nothing.
+	// difference describes the differences, or is empty if there are none.
 	Difference string `protobuf:"bytes,4,opt,name=difference,proto3" json:"difference,omitempty"`
 	// at_ms is when the report arrived, on the receiving member's clock.
 	AtMs          int64 `protobuf:"varint,5,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
@@ -309,9 +309,9 @@ type StandbyOrigin struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Source uint64                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// revision is the last one of the source.
+	// revision is the source's last revision.
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// at_ms is the time by the clock of the member that opened it.
+	// at_ms is the time of the cutover, on the clock of the member that opened the standby.
 	AtMs          int64 `protobuf:"varint,4,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -375,10 +375,10 @@ func (x *StandbyOrigin) GetAtMs() int64 {
 	return 0
 }
 
-// StandbyCommand is a command of the placement group about the standby.
+// StandbyCommand is a Raft command of the placement group that changes the standby's state.
 type StandbyCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// session is the number of who asks; follow needs none.
+	// session is the caller's session number. The step follow needs none.
 	Session uint64 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	// Types that are valid to be assigned to Step:
 	//
@@ -518,7 +518,7 @@ type StandbyCommand_Advance struct {
 }
 
 type StandbyCommand_Users struct {
-	// users replaces users and roles by those of the source.
+	// users replaces the users and roles with the source's.
 	Users *AuthState `protobuf:"bytes,5,opt,name=users,proto3,oneof"`
 }
 
@@ -531,7 +531,8 @@ type StandbyCommand_Progress struct {
 }
 
 type StandbyCommand_Comparison struct {
-	// comparison needs no session: whoever may ask both sides can compare them.
+	// comparison needs no session, because any client with access to both clusters can compare
+	// them.
 	Comparison *StandbyComparison `protobuf:"bytes,8,opt,name=comparison,proto3,oneof"`
 }
 
@@ -549,8 +550,8 @@ func (*StandbyCommand_Progress) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Comparison) isStandbyCommand_Step() {}
 
-// StandbyFollow makes a cluster that was never written to a standby, or begins the next session of
-// one that is.
+// StandbyFollow turns a cluster that was never written to into a standby. On a standby, it starts a
+// new session.
 type StandbyFollow struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Source uint64                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -621,7 +622,7 @@ func (x *StandbyFollow) GetAgain() bool {
 	return false
 }
 
-// StandbyCopy says that the source has no whole history below a revision any more.
+// StandbyCopy records that the source has compacted its history below a revision.
 type StandbyCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Exact         int64                  `protobuf:"varint,1,opt,name=exact,proto3" json:"exact,omitempty"`
@@ -666,8 +667,8 @@ func (x *StandbyCopy) GetExact() int64 {
 	return 0
 }
 
-// StandbyAdvance says that every shard has what the source did between two revisions, the second
-// one included.
+// StandbyAdvance records that every shard has the source's changes after one revision, up to and
+// including another.
 type StandbyAdvance struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
@@ -720,7 +721,7 @@ func (x *StandbyAdvance) GetTo() int64 {
 	return 0
 }
 
-// StandbyOpen makes an ordinary cluster of a standby that has reached a revision.
+// StandbyOpen turns a standby that has reached a revision into an ordinary cluster.
 type StandbyOpen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -782,7 +783,7 @@ type HistoryEvent struct {
 	// key is a user key.
 	Key     []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	Deleted bool   `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// The rest is that of a put, as in mvccpb.KeyValue.
+	// The remaining fields are set for a put, as in mvccpb.KeyValue.
 	Value         []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
 	Create        int64  `protobuf:"varint,6,opt,name=create,proto3" json:"create,omitempty"`
 	Version       int64  `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
@@ -877,8 +878,9 @@ func (x *HistoryEvent) GetLease() int64 {
 	return 0
 }
 
-// HistoryRequest holds all that some revisions did to the keys of a span, in their order. The owner
-// takes what concerns its shard, which must lie within the span, and leaves out what it has.
+// HistoryRequest holds all changes to a span in a range of revisions, in order. The span must
+// contain the shard. The owner applies the changes to its own keys, and skips those that it already
+// has.
 type HistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -887,7 +889,7 @@ type HistoryRequest struct {
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	// auth is the auth version of the standby's session.
 	Auth uint64 `protobuf:"varint,4,opt,name=auth,proto3" json:"auth,omitempty"`
-	// exact is that of the standby: up to there changes may be missing before the events.
+	// exact is Standby.exact. Up to that revision, changes may be missing before the events.
 	Exact         int64           `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
 	Events        []*HistoryEvent `protobuf:"bytes,6,rep,name=events,proto3" json:"events,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -966,15 +968,15 @@ func (x *HistoryRequest) GetEvents() []*HistoryEvent {
 	return nil
 }
 
-// HistoryAnswer answers it.
+// HistoryAnswer is the response to a HistoryRequest.
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// failure is what went wrong, in the encoding of the request channel.
+	// failure is the error, in the encoding of the request channel.
 	Failure []byte `protobuf:"bytes,1,opt,name=failure,proto3" json:"failure,omitempty"`
-	// start and end are the keys of the shard, which now have all of it.
+	// start and end are the shard's key range, in which all the changes are now applied.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
-	// revision is the largest one that the shard has.
+	// revision is the shard's highest revision.
 	Revision      int64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1081,11 +1083,11 @@ type StandbyStatus struct {
 	Standby *Standby `protobuf:"bytes,1,opt,name=standby,proto3" json:"standby,omitempty"`
 	// reached is the revision up to which the standby has everything.
 	Reached int64 `protobuf:"varint,2,opt,name=reached,proto3" json:"reached,omitempty"`
-	// copying: it cannot be read yet.
+	// copying means that the standby cannot serve reads yet.
 	Copying bool `protobuf:"varint,3,opt,name=copying,proto3" json:"copying,omitempty"`
 	// origin is the source that the cluster replaced, if it was a standby.
 	Origin *StandbyOrigin `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`
-	// now_ms is the time by the clock of the member that answers.
+	// now_ms is the current time on the responding member's clock.
 	NowMs int64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
 	// capabilities is set by the method Status, except in older releases.
 	Capabilities  *MigrationCapabilities `protobuf:"bytes,6,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
@@ -1168,9 +1170,9 @@ func (x *StandbyStatus) GetCapabilities() *MigrationCapabilities {
 // MigrationCapabilities describes what a member can do as the source or destination of a migration.
 type MigrationCapabilities struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// stops_renewals: the member stops renewing leases while the cutover alarm is active.
+	// stops_renewals means that the member stops renewing leases while the cutover alarm is active.
 	StopsRenewals bool `protobuf:"varint,1,opt,name=stops_renewals,json=stopsRenewals,proto3" json:"stops_renewals,omitempty"`
-	// max_request_bytes is the member's flag of that name.
+	// max_request_bytes is the member's --max-request-bytes.
 	MaxRequestBytes uint64 `protobuf:"varint,2,opt,name=max_request_bytes,json=maxRequestBytes,proto3" json:"max_request_bytes,omitempty"`
 	// tenant_limits is set if the cluster is a tenant.
 	TenantLimits  *TenantLimits `protobuf:"bytes,3,opt,name=tenant_limits,json=tenantLimits,proto3" json:"tenant_limits,omitempty"`
@@ -1231,7 +1233,7 @@ func (x *MigrationCapabilities) GetTenantLimits() *TenantLimits {
 
 type StandbyTellRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// session is needed for progress.
+	// session is required with a progress report.
 	Session       uint64             `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Progress      *StandbyProgress   `protobuf:"bytes,2,opt,name=progress,proto3" json:"progress,omitempty"`
 	Comparison    *StandbyComparison `protobuf:"bytes,3,opt,name=comparison,proto3" json:"comparison,omitempty"`
@@ -1437,7 +1439,7 @@ func (x *StandbyWrite) GetCompacted() int64 {
 type StandbyLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// ttl is what was granted, in seconds; 0 if the lease is gone.
+	// ttl is the granted TTL in seconds, or 0 if the lease has ended.
 	Ttl           int64 `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1490,7 +1492,7 @@ func (x *StandbyLease) GetTtl() int64 {
 type StandbyUsersRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	// users need no secret.
+	// users need not include the token secret, which the standby generates.
 	Users         *AuthState `protobuf:"bytes,2,opt,name=users,proto3" json:"users,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1543,7 +1545,7 @@ func (x *StandbyUsersRequest) GetUsers() *AuthState {
 type StandbyKeysRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	// after is the last key of the page before; empty for the first page.
+	// after is the last key of the previous page, or empty for the first page.
 	After         []byte `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1648,7 +1650,7 @@ func (x *StandbyKeysResponse) GetMore() bool {
 type StandbyOpenRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	// revision is the last one of the source.
+	// revision is the source's last revision.
 	Revision      int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,10 +26,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Histories is how members bring the history of a source to the owners of shards. It is served on
-// the peer port.
+// Histories carries the source's changes to the owners of a standby's shards. It is served on the
+// peer port.
 type HistoriesClient interface {
-	// Write writes it under its own revisions. Whatever goes wrong at the shard is part of the answer.
+	// Write applies the changes under their original revisions. An error at the shard is returned in
+	// the response.
 	Write(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryAnswer, error)
 }
 
@@ -55,10 +56,11 @@ func (c *historiesClient) Write(ctx context.Context, in *HistoryRequest, opts ..
 // All implementations must embed UnimplementedHistoriesServer
 // for forward compatibility.
 //
-// Histories is how members bring the history of a source to the owners of shards. It is served on
-// the peer port.
+// Histories carries the source's changes to the owners of a standby's shards. It is served on the
+// peer port.
 type HistoriesServer interface {
-	// Write writes it under its own revisions. Whatever goes wrong at the shard is part of the answer.
+	// Write applies the changes under their original revisions. An error at the shard is returned in
+	// the response.
 	Write(context.Context, *HistoryRequest) (*HistoryAnswer, error)
 	mustEmbedUnimplementedHistoriesServer()
 }
@@ -138,7 +140,7 @@ const (
 //
 // LargeHistories is Histories for a request that does not fit into one message. Since level 5.
 type LargeHistoriesClient interface {
-	// Write takes the request as several that differ only in their events.
+	// Write receives one request as a stream of messages that differ only in their events.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[HistoryRequest, HistoryAnswer], error)
 }
 
@@ -169,7 +171,7 @@ type LargeHistories_WriteClient = grpc.ClientStreamingClient[HistoryRequest, His
 //
 // LargeHistories is Histories for a request that does not fit into one message. Since level 5.
 type LargeHistoriesServer interface {
-	// Write takes the request as several that differ only in their events.
+	// Write receives one request as a stream of messages that differ only in their events.
 	Write(grpc.ClientStreamingServer[HistoryRequest, HistoryAnswer]) error
 	mustEmbedUnimplementedLargeHistoriesServer()
 }

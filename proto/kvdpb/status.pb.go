@@ -27,7 +27,7 @@ const (
 	Problem_UNKNOWN Problem_Kind = 0
 	// NO_MAJORITY: the responding member has no quorum.
 	Problem_NO_MAJORITY Problem_Kind = 1
-	// NO_LEADER: there is a majority, which has not elected a leader yet.
+	// NO_LEADER: the members have quorum, but have not elected a leader yet.
 	Problem_NO_LEADER Problem_Kind = 2
 	// SHARDS_LOST: more than half of the replicas of some shards are down.
 	Problem_SHARDS_LOST Problem_Kind = 3
@@ -42,13 +42,14 @@ const (
 	Problem_MEMBER_NEVER_STARTED Problem_Kind = 7
 	Problem_ALARM_NO_SPACE       Problem_Kind = 8
 	Problem_ALARM_CORRUPT        Problem_Kind = 9
-	// DISK_NEARLY_FULL: the member will soon refuse to store more.
+	// DISK_NEARLY_FULL: the member will soon reject writes for lack of disk space.
 	Problem_DISK_NEARLY_FULL Problem_Kind = 10
 	// CERTIFICATE_ENDS: a certificate expires soon, has expired or cannot be read.
 	Problem_CERTIFICATE_ENDS Problem_Kind = 11
 	// REPLICAS_DAMAGED: replicas of the member have lost data and were not replaced yet.
 	Problem_REPLICAS_DAMAGED Problem_Kind = 12
-	// UNDER_REPLICATED: shards have too few replicas, wherever these are.
+	// UNDER_REPLICATED: some shards have too few replicas, even counting those on members that are
+	// down.
 	Problem_UNDER_REPLICATED Problem_Kind = 13
 	// NOTHING_TO_SPARE: one more member failure would block the writes of some shards, although the
 	// cluster has enough members to tolerate a failure.
@@ -228,7 +229,7 @@ func (x *Traffic) GetWrites() float64 {
 
 type ReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// busiest is how many prefixes and clients to name at most.
+	// busiest is the maximum number of prefixes and clients to list.
 	Busiest       uint32 `protobuf:"varint,1,opt,name=busiest,proto3" json:"busiest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -275,7 +276,7 @@ func (x *ReportRequest) GetBusiest() uint32 {
 type MemberReport struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	// uptime_seconds is for how long the process has run.
+	// uptime_seconds is how long the process has been running.
 	UptimeSeconds int64 `protobuf:"varint,2,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
 	// disks has the disk of the data directory, and the disk of a separate WAL directory.
 	Disks []*DiskRoom `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty"`
@@ -283,9 +284,9 @@ type MemberReport struct {
 	StoreBytes   int64              `protobuf:"varint,4,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
 	QuotaBytes   int64              `protobuf:"varint,5,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	Certificates []*CertificateLife `protobuf:"bytes,6,rep,name=certificates,proto3" json:"certificates,omitempty"`
-	// absences are the members that this one is not connected with.
+	// absences lists the members that this member is not connected to.
 	Absences []*Absence `protobuf:"bytes,7,rep,name=absences,proto3" json:"absences,omitempty"`
-	// damaged_replicas have lost data and were not replaced yet.
+	// damaged_replicas counts the replicas that have lost data and have not been replaced yet.
 	DamagedReplicas uint32 `protobuf:"varint,8,opt,name=damaged_replicas,json=damagedReplicas,proto3" json:"damaged_replicas,omitempty"`
 	// decisions are the scheduler's recent decisions while this member was the sequencer, newest
 	// first.
@@ -477,7 +478,8 @@ type Work struct {
 	Failed   uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
 	// durations is a cumulative latency histogram, in ascending order.
 	Durations []*Work_Duration `protobuf:"bytes,4,rep,name=durations,proto3" json:"durations,omitempty"`
-	// cpu_micros is the processor time of the process, cpus how many processors it may use.
+	// cpu_micros is the CPU time that the process has used, and cpus is the number of CPUs that it
+	// may use.
 	CpuMicros int64  `protobuf:"varint,5,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
 	Cpus      uint32 `protobuf:"varint,6,opt,name=cpus,proto3" json:"cpus,omitempty"`
 	// memory_bytes is the current memory use of the process.
@@ -688,7 +690,7 @@ func (x *DiskRoom) GetPath() string {
 	return ""
 }
 
-// CertificateLife tells how long the certificates of a file are valid.
+// CertificateLife is the validity period of the certificates in a file.
 type CertificateLife struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// setting is the flag that names the file, without dashes.
@@ -698,7 +700,7 @@ type CertificateLife struct {
 	// validity period.
 	LeftSeconds     int64 `protobuf:"varint,3,opt,name=left_seconds,json=leftSeconds,proto3" json:"left_seconds,omitempty"`
 	LifetimeSeconds int64 `protobuf:"varint,4,opt,name=lifetime_seconds,json=lifetimeSeconds,proto3" json:"lifetime_seconds,omitempty"`
-	// error says why the file cannot be read; the numbers are 0 then.
+	// error is the reason why the file cannot be read. The durations are then 0.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	// accepts_clients is set for the peer CA file if the peer port accepts the certificates of clients.
 	AcceptsClients bool `protobuf:"varint,90,opt,name=accepts_clients,json=acceptsClients,proto3" json:"accepts_clients,omitempty"`
@@ -1061,7 +1063,7 @@ type StatusResponse struct {
 	Alarms    []*Alarm             `protobuf:"bytes,12,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// problems are sorted by severity, worst first. A healthy cluster has none.
 	Problems []*Problem `protobuf:"bytes,13,rep,name=problems,proto3" json:"problems,omitempty"`
-	// busiest_shards, busiest_prefixes and busiest_clients begin with the busiest.
+	// busiest_shards, busiest_prefixes and busiest_clients are sorted by traffic, highest first.
 	BusiestShards   []*ShardTraffic  `protobuf:"bytes,14,rep,name=busiest_shards,json=busiestShards,proto3" json:"busiest_shards,omitempty"`
 	BusiestPrefixes []*PrefixTraffic `protobuf:"bytes,15,rep,name=busiest_prefixes,json=busiestPrefixes,proto3" json:"busiest_prefixes,omitempty"`
 	BusiestClients  []*ClientTraffic `protobuf:"bytes,16,rep,name=busiest_clients,json=busiestClients,proto3" json:"busiest_clients,omitempty"`
@@ -1071,10 +1073,10 @@ type StatusResponse struct {
 	// groups is the number of Raft groups that were checked for the members' stop_costs and
 	// loss_costs. It is 0 if the responding member runs an older release without these fields.
 	Groups uint32 `protobuf:"varint,18,opt,name=groups,proto3" json:"groups,omitempty"`
-	// history_from is how far back the store can be read. It is missing where that is the compaction
+	// history_from is the oldest readable point in history. It is unset if that is the compaction
 	// revision.
 	HistoryFrom *HistoryMoment `protobuf:"bytes,19,opt,name=history_from,json=historyFrom,proto3" json:"history_from,omitempty"`
-	// zones is missing where no member has a zone.
+	// zones is unset if no member has a zone.
 	Zones *Zones `protobuf:"bytes,30,opt,name=zones,proto3,oneof" json:"zones,omitempty"`
 	// tenant is the name of the tenant that the status describes; empty for a host cluster.
 	Tenant string `protobuf:"bytes,40,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -1285,7 +1287,7 @@ type FaultTolerance struct {
 	Failures uint32 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`
 	// tenant_failures is the same for the least tolerant tenant. It is missing without tenants.
 	TenantFailures *uint32 `protobuf:"varint,2,opt,name=tenant_failures,json=tenantFailures,proto3,oneof" json:"tenant_failures,omitempty"`
-	// etcd_failures is what a healthy etcd cluster with as many members survives.
+	// etcd_failures is the number of failures that a healthy etcd cluster of the same size survives.
 	EtcdFailures uint32 `protobuf:"varint,3,opt,name=etcd_failures,json=etcdFailures,proto3" json:"etcd_failures,omitempty"`
 	// advice is set if the cluster or a tenant would survive fewer failures than etcd even with all
 	// members up. command carries out the advice, and may be empty.
@@ -1428,8 +1430,8 @@ type ZoneStatus struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	MemberIds []uint64               `protobuf:"varint,2,rep,packed,name=member_ids,json=memberIds,proto3" json:"member_ids,omitempty"`
-	// stops_cluster: no majority of the voting members would be left. stops_shards counts the shards
-	// that would be left without a majority of their replicas.
+	// stops_cluster means that the voting members would lose quorum. stops_shards counts the shards
+	// that would lose quorum.
 	StopsCluster  bool   `protobuf:"varint,3,opt,name=stops_cluster,json=stopsCluster,proto3" json:"stops_cluster,omitempty"`
 	StopsShards   uint32 `protobuf:"varint,4,opt,name=stops_shards,json=stopsShards,proto3" json:"stops_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1497,10 +1499,10 @@ func (x *ZoneStatus) GetStopsShards() uint32 {
 type MemberStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// name is empty while the member was never started.
+	// name is empty if the member has never been started.
 	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Learner bool   `protobuf:"varint,3,opt,name=learner,proto3" json:"learner,omitempty"`
-	// up: it runs and is connected with the responding member.
+	// up means that the member is running and connected to the responding member.
 	Up bool `protobuf:"varint,4,opt,name=up,proto3" json:"up,omitempty"`
 	// seconds is how long the member has been up or down, or -1 if unknown.
 	Seconds int64 `protobuf:"varint,5,opt,name=seconds,proto3" json:"seconds,omitempty"`
@@ -1511,7 +1513,8 @@ type MemberStatus struct {
 	// no_report then has the reason.
 	Report   *MemberReport `protobuf:"bytes,7,opt,name=report,proto3" json:"report,omitempty"`
 	NoReport string        `protobuf:"bytes,8,opt,name=no_report,json=noReport,proto3" json:"no_report,omitempty"`
-	// replicas is how many shards it holds, owned how many of them it owns.
+	// replicas is the number of shards with a replica on the member, and owned is the number that it
+	// owns.
 	Replicas uint32 `protobuf:"varint,9,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Owned    uint32 `protobuf:"varint,10,opt,name=owned,proto3" json:"owned,omitempty"`
 	// older_release means that the member is up, but its release sends no report.
@@ -1654,13 +1657,14 @@ type ShardCounts struct {
 	Serving  uint32 `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"`
 	Electing uint32 `protobuf:"varint,3,opt,name=electing,proto3" json:"electing,omitempty"`
 	Lost     uint32 `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
-	// blocked have an owner, but cannot write until another shard reports the outcome of a
-	// cross-shard transaction. They do not count as serving.
+	// blocked counts the shards that have an owner, but cannot write until another shard reports the
+	// outcome of a cross-shard transaction. They do not count as serving.
 	Blocked uint32 `protobuf:"varint,20,opt,name=blocked,proto3" json:"blocked,omitempty"`
-	// under_replicated have fewer running replicas than they should have. They are in one of the
-	// numbers above as well.
+	// under_replicated counts the shards with too few running replicas. They are also included in one
+	// of the counts above.
 	UnderReplicated uint32 `protobuf:"varint,5,opt,name=under_replicated,json=underReplicated,proto3" json:"under_replicated,omitempty"`
-	// changing have an operation in progress, and are in one of the numbers above as well.
+	// changing counts the shards with an operation in progress. They are also included in one of the
+	// counts above.
 	Changing      uint32 `protobuf:"varint,6,opt,name=changing,proto3" json:"changing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1899,7 +1903,7 @@ func (x *ShardTraffic) GetTraffic() *Traffic {
 	return nil
 }
 
-// Problem is something that is wrong, and what to do about it.
+// Problem describes a fault and its remedy.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  Problem_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=kvdpb.Problem_Kind" json:"kind,omitempty"`

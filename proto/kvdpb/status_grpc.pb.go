@@ -26,10 +26,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Conditions is what the member that is asked for the status asks the others. It is served on the
-// peer port. Members of older releases do not know it.
+// Conditions lets the member that receives a status request query the other members. It is served
+// on the peer port. Older releases do not implement it.
 type ConditionsClient interface {
-	// Report tells what a member knows of itself.
+	// Report returns a member's report on its own state.
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*MemberReport, error)
 }
 
@@ -55,10 +55,10 @@ func (c *conditionsClient) Report(ctx context.Context, in *ReportRequest, opts .
 // All implementations must embed UnimplementedConditionsServer
 // for forward compatibility.
 //
-// Conditions is what the member that is asked for the status asks the others. It is served on the
-// peer port. Members of older releases do not know it.
+// Conditions lets the member that receives a status request query the other members. It is served
+// on the peer port. Older releases do not implement it.
 type ConditionsServer interface {
-	// Report tells what a member knows of itself.
+	// Report returns a member's report on its own state.
 	Report(context.Context, *ReportRequest) (*MemberReport, error)
 	mustEmbedUnimplementedConditionsServer()
 }

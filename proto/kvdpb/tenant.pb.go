@@ -143,12 +143,13 @@ type Tenant struct {
 	// serving by then. Both are in seconds, on the proposing member's clock.
 	CreatedUnix int64 `protobuf:"varint,6,opt,name=created_unix,json=createdUnix,proto3" json:"created_unix,omitempty"`
 	PurgeUnix   int64 `protobuf:"varint,7,opt,name=purge_unix,json=purgeUnix,proto3" json:"purge_unix,omitempty"`
-	// port is its place in each host's --tenant-ports, from 1; 0 for none.
+	// port is the tenant's position in each host's --tenant-ports, counted from 1, or 0 for no port.
 	Port uint32 `protobuf:"varint,8,opt,name=port,proto3" json:"port,omitempty"`
 	// client_ca holds the PEM certificates of the CAs that must have signed the clients'
 	// certificates. If it is empty, the client port's rules apply.
 	ClientCa []byte `protobuf:"bytes,9,opt,name=client_ca,json=clientCa,proto3" json:"client_ca,omitempty"`
-	// door_version counts the changes of name, state, port and client_ca. Each ends the connections.
+	// door_version counts the changes of name, state, port and client_ca. Each change closes the
+	// clients' connections.
 	DoorVersion uint64        `protobuf:"varint,10,opt,name=door_version,json=doorVersion,proto3" json:"door_version,omitempty"`
 	Limits      *TenantLimits `protobuf:"bytes,11,opt,name=limits,proto3" json:"limits,omitempty"`
 	// seats lists all current and former tenant members. Their IDs count up from cluster_id + 1.
@@ -373,7 +374,7 @@ func (x *Seat) GetReplica() uint64 {
 // TenantLimits limits a tenant's resource use. 0 means unlimited.
 type TenantLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// bytes is its quota.
+	// bytes is the tenant's storage quota.
 	Bytes uint64 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// requests, writes and traffic (in bytes) are rates per second, across all seats.
 	Requests uint64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
@@ -467,12 +468,13 @@ func (x *TenantLimits) GetShards() uint64 {
 	return 0
 }
 
-// ChangeTenants changes records, all or none.
+// ChangeTenants atomically changes tenant records.
 type ChangeTenants struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// put have the version after the one that stands; a new one has version 1 and the next number.
+	// put holds the records to store. Each must have the version after the current one. A new record
+	// must have version 1 and the next tenant number.
 	Put []*Tenant `protobuf:"bytes,1,rep,name=put,proto3" json:"put,omitempty"`
-	// drop name number and version of records that go for good.
+	// drop identifies the records to delete permanently, by number and version.
 	Drop          []*Tenant `protobuf:"bytes,2,rep,name=drop,proto3" json:"drop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -674,9 +674,9 @@ func (x *TenantResponse) GetNotes() []string {
 
 type TenantListRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// name is empty for all.
+	// name selects one tenant. Empty means all tenants.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// deleted adds those that were deleted.
+	// deleted includes the deleted tenants.
 	Deleted       bool `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -774,7 +774,7 @@ func (x *TenantListResponse) GetTenants() []*TenantStatus {
 type TenantStatus struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant *Tenant                `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// client_urls are where its clients connect.
+	// client_urls are the URLs for the tenant's clients.
 	ClientUrls []string `protobuf:"bytes,2,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	// bytes and revision are the maximum over all seats. The other counters are sums.
 	Bytes             int64   `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -788,7 +788,7 @@ type TenantStatus struct {
 	Advice  string `protobuf:"bytes,9,opt,name=advice,proto3" json:"advice,omitempty"`
 	// seats are the tenant's current members.
 	Seats []*SeatStatus `protobuf:"bytes,10,rep,name=seats,proto3" json:"seats,omitempty"`
-	// port_number is the tenant's port on the member that answers; 0 for none.
+	// port_number is the tenant's port on the responding member, or 0 if it has none.
 	PortNumber uint32 `protobuf:"varint,30,opt,name=port_number,json=portNumber,proto3" json:"port_number,omitempty"`
 	// memory_bytes is the largest SeatReport.memory_bytes of its seats.
 	MemoryBytes   int64 `protobuf:"varint,50,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
@@ -1005,7 +1005,7 @@ type SeatReport struct {
 	RequestsPerSecond float64 `protobuf:"fixed64,9,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
 	Connections       uint64  `protobuf:"varint,10,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watches           uint64  `protobuf:"varint,11,opt,name=watches,proto3" json:"watches,omitempty"`
-	// refused counts the requests, connections and watches that the tenant's limits turned away.
+	// refused counts the requests, connections and watches that the tenant's limits rejected.
 	Refused uint64 `protobuf:"varint,12,opt,name=refused,proto3" json:"refused,omitempty"`
 	NoSpace bool   `protobuf:"varint,13,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
 	Corrupt bool   `protobuf:"varint,14,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
@@ -1014,7 +1014,7 @@ type SeatReport struct {
 	// standby_problem says that the tenant is a standby that is behind or has diverged.
 	StandbyProblem string   `protobuf:"bytes,161,opt,name=standby_problem,json=standbyProblem,proto3" json:"standby_problem,omitempty"`
 	ClientUrls     []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
-	// asleep: the tenant has no clients, and its heartbeats are far apart.
+	// asleep means that the tenant has no clients and sends heartbeats less often.
 	Asleep bool `protobuf:"varint,17,opt,name=asleep,proto3" json:"asleep,omitempty"`
 	// backup_writing is set if this member writes the tenant's continuous backup. backup_problem
 	// says what is wrong with it, if anything.

@@ -80,7 +80,7 @@ type KeySpan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Start []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
-	// write: the keys may be written, else they are only read.
+	// write means that the keys may be written. Otherwise they are only read.
 	Write         bool `protobuf:"varint,3,opt,name=write,proto3" json:"write,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -137,21 +137,22 @@ func (x *KeySpan) GetWrite() bool {
 	return false
 }
 
-// KeyEffect is what a transaction does to one key.
+// KeyEffect is a transaction's change to one key.
 type KeyEffect struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Value []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// create is the revision of the key's creation; 0 stands for the transaction's own.
+	// create is the key's creation revision. 0 means the transaction's own revision.
 	Create    int64 `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`
 	Version   int64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	Lease     int64 `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
 	Tombstone bool  `protobuf:"varint,6,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
-	// sub numbers the effects of the whole transaction, over all its shards.
+	// sub is the effect's position in the whole transaction, across all its shards.
 	Sub int64 `protobuf:"varint,7,opt,name=sub,proto3" json:"sub,omitempty"`
-	// detach is the lease that the key leaves, 0 for none.
+	// detach is the lease that the key is detached from, or 0.
 	Detach int64 `protobuf:"varint,8,opt,name=detach,proto3" json:"detach,omitempty"`
-	// ended is, of a deletion, the put of the same transaction that it ends. Since level 1.
+	// ended is set on a deletion of a key that the same transaction has put, and holds that put.
+	// Since level 1.
 	Ended *EndedPut `protobuf:"bytes,9,opt,name=ended,proto3" json:"ended,omitempty"`
 	// bulk makes a deletion stand for many keys, starting at key. Since level 5.
 	Bulk          *BulkDelete `protobuf:"bytes,10,opt,name=bulk,proto3" json:"bulk,omitempty"`
@@ -323,14 +324,14 @@ func (x *BulkDelete) GetLease() int64 {
 	return 0
 }
 
-// EndedPut is a put of a key that the same revision deletes again: a version that watches are shown
-// and nobody can read.
+// EndedPut is a put whose key is deleted in the same revision. Watches see this version, but reads
+// never do.
 type EndedPut struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// sub is the put's number in its revision.
+	// sub is the put's position in its revision.
 	Sub   int64  `protobuf:"varint,1,opt,name=sub,proto3" json:"sub,omitempty"`
 	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// create is the revision of the key's creation; 0 stands for the put's own.
+	// create is the key's creation revision. 0 means the put's own revision.
 	Create        int64 `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`
 	Version       int64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	Lease         int64 `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -403,21 +404,22 @@ func (x *EndedPut) GetLease() int64 {
 	return 0
 }
 
-// Prepared is a transaction's part in a shard that is not its anchor, from its
-// Prepare until its decision is applied.
+// Prepared is a transaction's part in a shard other than its anchor. It exists from the prepare
+// step until the decision is applied.
 type Prepared struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txn   []byte                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
-	// anchor is the encoded key at which the transaction's record stands or will stand.
+	// anchor is the encoded key that locates the transaction's record.
 	Anchor []byte `protobuf:"bytes,2,opt,name=anchor,proto3" json:"anchor,omitempty"`
-	// spans are what the part reads and writes; they stay latched.
+	// spans are the key ranges that the part reads and writes. They stay latched.
 	Spans   []*KeySpan   `protobuf:"bytes,3,rep,name=spans,proto3" json:"spans,omitempty"`
 	Effects []*KeyEffect `protobuf:"bytes,4,rep,name=effects,proto3" json:"effects,omitempty"`
-	// participants are the hulls of all parts but the anchor's.
+	// participants has one span per part other than the anchor's, which covers all keys of that part.
 	Participants []*KeySpan `protobuf:"bytes,5,rep,name=participants,proto3" json:"participants,omitempty"`
-	// leases are those that keys of the part may be attached to; they stay latched, shared.
+	// leases lists the leases that the part's keys may be attached to. They stay latched in shared
+	// mode.
 	Leases []int64 `protobuf:"varint,20,rep,packed,name=leases,proto3" json:"leases,omitempty"`
-	// writer is who asked for the transaction, in the encoding of mvcc/writers. Since level 3.
+	// writer identifies the transaction's author, in the encoding of mvcc/writers. Since level 3.
 	Writer []byte `protobuf:"bytes,21,opt,name=writer,proto3" json:"writer,omitempty"`
 	// staged makes this one shard's part of a parallel commit. Then txn names the commit group, anchor
 	// is the first key of this shard, participants are the first keys of all shards of the group, and
@@ -517,7 +519,7 @@ func (x *Prepared) GetStaged() *StagedWrites {
 // their commit group has logged its own. Since level 6.
 type StagedWrites struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// first_revision and last_revision are those of the whole group.
+	// first_revision and last_revision are the revision range of the whole commit group.
 	FirstRevision int64 `protobuf:"varint,1,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"`
 	LastRevision  int64 `protobuf:"varint,2,opt,name=last_revision,json=lastRevision,proto3" json:"last_revision,omitempty"`
 	// batch has this shard's writes, in the encoding of shard/command. It is empty if the group only
@@ -738,18 +740,18 @@ func (x *TxnDecision) GetRevision() int64 {
 	return 0
 }
 
-// ShardTransactions is a raft command: steps of cross-shard transactions that need no revision of
-// their own. It has its place in the epoch's sequence like a batch of writes. What a step names and
-// the shard does not have is passed over, alike on all replicas.
+// ShardTransactions is a Raft command with the steps of cross-shard transactions that need no
+// revision. Like a batch of writes, it has a sequence number in the epoch. All replicas skip a step
+// that refers to a transaction that the shard does not have.
 type ShardTransactions struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Epoch     uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Seq       uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
 	Prepares  []*Prepared            `protobuf:"bytes,3,rep,name=prepares,proto3" json:"prepares,omitempty"`
 	Decisions []*TxnDecision         `protobuf:"bytes,4,rep,name=decisions,proto3" json:"decisions,omitempty"`
-	// aborts write records of transactions that have none.
+	// aborts writes an abort record for each listed transaction that has no record yet.
 	Aborts []*TxnRecord `protobuf:"bytes,5,rep,name=aborts,proto3" json:"aborts,omitempty"`
-	// forgets are transactions whose records are needed no more.
+	// forgets lists the transactions whose records are no longer needed.
 	Forgets       [][]byte `protobuf:"bytes,6,rep,name=forgets,proto3" json:"forgets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -827,8 +829,8 @@ func (x *ShardTransactions) GetForgets() [][]byte {
 	return nil
 }
 
-// PartRequest is a step of a cross-shard transaction, from its coordinator to the owner of one of
-// them.
+// PartRequest is one step of a cross-shard transaction. The coordinator sends it to the owner of
+// one of the shards.
 type PartRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txn   []byte                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
@@ -1060,12 +1062,12 @@ func (*PartRequest_Touch) isPartRequest_Step() {}
 type PartLatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Spans []*KeySpan             `protobuf:"bytes,1,rep,name=spans,proto3" json:"spans,omitempty"`
-	// reads are encoded keys whose newest values are wanted, heads those of which
-	// all but the value is.
+	// reads lists the encoded keys whose newest versions are requested. heads does the same, without
+	// the values.
 	Reads [][]byte `protobuf:"bytes,2,rep,name=reads,proto3" json:"reads,omitempty"`
 	Heads [][]byte `protobuf:"bytes,3,rep,name=heads,proto3" json:"heads,omitempty"`
-	// leases are those that keys of the spans may be attached to. They are registered first, then
-	// latched with the spans.
+	// leases lists the leases that keys in the spans may be attached to. They are registered first,
+	// and then latched with the spans.
 	Leases        []int64 `protobuf:"varint,20,rep,packed,name=leases,proto3" json:"leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1134,7 +1136,7 @@ type PartScan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Start []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
-	// revision to read at; 0 is the newest.
+	// revision is the revision to read, or 0 for the newest.
 	Revision   int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	Limit      int64 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	KeysOnly   bool  `protobuf:"varint,5,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
@@ -1286,7 +1288,7 @@ func (x *PartPrepare) GetPrepared() *Prepared {
 	return nil
 }
 
-// PartCommit, to the anchor, gives the transaction its revision and commits it.
+// PartCommit is sent to the anchor. It assigns the transaction's revision and commits it.
 type PartCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// record has no revision yet.
@@ -1340,8 +1342,8 @@ func (x *PartCommit) GetEffects() []*KeyEffect {
 	return nil
 }
 
-// PartConfirm asks whether nobody else served the shard at the given reading of
-// the sequencer's clock, and ends the part: the transaction had no effects.
+// PartConfirm ends the part of a transaction that had no effects. It checks that no other owner was
+// serving the shard at the given reading of the sequencer's clock.
 type PartConfirm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -1402,8 +1404,8 @@ func (x *PartConfirm) GetReading() int64 {
 	return 0
 }
 
-// PartRelease gives up latches that nothing was prepared under. Epoch 0 also stands for
-// latches that were asked for and may not have been granted yet.
+// PartRelease releases the latches of a part that was not prepared. With epoch 0, it also covers
+// latches that were requested but may not have been granted yet.
 type PartRelease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1440,7 +1442,8 @@ func (*PartRelease) Descriptor() ([]byte, []int) {
 	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
 }
 
-// PartDecide tells the outcome, 0 for an abort. It is answered once that is applied.
+// PartDecide delivers the outcome: a revision, or 0 for an abort. The owner responds once it has
+// applied the outcome.
 type PartDecide struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -1485,13 +1488,14 @@ func (x *PartDecide) GetRevision() int64 {
 	return 0
 }
 
-// PartInquire asks the anchor for the outcome. A transaction that has not
-// committed and is not about to is aborted by the question.
+// PartInquire asks the anchor for the outcome. It aborts a transaction that has not committed and
+// is not about to.
 type PartInquire struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// record says where the transaction is anchored and who takes part.
+	// record identifies the transaction's anchor and participants.
 	Record *TxnRecord `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
-	// force: the coordinator itself asks, so its latch at the anchor need not be waited for.
+	// force is set if the coordinator itself sends the inquiry, so the anchor need not wait for the
+	// coordinator's latch.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1541,7 +1545,7 @@ func (x *PartInquire) GetForce() bool {
 	return false
 }
 
-// PartForget says that every participant has applied the outcome.
+// PartForget reports that every participant has applied the outcome.
 type PartForget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1578,7 +1582,7 @@ func (*PartForget) Descriptor() ([]byte, []int) {
 	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
 }
 
-// PartTouch says that the coordinator lives.
+// PartTouch is a heartbeat that shows that the coordinator is alive.
 type PartTouch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1615,27 +1619,28 @@ func (*PartTouch) Descriptor() ([]byte, []int) {
 	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
 }
 
-// PartReply answers a PartRequest.
+// PartReply is the response to a PartRequest.
 type PartReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// epoch is the ownership that answered.
+	// epoch is the responding owner's epoch.
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// values answer the reads and then the heads of a latch, in their order, or a page of a scan.
+	// values holds the results of a latch step's reads and then its heads, in order, or one page of a
+	// scan.
 	Values []*PartValue `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
-	// more: the page is not the last one.
+	// more means that another page follows.
 	More  bool  `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	Count int64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// revision is what a commit got, or an inquiry found.
+	// revision is the revision that a commit was assigned, or that an inquiry found.
 	Revision int64             `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	Outcome  PartReply_Outcome `protobuf:"varint,6,opt,name=outcome,proto3,enum=kvdpb.PartReply_Outcome" json:"outcome,omitempty"`
-	// leases are those of a latch that keys can be attached to.
+	// leases lists those of a latch step's leases that keys can be attached to.
 	Leases []int64 `protobuf:"varint,20,rep,packed,name=leases,proto3" json:"leases,omitempty"`
 	// floor, in the reply to a latch, is a revision that the shard has applied. A commit under these
 	// latches gets a larger one.
 	Floor int64 `protobuf:"varint,21,opt,name=floor,proto3" json:"floor,omitempty"`
-	// horizon comes with ABORTED in the reply to an inquiry: the transaction did not commit at any
-	// larger revision. It may have committed at or below it and been forgotten. Releases that do not
-	// set the field cannot tell a forgotten commit from an abort at all.
+	// horizon is set with ABORTED in the reply to an inquiry. The transaction did not commit above
+	// this revision, but may have committed at or below it and been forgotten. Releases that do not
+	// set the field cannot distinguish a forgotten commit from an abort.
 	Horizon       *int64 `protobuf:"varint,22,opt,name=horizon,proto3,oneof" json:"horizon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -355,11 +355,11 @@ func (x *UndoPageWanted) GetFirst() bool {
 
 type UndoRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefix is what the keys begin with; empty for all keys.
+	// prefix selects the keys to restore. Empty means all keys.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// to is the revision to restore.
 	To int64 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
-	// until is the last revision that is undone; 0 is the newest one. What was written later stays.
+	// until is the last revision to undo, or 0 for the newest. Later writes are kept.
 	Until int64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
 	// deleted_only restores only deleted keys, and changes no existing key.
 	DeletedOnly bool `protobuf:"varint,4,opt,name=deleted_only,json=deletedOnly,proto3" json:"deleted_only,omitempty"`
@@ -901,7 +901,7 @@ type UndoProgress struct {
 	Last  int64 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
 	// left lists keys of the plan that were skipped. Each is reported once.
 	Left []*UndoDifference `protobuf:"bytes,5,rep,name=left,proto3" json:"left,omitempty"`
-	// done: the undo has ended.
+	// done means that the undo has finished.
 	Done          bool `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

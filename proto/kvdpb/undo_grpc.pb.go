@@ -35,7 +35,7 @@ const (
 // An undo compares two fixed revisions. A client that passes a plan's until to Write therefore gets
 // at most the changes in that plan. Write skips keys that have changed or lost their lease since.
 type UndoClient interface {
-	// Plan tells what an undo would change, and changes nothing.
+	// Plan returns the changes that an undo would make. It changes nothing.
 	Plan(ctx context.Context, in *UndoRequest, opts ...grpc.CallOption) (*UndoPlan, error)
 	// Differences names every key that the plan counts, in key order.
 	Differences(ctx context.Context, in *UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[UndoDifferences], error)
@@ -127,7 +127,7 @@ type Undo_FromBackupClient = grpc.BidiStreamingClient[UndoFromBackupRequest, Und
 // An undo compares two fixed revisions. A client that passes a plan's until to Write therefore gets
 // at most the changes in that plan. Write skips keys that have changed or lost their lease since.
 type UndoServer interface {
-	// Plan tells what an undo would change, and changes nothing.
+	// Plan returns the changes that an undo would make. It changes nothing.
 	Plan(context.Context, *UndoRequest) (*UndoPlan, error)
 	// Differences names every key that the plan counts, in key order.
 	Differences(*UndoRequest, grpc.ServerStreamingServer[UndoDifferences]) error

@@ -24,7 +24,7 @@ const (
 type FollowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// start and end bound the encoded keys that are wanted, end exclusive.
+	// start and end bound the requested encoded keys. end is exclusive.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	// from is the first revision that the follower has not seen.
@@ -91,18 +91,19 @@ func (x *FollowRequest) GetFrom() int64 {
 	return 0
 }
 
-// FollowFrame takes the follower from one position to a later one. The first frame is sent at once.
+// FollowFrame advances the follower to a later position. The first frame is sent immediately.
 type FollowFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// generation of the replica's descriptor; the same in all frames of a stream.
+	// generation is the generation of the replica's descriptor. It is the same in all frames of a
+	// stream.
 	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	// applied is the raft index of the shard's log that the frame reaches.
+	// applied is the Raft index of the shard's log that this frame covers.
 	Applied uint64 `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
-	// resolved: after this frame every event of the span up to this revision was sent, or jumped
-	// over.
+	// resolved is the revision up to which all of the span's events have been sent or skipped,
+	// including this frame.
 	Resolved int64 `protobuf:"varint,3,opt,name=resolved,proto3" json:"resolved,omitempty"`
-	// jump says that events since the follower's position were left out because they are no longer in
-	// memory. They can be had by Read.
+	// jump means that events after the follower's position were skipped, because they are no longer
+	// in memory. Use Read to get them.
 	Jump          bool         `protobuf:"varint,4,opt,name=jump,proto3" json:"jump,omitempty"`
 	Events        []*FeedEvent `protobuf:"bytes,5,rep,name=events,proto3" json:"events,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -182,8 +183,8 @@ type FeedReadRequest struct {
 	// from and to are inclusive.
 	From int64 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`
 	To   int64 `protobuf:"varint,5,opt,name=to,proto3" json:"to,omitempty"`
-	// max_bytes ends the answer behind the revision with which keys and values reach it; 0 is no
-	// bound but the server's.
+	// max_bytes ends the response after the revision at which the keys and values reach this size.
+	// With 0, only the server's limit applies.
 	MaxBytes      uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -264,9 +265,10 @@ func (x *FeedReadRequest) GetMaxBytes() uint64 {
 type FeedChunk struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Events []*FeedEvent           `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
-	// next is set in the last chunk: the first revision that was not read.
+	// next is set in the last chunk. It is the first revision that was not read.
 	Next int64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
-	// compact_revision is set, in the only chunk, where from lies below it.
+	// compact_revision is set if the request's from is below it. The response then has only one
+	// chunk.
 	CompactRevision int64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -323,7 +325,7 @@ func (x *FeedChunk) GetCompactRevision() int64 {
 	return 0
 }
 
-// FeedEvent is one key that one revision changed.
+// FeedEvent is one revision's change to one key.
 type FeedEvent struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -335,7 +337,7 @@ type FeedEvent struct {
 	Create    int64  `protobuf:"varint,6,opt,name=create,proto3" json:"create,omitempty"`
 	Version   int64  `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	Lease     int64  `protobuf:"varint,8,opt,name=lease,proto3" json:"lease,omitempty"`
-	// prev is the state before; absent where there was none or it is compacted.
+	// prev is the key's previous version. It is unset if there was none or it has been compacted.
 	Prev          *FeedValue `protobuf:"bytes,9,opt,name=prev,proto3" json:"prev,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -27,15 +27,14 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Feed hands the events of a shard to members that hold no replica of it. It is served on the peer
-// port.
+// Feed sends a shard's events to members that have no replica of it. It is served on the peer port.
 type FeedClient interface {
-	// Follow streams what the member's replica applies in a span from a revision on, out of memory.
-	// It ends when the replica stops covering the span (split, merge, move), after everything up to
-	// that point was sent. FailedPrecondition if no replica here covers the span.
+	// Follow streams a span's events from memory as the member's replica applies them, starting at a
+	// revision. If a split, merge or move takes the span away from the replica, the stream ends after
+	// the remaining events. It fails with FailedPrecondition if no local replica covers the span.
 	Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FollowFrame], error)
-	// Read streams the history of a span between two revisions, from disk. FailedPrecondition if no
-	// replica here covers the span.
+	// Read streams a span's history between two revisions from disk. It fails with FailedPrecondition
+	// if no local replica covers the span.
 	Read(ctx context.Context, in *FeedReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FeedChunk], error)
 }
 
@@ -89,15 +88,14 @@ type Feed_ReadClient = grpc.ServerStreamingClient[FeedChunk]
 // All implementations must embed UnimplementedFeedServer
 // for forward compatibility.
 //
-// Feed hands the events of a shard to members that hold no replica of it. It is served on the peer
-// port.
+// Feed sends a shard's events to members that have no replica of it. It is served on the peer port.
 type FeedServer interface {
-	// Follow streams what the member's replica applies in a span from a revision on, out of memory.
-	// It ends when the replica stops covering the span (split, merge, move), after everything up to
-	// that point was sent. FailedPrecondition if no replica here covers the span.
+	// Follow streams a span's events from memory as the member's replica applies them, starting at a
+	// revision. If a split, merge or move takes the span away from the replica, the stream ends after
+	// the remaining events. It fails with FailedPrecondition if no local replica covers the span.
 	Follow(*FollowRequest, grpc.ServerStreamingServer[FollowFrame]) error
-	// Read streams the history of a span between two revisions, from disk. FailedPrecondition if no
-	// replica here covers the span.
+	// Read streams a span's history between two revisions from disk. It fails with FailedPrecondition
+	// if no local replica covers the span.
 	Read(*FeedReadRequest, grpc.ServerStreamingServer[FeedChunk]) error
 	mustEmbedUnimplementedFeedServer()
 }
