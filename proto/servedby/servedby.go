@@ -13,31 +13,31 @@ import (
 const (
 	question = "kvd-served-by"
 	answer   = "kvd-served-by-bin"
-	// maxBytes bounds an answer, because gRPC ends a call whose trailer is too large.
+	// maxBytes limits the size of the reply, because gRPC fails a call whose trailer is too large.
 	maxBytes = 4 << 10
 )
 
-// Question is what a client's call says to ask.
+// Question returns the metadata with which a client asks which member executes its call.
 func Question() metadata.MD { return metadata.MD{question: {"1"}} }
 
-// Asked tells a server whether a call asks.
+// Asked reports whether a call carries the metadata from Question.
 func Asked(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, question)) > 0
 }
 
-// Answer has a server answer. Where the keys at the bounds are very long, nothing is told of the
-// shard.
+// Answer sets the reply as the call's trailer. If the shard's boundary keys are too long, the reply
+// names only the member that received the call.
 func Answer(ctx context.Context, m *kvdpb.ServedBy) {
 	if len(m.Start)+len(m.End) > maxBytes {
 		m = &kvdpb.ServedBy{GatewayMemberId: m.GatewayMemberId}
 	}
-	// Marshalling a message without required fields does not fail, and a call that has no trailer
-	// needs none.
+	// Ignore both errors. Marshaling a message without required fields cannot fail, and SetTrailer
+	// fails only for a caller that does not use gRPC.
 	b, _ := proto.Marshal(m)
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(answer, string(b)))
 }
 
-// Answered reads the answer from a call's trailer; nil if there is none.
+// Answered returns the reply in a call's trailer, or nil if there is none.
 func Answered(trailer metadata.MD) *kvdpb.ServedBy {
 	v := trailer.Get(answer)
 	if len(v) == 0 {
