@@ -30,8 +30,8 @@ const (
 
 // address holds the facts that decide whether a member updates its peer URLs in the member list.
 type address struct {
-	// listed are the URLs in the member list, and own those in the flags. former are those in the
-	// flags of the previous run, if they are known.
+	// listed holds the URLs in the member list, and own holds the URLs in this run's flags. former
+	// holds the URLs in the previous run's flags, if they are known.
 	listed, own, former []string
 	// reached are the URLs at which peers have connected. "" stands for a peer that does not report
 	// the URL, and therefore uses the list. alone means that there are no peers.
@@ -63,8 +63,8 @@ func (a *address) verdict() addressVerdict {
 	return undecided
 }
 
-// confirmsList reports whether a connection to a URL shows that the list is correct. A URL that is
-// also in changed flags shows nothing.
+// confirmsList reports whether a peer's connection to url proves that the member list is correct.
+// It does not if url is also among the newly configured URLs.
 func (a *address) confirmsList(url string) bool {
 	isNew := len(a.former) > 0 && slices.Contains(a.own, url)
 	return url == "" || slices.Contains(a.listed, url) && !isNew
@@ -107,7 +107,8 @@ func (m *Member) updatePeerURLs(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			// Most likely another member has moved too, and the list still has it at this address.
+			// Most likely another member has moved too, and the list still has that member at this
+			// address.
 			if !logged {
 				m.host.Log.Warn("this member has moved, but its peer URLs in the member list could not be updated yet",
 					zap.Strings("peer-urls", a.own), zap.Error(err))

@@ -48,7 +48,7 @@ func (m *Member) bootstrapAuth(ctx context.Context) error {
 		if err = c.Placement.ChangeAuth(ctx, step); err == nil && step.GetSwitch() != nil {
 			c.Log.Info("enabled authentication because of --auth-bootstrap")
 		}
-		if err != nil { // usually another member was faster
+		if err != nil { // usually another member has already taken this step
 			c.Log.Info("retrying a step of --auth-bootstrap", zap.Error(err))
 			if !pause.For(ctx, authBootstrapRetry) {
 				return fmt.Errorf("enable authentication: %w", err)

@@ -110,7 +110,7 @@ func TestStatusNamesMembersWhosePeerPortAcceptsClients(t *testing.T) {
 		}
 		require.NoError(t, cfg.SetupTLS(cfg.Logger))
 	}, 0, 1)
-	require.Eventually(t, func() bool { // a status omits a report that is late
+	require.Eventually(t, func() bool { // retry, because a status omits reports that arrive late
 		return strings.HasPrefix(statusWarnings(t, c.client(t, 0))[kvdpb.Problem_PEER_PORT_ACCEPTS_CLIENTS], "on m1, the peer port accepts")
 	}, time.Minute, 50*time.Millisecond)
 }

@@ -30,8 +30,8 @@ func certificates(t *testing.T, dir string, hosts map[string]string) {
 	}
 }
 
-// TestPeerCAIsReplacedInPlace: after the CA and all certificates were replaced, running members
-// accept and trust a peer that has only the new ones.
+// After the CA and all certificates have been replaced, running members accept and trust a peer
+// that has only the new ones.
 func TestPeerCAIsReplacedInPlace(t *testing.T) {
 	c := newCluster(t, 2)
 	url := func(i int) string { return strings.Replace(c.peers[i], "http://", "https://", 1) }

@@ -17,7 +17,7 @@ import (
 
 // Members join concurrently without `member add`, and become voters. A member that has lost its
 // data directory can join again after it was removed.
-func TestMembersJoinByThemselves(t *testing.T) {
+func TestMembersJoinWithoutMemberAdd(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
 	for range 2 {
@@ -49,7 +49,7 @@ func TestMembersJoinByThemselves(t *testing.T) {
 	c.stop(2)
 	c.startSelf(t, 2)
 
-	// The first one loses its directory.
+	// The first member loses its data directory.
 	lost := c.members[0].host.Identity.Member
 	c.stop(0)
 	require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "m0")))

@@ -101,7 +101,7 @@ func TestBulkDeletes(t *testing.T) {
 		require.Zero(t, resp.Responses[1].GetResponseRange().Count)
 		deleted[resp.Header.Revision] = keys
 
-		// The owner does not remember the deleted version.
+		// In this case the owner has not cached the deleted version.
 		put, err := cli.Txn(ctx).Then(clientv3.OpPut(keys[n-1], "again"), clientv3.OpGet(keys[n-1])).Commit()
 		require.NoError(t, err)
 		require.Equal(t, resp.Header.Revision+1, put.Header.Revision)
@@ -131,7 +131,7 @@ func TestBulkDeletes(t *testing.T) {
 }
 
 // Below level 5 a lease's keys are deleted by name, at a cost that grows linearly.
-func TestWideLeaseOverShardsBelowLevel5(t *testing.T) {
+func TestLeaseWithManyKeysAcrossShardsBelowLevel5(t *testing.T) {
 	t.Parallel()
 	c := startAtLevel(t, 1, version.Level4, "k/001500")
 	cli := c.client(t, 0)

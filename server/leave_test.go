@@ -17,7 +17,7 @@ import (
 
 // The cluster scales from three members to one and back, as with `kubectl scale`. Two members leave
 // concurrently, and later rejoin with their old data directories.
-func TestMembersLeaveAndComeBack(t *testing.T) {
+func TestMembersLeaveAndRejoin(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer func() { c.stop(0, 1, 2) }()

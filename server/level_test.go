@@ -125,9 +125,9 @@ func (c *testCluster) firstHello(t *testing.T, i, as int, channel byte) (reason 
 	return string(text)
 }
 
-// TestNewClusterServesAtItsLevel: requests that need a level must work as soon as a member is
+// Requests that need a compatibility level must work as soon as a member of a new cluster is
 // healthy.
-func TestNewClusterServesAtItsLevel(t *testing.T) {
+func TestNewClusterHasItsLevelOnceHealthy(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.stop(0)
 	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Settled }, 0)

@@ -137,7 +137,7 @@ func (m *Member) Close() {
 		m.host.BeginShutdown()
 		logged := m.server.LogStopCost()
 		if len(m.cluster.Placement.View().Tenants()) > 0 {
-			<-logged // the check needs the seats
+			<-logged // the check needs the tenant members to be running
 		}
 		m.tenants.Stop(true)
 		m.server.HandOver(func() { <-logged })

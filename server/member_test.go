@@ -29,14 +29,14 @@ import (
 	"github.com/kvd-io/kvd/server/internal/host"
 )
 
-// testCluster is the members of one cluster in this process.
+// testCluster is a cluster whose members run in this process.
 type testCluster struct {
 	dir, initial   string
 	peers, clients []string
 	members        []*Member
 }
 
-// freeURL finds a port nobody listens on.
+// freeURL returns a URL with an unused port.
 func freeURL(t testing.TB) string { return "http://" + loopback.Address(t) }
 
 func newCluster(t testing.TB, n int) *testCluster {
@@ -68,7 +68,7 @@ func (c *testCluster) config(t testing.TB, i int, more ...string) *config.Config
 	return inv.Config
 }
 
-// start starts the given members at once.
+// start starts the given members concurrently.
 func (c *testCluster) start(t *testing.T, which ...int) {
 	c.startWith(t, func(*config.Config) {}, which...)
 }
@@ -108,7 +108,7 @@ func (c *testCluster) launch(t *testing.T, flags []string, adjust func(*config.C
 	}
 }
 
-// stop stops the given members at once.
+// stop stops the given members concurrently.
 func (c *testCluster) stop(which ...int) {
 	var wg sync.WaitGroup
 	for _, i := range which {
@@ -148,7 +148,7 @@ func TestSingleMemberKeepsStateAcrossRestart(t *testing.T) {
 
 // A single member releases all its shards concurrently at shutdown, although no member can take
 // them over.
-func TestManyShardsStopAtOnce(t *testing.T) {
+func TestShutdownReleasesShardsConcurrently(t *testing.T) {
 	c := newCluster(t, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -162,7 +162,7 @@ func TestManyShardsStopAtOnce(t *testing.T) {
 	}
 }
 
-func TestThreeMembersAreOneStore(t *testing.T) {
+func TestThreeMembersServeTheSameData(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	all := []int{0, 1, 2}
@@ -227,7 +227,7 @@ func TestThreeMembersAreOneStore(t *testing.T) {
 	require.Len(t, infos, 3)
 }
 
-func TestStartObeysItsContext(t *testing.T) {
+func TestStartStopsWhenContextEnds(t *testing.T) {
 	c := newCluster(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
@@ -241,7 +241,7 @@ func TestStartObeysItsContext(t *testing.T) {
 	one.start(t, 0)
 }
 
-func TestStartRefuses(t *testing.T) {
+func TestStartFailsIfDataDirOrPortIsInUse(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.stop(0)
 	c.start(t, 0)
@@ -256,7 +256,7 @@ func TestStartRefuses(t *testing.T) {
 	require.True(t, errors.As(err, &op), "a port in use: %v", err)
 }
 
-func TestCloseEndsRequests(t *testing.T) {
+func TestRequestsFailAfterClose(t *testing.T) {
 	c := newCluster(t, 1)
 	c.start(t, 0)
 	r := c.members[0].cluster.Router

@@ -46,7 +46,7 @@ func (c *testCluster) grow(t *testing.T, via int, learner bool) (id uint64) {
 	return id
 }
 
-func TestMembersComeAndGo(t *testing.T) {
+func TestMembersAreAddedAndRemoved(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
 	defer func() { c.stop(0, 1, 2) }()
@@ -166,7 +166,7 @@ func (c *testCluster) awaitReplicas(t *testing.T, i, want int) {
 }
 
 // Any member of a fresh cluster can be replaced, the one with the highest ids included.
-func TestReplaceTheHighestMember(t *testing.T) {
+func TestReplaceMemberWithHighestID(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(t, 0, 1, 2)

@@ -21,7 +21,8 @@ func TestRequestsRightAfterAParallelCommit(t *testing.T) {
 	cli, ctx, keys := c.client(t, 0), t.Context(), []string{"a", "z"}
 	var value string
 	var revision int64
-	// The first decisions after a request has waited are sent at once, so commit several times.
+	// After a request has waited for a commit, the next few decisions are sent without delay.
+	// Commit several times to reach a delayed one.
 	commit := func(opts ...clientv3.OpOption) {
 		for range 4 {
 			value = fmt.Sprint("after ", revision)

@@ -16,7 +16,7 @@ const (
 	promoteTimeout = 5 * time.Second
 )
 
-// promoteWhenReady has the cluster promote this member, which joined with --join, to a voter.
+// promoteWhenReady asks the cluster to promote this member to a voter. It is used after --join.
 func (m *Member) promoteWhenReady(ctx context.Context) {
 	c := m.cluster
 	for c.Placement.View().Member(c.Identity.Member).GetLearner() {

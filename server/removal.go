@@ -25,7 +25,7 @@ const (
 
 // awaitRemoval asks the peers whether this member's removal is complete, once it is leaving and has
 // no shards left. Raft does not always deliver the final entry to the removed member, whose clients
-// would then wait in vain.
+// would then hang.
 func (m *Member) awaitRemoval(ctx context.Context) {
 	id, probes := m.host.Identity, 0
 	for {
@@ -64,7 +64,7 @@ func (m *Member) hasShards() (has bool) {
 }
 
 // disconnectRemoved closes the connections to removed members after disconnectDelay. A member that
-// has not noticed its removal then reconnects and is told.
+// has not noticed its removal then reconnects and learns of it.
 func (m *Member) disconnectRemoved(ctx context.Context) {
 	var pending sync.WaitGroup
 	defer pending.Wait()

@@ -13,7 +13,7 @@ import (
 
 // The first release parsed the token 0123 in a file as 83. Two members bootstrap with 83. The third
 // member, which parses 0123, must be able to join them later and to restart.
-func TestTokenAsTheFirstReleaseReadIt(t *testing.T) {
+func TestJoinWithClusterTokenAsParsedByFirstRelease(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer c.stop(0, 1, 2)
