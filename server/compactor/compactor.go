@@ -26,11 +26,11 @@ const (
 
 // Config configures a Compactor.
 type Config struct {
-	// Period is how long history is kept; 0 is no limit by time.
+	// Period is how long history is kept. 0 means no time limit.
 	Period time.Duration
-	// Revisions is how many revisions are kept; 0 is no limit by number.
+	// Revisions is how many revisions are kept. 0 means no limit on their number.
 	Revisions int64
-	// Current is the cluster's revision.
+	// Current returns the cluster's current revision.
 	Current func(ctx context.Context) (int64, error)
 	// Owner reports whether this member is responsible for compaction.
 	Owner func() bool
@@ -64,7 +64,7 @@ func (c *Compactor) Start() {
 	case c.cfg.Period > 0:
 		w := newWindow(c.cfg.Period)
 		c.run(w.sample, func(now time.Time, revision int64) int64 {
-			w.note(now, revision)
+			w.record(now, revision)
 			return w.due(now)
 		}, w.compacted)
 	case c.cfg.Revisions > 0:

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// store is a cluster whose revision rises by one a second.
+// store is a fake cluster whose revision increases by one per second.
 type store struct {
 	sync.Mutex
 	began     time.Time
@@ -68,7 +68,7 @@ func (s *store) set(f func()) {
 	f()
 }
 
-func TestPeriodic(t *testing.T) {
+func TestPeriodicCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		c := New(s.config(10*time.Minute, 0))
@@ -84,7 +84,7 @@ func TestPeriodic(t *testing.T) {
 	})
 }
 
-func TestPeriodicLongerThanAnHour(t *testing.T) {
+func TestPeriodicCompactionWithRetentionOverAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		c := New(s.config(3*time.Hour, 0))
@@ -130,7 +130,7 @@ func TestPeriodicCompactionRetries(t *testing.T) {
 	})
 }
 
-func TestByRevisions(t *testing.T) {
+func TestCompactionByRevisionCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		c := New(s.config(0, 500))

@@ -6,7 +6,7 @@ import "time"
 // old enough to be compacted.
 type window struct {
 	period, interval, sample time.Duration
-	notes                    []note
+	samples                  []sample
 	// last is the time of the last compaction, or of the first sample if there has been none.
 	last time.Time
 	// begun is set after the first compaction, which waits for a full period. Later compactions
@@ -14,8 +14,8 @@ type window struct {
 	begun bool
 }
 
-// note is a revision and when it was current.
-type note struct {
+// sample is a revision and the time at which it was current.
+type sample struct {
 	at       time.Time
 	revision int64
 }
@@ -25,28 +25,28 @@ func newWindow(period time.Duration) *window {
 	return &window{period: period, interval: interval, sample: max(interval/samplesPerInterval, minSample)}
 }
 
-// note records a sample of the current revision.
-func (w *window) note(now time.Time, revision int64) {
+// record adds a sample of the current revision.
+func (w *window) record(now time.Time, revision int64) {
 	if w.last.IsZero() {
 		w.last = now
 	}
-	w.notes = append(w.notes, note{now, revision})
+	w.samples = append(w.samples, sample{now, revision})
 	// Of the samples that are older than the retention period, only the newest is needed.
-	for len(w.notes) > 1 && now.Sub(w.notes[1].at) >= w.period {
-		w.notes = w.notes[1:]
+	for len(w.samples) > 1 && now.Sub(w.samples[1].at) >= w.period {
+		w.samples = w.samples[1:]
 	}
 }
 
-// due is the revision to compact now, 0 for none.
+// due returns the revision to compact now, or 0 if no compaction is due.
 func (w *window) due(now time.Time) int64 {
 	wait := w.period
 	if w.begun {
 		wait = w.interval
 	}
-	if now.Sub(w.last) < wait || len(w.notes) == 0 || now.Sub(w.notes[0].at) < w.period {
+	if now.Sub(w.last) < wait || len(w.samples) == 0 || now.Sub(w.samples[0].at) < w.period {
 		return 0
 	}
-	return w.notes[0].revision
+	return w.samples[0].revision
 }
 
 // compacted records a compaction.
