@@ -28,7 +28,7 @@ func awaitedShards(infos []router.ShardInfo) (awaited shardList) {
 }
 
 // blocked reports the shards whose writes wait for the outcome of a cross-shard transaction.
-func (j *judgement) blocked() {
+func (j *problemFinder) blocked() {
 	l := j.k.blocked
 	if l.count == 0 {
 		return

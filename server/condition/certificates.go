@@ -28,7 +28,7 @@ func Certificates(files []CertificateFile, now time.Time) []*kvdpb.CertificateLi
 			continue
 		}
 		life := &kvdpb.CertificateLife{Setting: f.Setting, Path: f.Path}
-		if c, err := f.decisive(); err != nil {
+		if c, err := f.expiringCertificate(); err != nil {
 			life.Error = err.Error()
 		} else {
 			life.LeftSeconds = int64(c.NotAfter.Sub(now).Seconds())
@@ -39,8 +39,9 @@ func Certificates(files []CertificateFile, now time.Time) []*kvdpb.CertificateLi
 	return lives
 }
 
-// decisive returns the certificate that determines when the file expires; see Authorities.
-func (f CertificateFile) decisive() (*x509.Certificate, error) {
+// expiringCertificate returns the certificate that determines when the file expires; see
+// Authorities.
+func (f CertificateFile) expiringCertificate() (*x509.Certificate, error) {
 	b, err := os.ReadFile(f.Path)
 	if err != nil {
 		return nil, err

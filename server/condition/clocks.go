@@ -12,14 +12,14 @@ import (
 const maxClockSkew = time.Minute
 
 // clocks reports the members whose wall clock differs from that of most members.
-func (j *judgement) clocks() {
+func (j *problemFinder) clocks() {
 	var known []*kvdpb.MemberStatus
 	for _, m := range j.s.Members {
 		if m.Report.GetClockUnixMillis() != 0 {
 			known = append(known, m)
 		}
 	}
-	// ahead is in milliseconds: a Duration cannot hold every difference.
+	// ahead is in milliseconds, because a large skew could overflow a Duration.
 	ahead := func(a, b *kvdpb.MemberStatus) int64 { return a.Report.ClockUnixMillis - b.Report.ClockUnixMillis }
 	agree := func(a, b *kvdpb.MemberStatus) bool {
 		return max(ahead(a, b), ahead(b, a)) < maxClockSkew.Milliseconds()
@@ -45,7 +45,7 @@ func (j *judgement) clocks() {
 		if millis < 0 {
 			millis, direction = -millis, "behind"
 		}
-		// Without a majority of clocks, either side may be the wrong one.
+		// If no majority of the clocks agrees, it is unknown which clock is wrong.
 		other, where := "the clocks of most members", "that member's host"
 		if 2*most <= len(known) {
 			other, where = "the clock of "+j.name(reference.MemberId), "both hosts"

@@ -29,7 +29,7 @@ func TestClockSkew(t *testing.T) {
 					s.Members[i].Report.ClockUnixMillis = time.Unix(1_800_000_000, 0).Add(offset).UnixMilli()
 				}
 			}
-			problems := judge(s, &census{}, name)
+			problems := findProblems(s, &census{}, name)
 			require.Len(t, problems, len(row.want))
 			for i, p := range problems {
 				require.Equal(t, kvdpb.Problem_CLOCK_SKEW, p.Kind)

@@ -38,7 +38,7 @@ type Config struct {
 	Member    uint64
 	Placement Placement
 	Space     Space
-	// Election is raft's election timeout, which the timeout of a report grows with.
+	// Election is Raft's election timeout. The timeout of a report is scaled with it.
 	Election time.Duration
 	// Dirs lists one directory for each disk that Space reports, in the same order.
 	Dirs []string
@@ -48,9 +48,9 @@ type Config struct {
 	Safety func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
 	// Ready returns an error until this member's replicas have caught up.
 	Ready func() error
-	// Alive reports whether a member is connected with this one.
+	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
-	// Conn connects with another member.
+	// Conn returns a connection to another member.
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
@@ -58,7 +58,7 @@ type Config struct {
 	HistoryShare func(ctx context.Context) (float64, error)
 	// Certificates returns the validity of the certificates that this member uses.
 	Certificates func() []*kvdpb.CertificateLife
-	// Damaged counts the replicas of this member that have lost data.
+	// Damaged returns the number of this member's replicas that have lost data.
 	Damaged func() int
 	// Decisions returns the automatic decisions that were made while this member was the sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
@@ -66,7 +66,7 @@ type Config struct {
 	Busiest func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
 	// Work returns totals for the client requests that this member has served.
 	Work func() *kvdpb.Work
-	// Peers are the connections with the other members.
+	// Peers returns the state of the connections to the other members.
 	Peers func() []peer.Status
 	// Archiver reports this member's part in the continuous backup. It returns nil if backup is
 	// disabled.

@@ -41,7 +41,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		}
 	}
 	for _, m := range v.Departing {
-		up[m.Id] = c.cfg.Alive(m.Id) // it serves its replicas until they have moved
+		up[m.Id] = c.cfg.Alive(m.Id) // a removed member serves its replicas until they have moved
 	}
 	n := names{slices.Concat(v.Members, v.Departing)}
 	k := count(g.shards, up, safety.Wanted(v), n.of)
@@ -81,7 +81,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	}
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
-	out.Problems = append(judge(out, k, n.of), g.safety.Impairments()...)
+	out.Problems = append(findProblems(out, k, n.of), g.safety.Impairments()...)
 	standby := migration.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
 		out.Problems = append(out.Problems, p)

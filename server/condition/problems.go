@@ -19,9 +19,9 @@ const (
 	soonShare     = 4
 )
 
-// judge lists the problems, worst first. It uses only the gathered data.
-func judge(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdpb.Problem {
-	j := &judgement{s: s, k: k, name: name, to: suggest.Cluster(s.Tenant), majority: s.VotersUp > s.Voters/2}
+// findProblems lists the problems, worst first. It uses only the gathered data.
+func findProblems(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdpb.Problem {
+	j := &problemFinder{s: s, k: k, name: name, to: suggest.Cluster(s.Tenant), majority: s.VotersUp > s.Voters/2}
 	j.cluster()
 	j.shards()
 	for _, a := range s.Alarms {
@@ -39,7 +39,7 @@ func judge(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdp
 	return j.problems
 }
 
-type judgement struct {
+type problemFinder struct {
 	s        *kvdpb.StatusResponse
 	k        *census
 	name     func(uint64) string
@@ -48,16 +48,16 @@ type judgement struct {
 	problems []*kvdpb.Problem
 }
 
-func (j *judgement) found(p *kvdpb.Problem) { j.problems = append(j.problems, p) }
+func (j *problemFinder) found(p *kvdpb.Problem) { j.problems = append(j.problems, p) }
 
 // leaveToHosts replaces advice about members, which a tenant's users cannot start or remove.
-func (j *judgement) leaveToHosts(p *kvdpb.Problem) {
+func (j *problemFinder) leaveToHosts(p *kvdpb.Problem) {
 	if j.to != suggest.Host {
 		p.Advice, p.Command = suggest.AskHostAdministrator, ""
 	}
 }
 
-func (j *judgement) cluster() {
+func (j *problemFinder) cluster() {
 	switch {
 	case !j.majority:
 		j.found(&kvdpb.Problem{
@@ -76,7 +76,7 @@ func (j *judgement) cluster() {
 	}
 }
 
-func (j *judgement) shards() {
+func (j *problemFinder) shards() {
 	shards := func(kind kvdpb.Problem_Kind, l shardList, what, advice, command string) {
 		if l.count > 0 {
 			j.found(&kvdpb.Problem{Kind: kind, Shards: l.ids, ShardCount: l.count, What: plural(l, what), Advice: advice, Command: command})
@@ -96,7 +96,7 @@ func (j *judgement) shards() {
 
 // shortage reports the members that must keep running. It is listed after its causes, because
 // fixing those resolves it.
-func (j *judgement) shortage() {
+func (j *problemFinder) shortage() {
 	if short := j.k.shortage; j.majority && short != nil {
 		p := &kvdpb.Problem{
 			Kind: kvdpb.Problem_NOTHING_TO_SPARE, Shards: short.Shards[:min(len(short.Shards), maxShards)], ShardCount: uint32(len(short.Shards)),
@@ -128,7 +128,7 @@ func plural(l shardList, what string) string {
 	return fmt.Sprintf("%d %s (%s) %s", l.count, word, strings.Join(ids, ", "), what)
 }
 
-func (j *judgement) alarm(a *kvdpb.Alarm) {
+func (j *problemFinder) alarm(a *kvdpb.Alarm) {
 	who := j.name(a.Member)
 	p := &kvdpb.Problem{MemberId: a.Member, Shards: a.Shards[:min(len(a.Shards), maxShards)], ShardCount: uint32(len(a.Shards))}
 	if a.Type == kvdpb.Alarm_CORRUPT {
@@ -186,7 +186,7 @@ func (j *judgement) alarm(a *kvdpb.Alarm) {
 
 // fullest returns a member's directory with the least free space above its reserve, or an empty
 // string if unknown.
-func (j *judgement) fullest(member uint64) (path string) {
+func (j *problemFinder) fullest(member uint64) (path string) {
 	least := int64(0)
 	for _, m := range j.s.Members {
 		for _, d := range m.Report.GetDisks() {
@@ -198,12 +198,12 @@ func (j *judgement) fullest(member uint64) (path string) {
 	return path
 }
 
-func (j *judgement) member(m *kvdpb.MemberStatus) {
+func (j *problemFinder) member(m *kvdpb.MemberStatus) {
 	who := j.name(m.MemberId)
 	remove := j.to.Command("member remove %x", m.MemberId)
 	wayOut := j.k.needed[m.MemberId]
 	if !j.majority || wayOut != "" {
-		remove = "" // it would be refused, and the member is needed
+		remove = "" // the member is needed, so its removal would be rejected
 	}
 	p := &kvdpb.Problem{MemberId: m.MemberId}
 	switch {
@@ -239,7 +239,7 @@ func (j *judgement) member(m *kvdpb.MemberStatus) {
 }
 
 // report checks a member's own report.
-func (j *judgement) report(m *kvdpb.MemberStatus) {
+func (j *problemFinder) report(m *kvdpb.MemberStatus) {
 	r, who := m.Report, j.name(m.MemberId)
 	for _, d := range r.GetDisks() {
 		if d.Free >= 2*d.Reserve || j.hasAlarm(m.MemberId, kvdpb.Alarm_NO_SPACE, kvdpb.Alarm_DISK) {
@@ -282,7 +282,7 @@ const (
 
 // backup checks the continuous backup. It uses the writer with the least lag, because a stuck
 // member is not a problem once another has taken over.
-func (j *judgement) backup() {
+func (j *problemFinder) backup() {
 	var best *kvdpb.ArchiverReport
 	who := uint64(0)
 	for _, m := range j.s.Members {
@@ -318,11 +318,11 @@ func (j *judgement) backup() {
 	j.found(p)
 }
 
-func (j *judgement) hasAlarm(member uint64, kind kvdpb.Alarm_Type, cause kvdpb.Alarm_Cause) bool {
+func (j *problemFinder) hasAlarm(member uint64, kind kvdpb.Alarm_Type, cause kvdpb.Alarm_Cause) bool {
 	return slices.ContainsFunc(j.s.Alarms, func(a *kvdpb.Alarm) bool { return a.Member == member && a.Type == kind && a.Cause == cause })
 }
 
-func (j *judgement) certificate(member uint64, who string, c *kvdpb.CertificateLife) {
+func (j *problemFinder) certificate(member uint64, who string, c *kvdpb.CertificateLife) {
 	left := time.Duration(c.LeftSeconds) * time.Second
 	p := &kvdpb.Problem{
 		Kind: kvdpb.Problem_CERTIFICATE_ENDS, MemberId: member,
@@ -350,5 +350,5 @@ func (j *judgement) certificate(member uint64, who string, c *kvdpb.CertificateL
 	j.found(p)
 }
 
-// selfMade are the settings with which members make certificates themselves.
+// selfMade lists the settings that make a member generate self-signed certificates.
 var selfMade = map[string]bool{"auto-tls": true, "peer-auto-tls": true}

@@ -37,7 +37,7 @@ func well() *kvdpb.StatusResponse {
 func name(id uint64) string { return fmt.Sprint("m", id) }
 
 // Each fault is reported as the only problem, together with a suitable command to run next.
-func TestProblems(t *testing.T) {
+func TestEachFaultIsReportedWithAdvice(t *testing.T) {
 	down := func(s *kvdpb.StatusResponse, id int, seconds int64) {
 		m := s.Members[id-1]
 		m.Up, m.Report, m.NoReport, m.Seconds = false, nil, "it is down", seconds
@@ -125,9 +125,9 @@ func TestProblems(t *testing.T) {
 	} {
 		t.Run(row.fault, func(t *testing.T) {
 			s, k := well(), &census{revision: 99}
-			require.Empty(t, judge(s, k, name))
+			require.Empty(t, findProblems(s, k, name))
 			row.harm(s, k)
-			found := judge(s, k, name)
+			found := findProblems(s, k, name)
 			require.Len(t, found, 1)
 			require.Equal(t, row.kind, found[0].Kind)
 			require.Contains(t, found[0].What, row.what)
@@ -136,7 +136,7 @@ func TestProblems(t *testing.T) {
 			require.LessOrEqual(t, len(found[0].Shards), maxShards)
 
 			s.Tenant = "a"
-			command := judge(s, k, name)[0].Command
+			command := findProblems(s, k, name)[0].Command
 			require.Equal(t, strings.Count(command, "kvctl "), strings.Count(command, "kvctl --tenant a "), command)
 			require.NotContains(t, command, " member ", "a tenant's users cannot change its members")
 		})
@@ -153,7 +153,7 @@ func TestNoRemovalIsAdvisedWithoutQuorum(t *testing.T) {
 	}
 	k := &census{}
 	k.lost.add(7)
-	found := judge(s, k, name)
+	found := findProblems(s, k, name)
 	require.Len(t, found, 3)
 	require.Equal(t, kvdpb.Problem_NO_MAJORITY, found[0].Kind)
 	require.Equal(t, "kvctl snapshot save kvd.db", found[0].Command)
@@ -167,9 +167,9 @@ func TestShortLivedCertificateWarnsOnlyNearExpiry(t *testing.T) {
 	s := well()
 	c := s.Members[0].Report.Certificates[0]
 	c.LifetimeSeconds, c.LeftSeconds = daily, 7*hour
-	require.Empty(t, judge(s, &census{}, name))
+	require.Empty(t, findProblems(s, &census{}, name))
 	c.LeftSeconds = 5 * hour
-	require.Len(t, judge(s, &census{}, name), 1)
+	require.Len(t, findProblems(s, &census{}, name), 1)
 }
 
 func TestShardHealthCounts(t *testing.T) {
@@ -206,7 +206,7 @@ func TestShardHealthCounts(t *testing.T) {
 	require.EqualValues(t, 4, busy[1].Shard)
 }
 
-func TestBusiestOfAllMembers(t *testing.T) {
+func TestBusiestPrefixesAreSummedOverMembers(t *testing.T) {
 	traffic := func(reads float64) *kvdpb.Traffic { return &kvdpb.Traffic{Reads: reads} }
 	reports := map[uint64]*kvdpb.MemberReport{
 		1: {Prefixes: []*kvdpb.PrefixTraffic{{Prefix: []byte("a/"), Traffic: traffic(3)}, {Prefix: []byte("b/"), Traffic: traffic(2)}},

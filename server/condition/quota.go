@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// clearShare is the share of its quota below which a store has enough space to disarm the
+	// clearShare is the fraction of the quota below which a store has enough space to disarm the
 	// alarm.
 	clearShare = 0.75
-	// worthShare is the least share of the quota that compaction must leave free to be advised.
+	// worthShare is the minimum fraction of the quota that must be free after a compaction.
+	// Otherwise the status does not advise compacting.
 	worthShare = 0.05
 )
 
@@ -23,7 +24,7 @@ func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
 	if c.cfg.HistoryShare == nil || !slices.ContainsFunc(c.cfg.Placement.View().Alarms, exceeded) {
 		return
 	}
-	r.StoreBytes = c.cfg.Size() // not the cached size: the operator is changing it right now
+	r.StoreBytes = c.cfg.Size() // bypass the cache: the operator is freeing space right now
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()
 	if share, err := c.cfg.HistoryShare(ctx); err == nil {
@@ -33,7 +34,7 @@ func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
 }
 
 // quotaSetting names the setting that limits the store, and says how to raise it.
-func (j *judgement) quotaSetting() (name, raise string) {
+func (j *problemFinder) quotaSetting() (name, raise string) {
 	if j.to == suggest.Host {
 		return "--quota-backend-bytes", "raise the quota (--quota-backend-bytes)"
 	}
@@ -42,7 +43,7 @@ func (j *judgement) quotaSetting() (name, raise string) {
 
 // quotaAdvice says how to get a member's store below its quota. It advises compaction, which
 // destroys history, only if that can help.
-func (j *judgement) quotaAdvice(member uint64) (advice, command string) {
+func (j *problemFinder) quotaAdvice(member uint64) (advice, command string) {
 	_, raiseQuota := j.quotaSetting()
 	advice = "compact the history, then disarm the alarm; if that frees too little, delete keys first or " +
 		raiseQuota + ". To compact, run"

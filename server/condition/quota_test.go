@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestQuotaAdviceFitsWhatFillsTheStore(t *testing.T) {
+func TestQuotaAdviceDependsOnHistoryShare(t *testing.T) {
 	const quota, compact = 1000, "kvctl compaction --physical 99 && kvctl alarm disarm"
 	for _, row := range []struct {
 		name          string
@@ -25,7 +25,7 @@ func TestQuotaAdviceFitsWhatFillsTheStore(t *testing.T) {
 			s.Alarms = []*kvdpb.Alarm{{Member: 2, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_QUOTA}}
 			r := s.Members[1].Report
 			r.QuotaBytes, r.StoreBytes, r.HistoryBytes = quota, row.size, &row.history
-			problems := judge(s, &census{revision: 99}, name)
+			problems := findProblems(s, &census{revision: 99}, name)
 			require.Len(t, problems, 1)
 			require.Equal(t, row.command, problems[0].Command)
 			require.Contains(t, problems[0].Advice, "raise the quota")

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// maxBusiest bounds how many prefixes, clients and shards are named.
+// maxBusiest limits the prefixes, clients and shards that a report lists.
 const maxBusiest = 1000
 
 // Report implements kvdpb.ConditionsServer.

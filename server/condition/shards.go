@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// census summarizes all shards.
+// census is a summary of the health of all shards.
 type census struct {
 	counts     *kvdpb.ShardCounts
 	operations []*kvdpb.ShardOperation
@@ -25,9 +25,9 @@ type census struct {
 	blocked, awaited shardList
 	// shortage is set if no member is safe to stop although the cluster is large enough.
 	shortage *safety.Shortage
-	// needed are the members that must not be removed, with what to do instead.
+	// needed holds the members that must not be removed, with advice on what to do instead.
 	needed map[uint64]string
-	// revision is the largest that any shard has applied.
+	// revision is the highest revision that any shard has applied.
 	revision int64
 }
 
@@ -98,7 +98,7 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 	return k
 }
 
-// busiestShards are the n shards with the most requests.
+// busiestShards returns the n shards with the most requests.
 func busiestShards(infos []router.ShardInfo, n int, name func(uint64) string) []*kvdpb.ShardTraffic {
 	var busy []router.ShardInfo
 	for _, i := range infos {

@@ -20,7 +20,7 @@ func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 	l, own := layout{view: p.View, cluster: math.MaxInt, tenants: math.MaxInt}, 0
 	for _, g := range p.Groups {
 		if strings.HasSuffix(g.Tenant, tenantspec.DeletedSuffix) {
-			continue // it has no clients, and a restore leaves one behind
+			continue // a deleted tenant has no clients, and a restore leaves one behind
 		}
 		n := spareVoters(g)
 		if g.Tenant == "" {
@@ -51,8 +51,8 @@ func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 	return out
 }
 
-// spareVoters returns how many members can fail, whichever they are, before a group stops accepting
-// writes. The worst members to lose are those whose voters count toward quorum now.
+// spareVoters returns how many arbitrary members can fail before a group stops accepting writes. It
+// assumes the worst case: that they are the members whose voters count toward quorum now.
 func spareVoters(g safety.Group) (n uint32) {
 	gone := safety.Members{}
 	for _, v := range g.Voters {
@@ -70,14 +70,15 @@ func spareVoters(g safety.Group) (n uint32) {
 // layout has the counts that limit fault tolerance even while all members are up.
 type layout struct {
 	view *clusterstate.View
-	// members would vote in etcd, and voters vote in the placement group.
+	// members is the number of members that would be voters in etcd. voters is the number of voters
+	// in the placement group.
 	members, voters int
 	// cluster and tenants count the voters of the smallest group of the cluster and of any tenant.
 	cluster, tenants int
 }
 
-// advice names the next step toward etcd's fault tolerance. Members that are down are left to the
-// list of problems.
+// advice returns the next step toward the fault tolerance of an etcd cluster of this size. It
+// ignores members that are down, because those are reported as problems.
 func (l layout) advice() (advice, command string) {
 	tolerates := replication.Tolerates
 	possible, wanted := tolerates(min(l.voters, replication.Large)), safety.Wanted(l.view)

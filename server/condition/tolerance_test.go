@@ -21,7 +21,7 @@ func groupOf(tenant, voters string) safety.Group {
 	return g
 }
 
-func TestTolerance(t *testing.T) {
+func TestFaultToleranceReport(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		members, replicas uint32
