@@ -17,7 +17,7 @@ import (
 // resolveTimeout limits the DNS lookups that determine whether two URLs refer to the same address.
 const resolveTimeout = 30 * time.Second
 
-// Bootstrap is what a member with a fresh data directory needs to know of its cluster.
+// Bootstrap is what a member with a new data directory needs to know about its cluster.
 type Bootstrap struct {
 	// Members maps each member's name to its peer URLs, at bootstrap or when this member joins. It
 	// includes this member.
@@ -95,7 +95,7 @@ func (c *Config) InitialPeerURLs(name string) []string {
 	return members[name].StringSlice()
 }
 
-// parseCluster reads "name=url,name=url". A name may come several times, for several URLs.
+// parseCluster parses "name=url,name=url". A member with several URLs is listed once per URL.
 func parseCluster(initial string) (types.URLsMap, error) {
 	for _, entry := range strings.Split(initial, ",") {
 		if name, _, ok := strings.Cut(entry, "="); ok && name == "" {

@@ -13,7 +13,7 @@ import (
 func (c *Config) AutoCompaction() (period time.Duration, revisions int64, err error) {
 	n, err := strconv.ParseInt(c.AutoCompactionRetention, 10, 64)
 	if err != nil {
-		if other, bad := strconv.ParseInt(c.AutoCompactionRetention, 0, 64); bad == nil { // 0x10 and 1_000, as in YAML
+		if other, bad := strconv.ParseInt(c.AutoCompactionRetention, 0, 64); bad == nil { // accept 0x10 and 1_000, as YAML does
 			n, err = other, nil
 		}
 	}

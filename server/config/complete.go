@@ -13,9 +13,10 @@ import (
 // defaultHost finds the address of the machine's default route; tests replace it.
 var defaultHost = netutil.GetDefaultHost
 
-// Complete fills in what follows from other settings, by etcd's rules: the data directory and the
-// initial cluster from the name, and a reachable address where the member listens everywhere but
-// would advertise "localhost". It then records the warnings. Parse and FromFile call it.
+// Complete derives defaults from other settings, by etcd's rules. It derives the data directory and
+// the initial cluster from the name. If the member listens on all interfaces but would advertise
+// "localhost", it advertises a reachable address instead. It then records the warnings. Parse and
+// FromFile call it.
 func (c *Config) Complete() {
 	if c.DataDir == "" {
 		c.DataDir = c.Name + dataDirSuffix

@@ -22,7 +22,8 @@ const (
 
 // The values of Config.ReadMode.
 const (
-	// ReadModeLease lets the sequencer answer inside its read lease, on its own monotonic clock.
+	// ReadModeLease lets the sequencer serve reads without a quorum round while its read lease is
+	// valid. The lease is measured on its monotonic clock.
 	ReadModeLease = "lease"
 	// ReadModeQuorum makes the sequencer confirm its ownership with a quorum for each batch. It
 	// does not depend on a clock, so use it on machines whose clocks stop while they are paused.
@@ -52,8 +53,7 @@ const (
 type Config struct {
 	// Name is the member's human-readable name, and its key in InitialCluster.
 	Name string
-	// DataDir holds everything that the member keeps. Complete sets "<name>.etcd" where it is
-	// empty.
+	// DataDir is the member's data directory. If it is empty, Complete sets it to "<name>.etcd".
 	DataDir string
 	// WALDir is a separate directory for the raft log, usually on its own disk. If it is empty, the
 	// log is stored in DataDir.
@@ -66,13 +66,14 @@ type Config struct {
 	SnapshotCatchUpEntries uint64
 	// HeartbeatInterval is the raft tick; ElectionTimeout is a multiple of it, at least five.
 	HeartbeatInterval, ElectionTimeout time.Duration
-	// InitialElectionTickAdvance lets the first election of a start happen early.
+	// InitialElectionTickAdvance makes the first election after startup happen early.
 	InitialElectionTickAdvance bool
-	// PreVote makes a replica ask whether it could win before it disturbs a leader with an
+	// PreVote enables Raft's pre-vote phase: a replica checks that it could win before it starts an
 	// election.
 	PreVote bool
 
-	// ListenPeerURLs and ListenClientURLs are bound; their hosts are IP addresses or "localhost".
+	// ListenPeerURLs and ListenClientURLs are the URLs to listen on. Their hosts must be IP
+	// addresses or "localhost".
 	ListenPeerURLs, ListenClientURLs types.URLs
 	// ListenClientHTTPURLs, if set, serve the HTTP endpoints. ListenClientURLs then serve only
 	// gRPC.
@@ -87,23 +88,23 @@ type Config struct {
 
 	// InitialCluster lists the initial members as "name=url,name=url". Read it with Bootstrap.
 	InitialCluster string
-	// InitialClusterState is StateNew or StateExisting. It counts only while DataDir is fresh.
+	// InitialClusterState is StateNew or StateExisting. It applies only to a new data directory.
 	InitialClusterState string
 	// Join lists peer URLs of a running cluster that this member asks to join; see JoinsByItself.
 	Join types.URLs
 	// InitialClusterToken distinguishes clusters with the same initial names and URLs.
 	InitialClusterToken string
-	// InitialSplitKeys are the user keys at which the key space of a new cluster is cut into
-	// shards, ascending.
+	// InitialSplitKeys are the user keys at which a new cluster's key space is split into shards,
+	// in ascending order.
 	InitialSplitKeys [][]byte
-	// DiscoverySRV is a DNS domain whose SRV records take the place of InitialCluster;
-	// DiscoverySRVName is a suffix of the service name that is asked for.
+	// DiscoverySRV is a DNS domain whose SRV records replace InitialCluster. DiscoverySRVName is a
+	// suffix for the service name in the query.
 	DiscoverySRV, DiscoverySRVName string
-	// StrictReconfigCheck rejects member changes that would cost the quorum.
+	// StrictReconfigCheck rejects membership changes that would lose quorum.
 	StrictReconfigCheck bool
-	// MaxLearners limits the learners of the cluster.
+	// MaxLearners is the maximum number of learners in the cluster.
 	MaxLearners int
-	// ForceNewCluster makes a one-member cluster of the data directory.
+	// ForceNewCluster starts a single-member cluster from the data directory.
 	ForceNewCluster bool
 
 	// MaxTxnOps limits the operations of one transaction, MaxRequestBytes the size of one request.
@@ -112,12 +113,13 @@ type Config struct {
 	// MaxConcurrentStreams limits the streams of one client connection.
 	MaxConcurrentStreams uint32
 	// GRPCKeepAliveMinTime is the shortest interval at which clients may ping.
-	// GRPCKeepAliveInterval and GRPCKeepAliveTimeout are the server's own pings; 0 turns them off.
+	// GRPCKeepAliveInterval and GRPCKeepAliveTimeout configure the server's own pings; 0 disables
+	// them.
 	GRPCKeepAliveMinTime, GRPCKeepAliveInterval, GRPCKeepAliveTimeout time.Duration
-	// WatchProgressNotifyInterval is the period of progress notifications of quiet watches that
-	// asked for them.
+	// WatchProgressNotifyInterval is the interval between progress notifications for idle watches
+	// that requested them.
 	WatchProgressNotifyInterval time.Duration
-	// WarningUnaryRequestDuration is how long a unary request may take before the log mentions it.
+	// WarningUnaryRequestDuration is the duration above which a unary request is logged as slow.
 	WarningUnaryRequestDuration time.Duration
 
 	// Tenants configures how clients reach tenants on this member.
@@ -137,13 +139,14 @@ type Config struct {
 	// MemoryLock keeps the process out of swap.
 	MemoryLock bool
 
-	// QuotaBackendBytes is the size of the store above which writes stop; 0 or less is none.
+	// QuotaBackendBytes is the store size above which writes are rejected. 0 or less means no
+	// quota.
 	QuotaBackendBytes int64
 	// DiskReserveBytes is the free space on each disk below which writes stop. 0 means the smaller
 	// of 1 GiB and 5% of the disk. A negative value disables the reserve.
 	DiskReserveBytes int64
-	// AutoCompactionMode is "periodic" or "revision"; AutoCompactionRetention is a duration, a
-	// number of hours, or a number of revisions. "0": off.
+	// AutoCompactionMode is "periodic" or "revision". AutoCompactionRetention is a duration, a
+	// number of hours, or a number of revisions. "0" disables automatic compaction.
 	AutoCompactionMode, AutoCompactionRetention string
 
 	// ClientTLS and PeerTLS are the certificates of the two ports. They are complete once SetupTLS
@@ -153,7 +156,8 @@ type Config struct {
 	// are valid for SelfSignedCertValidity years.
 	ClientAutoTLS, PeerAutoTLS bool
 	SelfSignedCertValidity     uint
-	// CipherSuites are names as in crypto/tls. Empty: Go's choice.
+	// CipherSuites lists cipher suites by their names in crypto/tls. If it is empty, Go's defaults
+	// apply.
 	CipherSuites []string
 	// TLSMinVersion and TLSMaxVersion are "TLS1.2", "TLS1.3" or, for the maximum, empty.
 	TLSMinVersion, TLSMaxVersion string
@@ -164,12 +168,12 @@ type Config struct {
 	AuthTokenTTL uint
 	BcryptCost   uint
 	// AuthBootstrap enables authentication before the member serves clients. RootPasswordFile, if
-	// set, holds the password that the user root gets then.
+	// set, holds the initial password of the root user.
 	AuthBootstrap    bool
 	RootPasswordFile string
 
-	// EnableGRPCGateway serves the JSON API; CORS and HostWhitelist guard it. EnablePprof serves
-	// profiles.
+	// EnableGRPCGateway enables the JSON API, and CORS and HostWhitelist restrict access to it.
+	// EnablePprof enables the profiling endpoints.
 	EnableGRPCGateway bool
 	CORS              []string
 	HostWhitelist     []string
@@ -179,7 +183,7 @@ type Config struct {
 	// Metrics is "basic" or "extensive".
 	Metrics string
 
-	// Tracing sends spans of requests to a collector.
+	// Tracing configures the export of request spans to a collector.
 	Tracing Tracing
 
 	// LogLevel is debug, info, warn, error, panic or fatal; LogFormat is json or console.
@@ -204,8 +208,8 @@ type Config struct {
 	// Warnings lists the settings that are ineffective or unwise. The caller that starts the member
 	// logs them.
 	Warnings []Warning
-	// Logger is used by everything in the member. Nil: nothing is logged. LogLevelNow, if not nil,
-	// is the level that the logger obeys, and may be changed at any time.
+	// Logger is the member's logger. If it is nil, nothing is logged. LogLevelNow, if not nil, is
+	// the logger's current level, and may be changed at any time.
 	Logger      *zap.Logger
 	LogLevelNow *zap.AtomicLevel
 	// Listen, if not nil, opens all ports in place of the operating system. The simulator sets it.
@@ -225,7 +229,7 @@ type Config struct {
 	// formerlyIgnored lists the flags that earlier releases ignored because of how the file spells
 	// their keys.
 	formerlyIgnored []string
-	// Settings that only Validate or the warnings look at.
+	// These settings are used only for validation and warnings.
 	discoveryURL, discoveryToken string
 	discoveryEndpoints           []string
 	logger                       string
@@ -233,22 +237,22 @@ type Config struct {
 	logRotation                  string
 }
 
-// Tracing is etcd's distributed tracing: spans by OTLP over gRPC.
+// Tracing configures etcd's distributed tracing, which exports spans by OTLP over gRPC.
 type Tracing struct {
 	Enabled bool
-	// Address is the collector's host:port; Service and Instance name the member there, Instance
-	// only if it is not empty.
+	// Address is the collector's host:port. Service and Instance identify the member in its spans.
+	// Instance may be empty.
 	Address, Service, Instance string
 	// PerMillion is the sampling rate per million requests. It applies to requests that carry no
 	// sampling decision from the client.
 	PerMillion int
 }
 
-// Warning says that a setting is accepted but without effect, or unwise.
+// Warning reports a setting that is accepted but has no effect or is risky.
 type Warning struct {
 	// Flag is the name of the flag, or of the key of the configuration file.
 	Flag string
-	// Reason is a phrase for the log.
+	// Reason explains the warning in the log.
 	Reason string
 }
 
@@ -307,7 +311,8 @@ func Default() *Config {
 	}
 }
 
-// Explicit reports whether a flag, by its name, was set by command line, environment or file.
+// Explicit reports whether the named flag was set on the command line, in the environment or in the
+// configuration file.
 func (c *Config) Explicit(flag string) bool { return c.source(flag).set() }
 
 // RequestTimeout is the limit for a request without a deadline. It allows for queuing and two
@@ -322,15 +327,15 @@ func (c *Config) warn(flag, reason string) {
 	c.Warnings = append(c.Warnings, Warning{Flag: flag, Reason: reason})
 }
 
-// doubt attaches a problem to the most recent warning, so that Doubt returns it.
-func (c *Config) doubt(problem *Problem) {
+// addDoubt attaches a problem to the most recent warning, so that Doubt returns it.
+func (c *Config) addDoubt(problem *Problem) {
 	if c.doubts == nil {
 		c.doubts = make(map[Warning]*Problem)
 	}
 	c.doubts[c.Warnings[len(c.Warnings)-1]] = problem
 }
 
-// Doubt returns a problem if a warning is about what looks like a security setting, and otherwise
-// nil. A member still starts, because earlier releases ignored such settings, but a configuration
-// check fails.
+// Doubt returns an error if a warning concerns something that looks like a security setting, and
+// otherwise nil. The member still starts, because earlier releases ignored such settings, but a
+// configuration check fails.
 func (c *Config) Doubt(warning Warning) *Problem { return c.doubts[warning] }

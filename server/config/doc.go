@@ -17,7 +17,7 @@
 //     flag takes precedence over the environment, and setting both is an error.
 //   - Every value records its source, and every problem in a file includes its line number.
 //   - Text values are read exactly as written. Where the first release read a value differently and
-//     stored data depends on it, both interpretations are kept (former.go).
+//     stored data depends on it, both interpretations are kept (first_release.go).
 //
 // Parsing must never open a port or write to the data directory. SetupTLS and the Listen methods
 // do, as their comments say. No argument, environment variable or file content may cause a panic.

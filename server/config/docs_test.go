@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var update = flag.Bool("update", false, "write docs/configuration.md anew")
+var update = flag.Bool("update", false, "regenerate docs/configuration.md")
 
-// page writes docs/configuration.md.
+// page returns the contents of docs/configuration.md.
 func page(t *testing.T) string {
 	var out strings.Builder
 	head, err := os.ReadFile(filepath.Join("testdata", "configuration-head.md"))

@@ -32,12 +32,12 @@ func readEnvironment(environ []string) environment {
 	return found
 }
 
-// variable is the name under which the environment sets a flag.
+// variable returns the name of the environment variable that sets a flag.
 func variable(prefix, flag string) string {
 	return prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// get returns the value for a flag, "" if there is none.
+// get returns the value for a flag, or "" if it is not set.
 func (e environment) get(flag string) string {
 	for _, prefix := range prefixes {
 		if value := e[variable(prefix, flag)]; value != "" {

@@ -49,9 +49,9 @@ var etcdFlags = map[string]string{
 	"downgrade-check-time": "1s", "snapshot-catchup-entries": "9", "force-new-cluster": "true", "unsafe-no-fsync": "true",
 }
 
-// TestEveryFlagOfEtcd sets each flag in every way that etcd supports. The flag must be accepted,
-// with exactly one warning if it has no effect.
-func TestEveryFlagOfEtcd(t *testing.T) {
+// TestEveryEtcdFlagIsAccepted sets each flag in every way that etcd supports. The flag must be
+// accepted, with exactly one warning if it has no effect.
+func TestEveryEtcdFlagIsAccepted(t *testing.T) {
 	table := named(Default().options())
 	for name, value := range etcdFlags {
 		option := table[name]

@@ -156,7 +156,7 @@ func diagnoseNonYAML(content []byte) (line int, cause string) {
 	return 0, ""
 }
 
-// variableLine is a line of a file of environment variables.
+// variableLine matches a line of an environment file, such as NAME=value.
 var variableLine = regexp.MustCompile(`^(export )?(ETCD|KVD)_[A-Z_]+=`)
 
 // file is a configuration file that is being read.
@@ -192,7 +192,7 @@ type entry struct {
 func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([]entry, error) {
 	lines := f.lines(table, node)
 	if lines == nil {
-		return nil, nil // lines has already reported the problem
+		return nil, nil // f.lines has already recorded the error
 	}
 	var content map[string]yaml.Node
 	if err := node.Decode(&content); err != nil {
@@ -203,10 +203,10 @@ func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([
 		names[plain(name)] = name
 	}
 	found := make(map[string]entry, len(content))
-	for _, key := range slices.Sorted(maps.Keys(content)) { // lowercase keys sort last, and so win
+	for _, key := range slices.Sorted(maps.Keys(content)) { // lowercase keys sort last and take precedence
 		node := content[key]
 		line := lines[key]
-		if line == 0 { // merged from another table
+		if line == 0 { // the key was merged in from another YAML mapping
 			line = node.Line
 		}
 		e := entry{name: strings.ToLower(strings.TrimSpace(key)), path: table + key, line: line, content: resolved(&node)}
@@ -329,7 +329,7 @@ func (f *file) unknown(e entry) {
 func (f *file) ignore(e entry, hint string, secure bool) {
 	f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file%s", e.line, hint))
 	if secure && !empty(e.content) {
-		f.cfg.doubt(&Problem{Source: Source{Origin: FromFileKey, File: f.path, Line: e.line}, Err: fmt.Errorf("unknown key %s%s", e.path, hint)})
+		f.cfg.addDoubt(&Problem{Source: Source{Origin: FromFileKey, File: f.path, Line: e.line}, Err: fmt.Errorf("unknown key %s%s", e.path, hint)})
 	}
 }
 
@@ -368,7 +368,7 @@ func (f *file) topKeys() iter.Seq[string] {
 	}
 }
 
-// assign sets a flag to what the file says. "key:" without a value keeps the default.
+// assign sets a flag to its value in the file. "key:" without a value keeps the default.
 func (f *file) assign(e entry, flag string) {
 	if empty(e.content) {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// etcdSample is etcd's own etcd.conf.yml.sample in its essentials, old keys included.
+// etcdSample is an abridged version of etcd's etcd.conf.yml.sample, including its obsolete keys.
 const etcdSample = `
 name: 'm1'
 data-dir:
@@ -75,7 +75,7 @@ func fromText(t *testing.T, text string) (*Config, error) {
 	return FromFile(path)
 }
 
-func TestEtcdsSampleFile(t *testing.T) {
+func TestEtcdSampleConfigFileIsAccepted(t *testing.T) {
 	cfg, err := fromText(t, etcdSample)
 	require.NoError(t, err)
 	require.Equal(t, "m1", cfg.Name)

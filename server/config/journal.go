@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// journalSocket is where journald takes entries as datagrams; tests replace it.
+// journalSocket is the path of journald's datagram socket. Tests replace it.
 var journalSocket = "/run/systemd/journal/socket"
 
 // syslogPriority maps the "level" of a log line to journald's.

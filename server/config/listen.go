@@ -20,7 +20,7 @@ type Listener struct {
 	Either bool
 }
 
-// Secure reports whether the URL asks for TLS.
+// Secure reports whether the URL uses TLS.
 func (l *Listener) Secure() bool { return l.URL.Scheme == "https" || l.URL.Scheme == "unixs" }
 
 // ListenPeers opens the peer port. A listener for an https URL returns only connections that have
@@ -50,8 +50,8 @@ func (c *Config) ListenClients() ([]Listener, error) {
 	return c.listenPlain("client", c.ListenClientURLs)
 }
 
-// ListenClientHTTP opens the ports that serve HTTP alone, as ListenClients does. If there are any,
-// the client port itself serves only gRPC.
+// ListenClientHTTP is like ListenClients, for the HTTP-only ports. If there are any, the client
+// port itself serves only gRPC.
 func (c *Config) ListenClientHTTP() ([]Listener, error) {
 	return c.listenPlain("client's HTTP", c.ListenClientHTTPURLs)
 }

@@ -125,7 +125,7 @@ func (c sampledCore) With(fields []zapcore.Field) zapcore.Core {
 	return sampledCore{c.Core.With(fields)}
 }
 
-// Check implements zapcore.Core. A sampler drops lines only here, and writes all that it is given.
+// Check implements zapcore.Core. zap's sampler drops lines only in Check, never in Write.
 func (c sampledCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	if entry.Message == remote.AuditMessage && c.Enabled(entry.Level) {
 		return checked.AddCore(entry, c.Core)

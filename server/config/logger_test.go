@@ -33,7 +33,7 @@ type stoppedClock struct{ zapcore.Clock }
 
 func (stoppedClock) Now() time.Time { return time.Unix(1, 0) }
 
-func TestLoggerHasEtcdsKeys(t *testing.T) {
+func TestLoggerUsesEtcdFieldNames(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	cfg := parse(t, "--log-outputs="+path, "--log-level=warn")
 	logger, level, err := cfg.NewLogger()
@@ -56,7 +56,7 @@ func TestLoggerHasEtcdsKeys(t *testing.T) {
 	require.Contains(t, line["caller"], "config/logger_test.go:")
 }
 
-func TestLoggerFailsClearly(t *testing.T) {
+func TestLoggerReportsUnwritableOutput(t *testing.T) {
 	cfg := parse(t, "--log-outputs="+filepath.Join(t.TempDir(), "no", "such", "directory"))
 	_, _, err := cfg.NewLogger()
 	require.ErrorContains(t, err, "opening the log")
@@ -90,7 +90,7 @@ func TestJournalEntries(t *testing.T) {
 	require.Equal(t, "it\nbroke", line["msg"])
 }
 
-func TestJournalFallsBack(t *testing.T) {
+func TestJournalWriterFallsBackWithoutJournald(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "journal")
 	old := journalSocket
 	journalSocket = socket

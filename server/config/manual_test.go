@@ -124,8 +124,8 @@ func gist(o *option) string {
 	return strings.NewReplacer(`'`, "", `"`, "", `\`, "", "[", "(", "]", ")", ":", ",", "`", "", "$", "").Replace(strings.TrimSuffix(first, "."))
 }
 
-// completions are the scripts for the shells, by file name. They complete names of flags; a value
-// is completed as a file's name.
+// completions returns the shell completion scripts by file name. They complete flag names, and
+// complete values as file names.
 func completions(table []option) map[string]string {
 	var names, zsh, fish strings.Builder
 	fmt.Fprintf(&fish, "complete -c kvd -n __fish_is_first_arg -a '%s'\n", strings.Join(commands(), " "))

@@ -27,7 +27,7 @@ type option struct {
 	group group
 	value *value
 	usage string
-	// shown is the default as --help shows it, where that is not the value's own.
+	// shown overrides the default value that --help shows.
 	shown string
 	// without is the reason why the setting has no effect. It is empty for a setting that has an
 	// effect.
@@ -36,8 +36,9 @@ type option struct {
 	fileOnly bool
 }
 
-// guards reports whether the setting controls access, so that it must not be ignored. The member's
-// own certificates and keys do not: without them it does not serve TLS at all, and reports that.
+// guards reports whether the setting controls access, and so must not be ignored. The member's own
+// certificates and keys are exempt: without them the member does not serve TLS at all, and reports
+// that.
 func (o *option) guards() bool {
 	return (o.group == groupSecurity || o.group == groupAuth) && !strings.HasSuffix(o.name, "cert-file") && !strings.HasSuffix(o.name, "key-file")
 }
@@ -48,7 +49,7 @@ const (
 	noDiscovery = "kvd does not support discovery services"
 )
 
-// options is the table of all settings, bound to c.
+// options returns the table of all settings, bound to the fields of c.
 func (c *Config) options() []option {
 	var table []option
 	table = append(table, c.memberOptions()...)

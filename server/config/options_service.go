@@ -1,6 +1,6 @@
 package config
 
-// serviceOptions are the settings of auth, monitoring, logging and tracing.
+// serviceOptions returns the settings for authentication, monitoring, logging and tracing.
 func (c *Config) serviceOptions() []option {
 	return []option{
 		{name: "auth-token", group: groupAuth, value: text(&c.AuthToken),

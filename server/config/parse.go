@@ -17,13 +17,13 @@ var legacyFlags = []string{"cluster-active-size", "cluster-remove-delay", "clust
 	"max-result-buffer", "max-retry-attempts", "peer-heartbeat-interval", "peer-election-timeout", "retry-interval",
 	"snapshot", "v", "vv"}
 
-// UsageError is a command line that could not be understood at all.
+// UsageError reports a command line that could not be parsed.
 type UsageError struct{ Err error }
 
 func (e *UsageError) Error() string { return e.Err.Error() }
 func (e *UsageError) Unwrap() error { return e.Err }
 
-// InvalidError lists all that is wrong with a configuration. Its problems are of type *Problem.
+// InvalidError lists all problems of a configuration. Each is a *Problem.
 type InvalidError struct{ Problems []error }
 
 func (e *InvalidError) Error() string {
@@ -36,7 +36,7 @@ func (e *InvalidError) Error() string {
 
 func (e *InvalidError) Unwrap() []error { return e.Problems }
 
-// problems collects what is wrong.
+// problems collects configuration errors.
 type problems []error
 
 func (p *problems) add(err error) {
@@ -71,10 +71,11 @@ func (p problems) err() error {
 	return &InvalidError{Problems: p}
 }
 
-// Invocation is what a command line asks for: help, the version, or a member with Config.
+// Invocation is a parsed command line. It requests help, the version, or a member with the given
+// Config.
 type Invocation struct {
 	Help, Version bool
-	// Config is complete and valid, and nil if help or the version was asked for.
+	// Config is complete and valid. It is nil if help or the version was requested.
 	Config *Config
 }
 

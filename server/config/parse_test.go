@@ -37,7 +37,7 @@ func TestNoFlagsMeanOneMemberOnLocalhost(t *testing.T) {
 	require.Empty(t, cfg.Warnings)
 }
 
-func TestEveryFlagOfEtcdIsThereWithItsDefault(t *testing.T) {
+func TestEtcdFlagsExistWithEtcdDefaults(t *testing.T) {
 	file, err := os.Open("testdata/etcd-flags.txt")
 	require.NoError(t, err)
 	defer file.Close()
@@ -68,7 +68,8 @@ func TestOptionTableIsConsistent(t *testing.T) {
 		seen[option.name] = true
 		require.Contains(t, groups, option.group, option.name)
 		require.NotEmpty(t, option.usage, option.name)
-		// A default can be given explicitly: nothing may depend on a flag's being left out.
+		// Every default can also be set explicitly, so no behavior may depend on a flag being
+		// omitted.
 		if written := option.value.String(); option.name != featureGatesFlag {
 			require.NoError(t, option.value.Set(written), "--%s=%s", option.name, written)
 			require.Equal(t, written, option.value.String(), option.name)
@@ -81,7 +82,7 @@ func TestOptionTableIsConsistent(t *testing.T) {
 	}
 }
 
-func TestFlagsAreWrittenAsForEtcd(t *testing.T) {
+func TestFlagSyntaxMatchesEtcd(t *testing.T) {
 	for _, args := range [][]string{
 		{"--name", "a", "--pre-vote=false"},
 		{"--name=a", "--pre-vote=0"},
@@ -99,7 +100,7 @@ func TestFlagsAreWrittenAsForEtcd(t *testing.T) {
 	require.Equal(t, "-x", parse(t, "--name", "-x").Name, "a value may begin with a dash")
 }
 
-func TestFlagsReachTheirFields(t *testing.T) {
+func TestFlagsSetConfigFields(t *testing.T) {
 	cfg := parse(t,
 		"--name=m1", "--data-dir=/d", "--wal-dir=/w", "--snapshot-count=0x10", "--snapshot-catchup-entries=7",
 		"--heartbeat-interval=20", "--election-timeout=200", "--initial-election-tick-advance=false",
@@ -299,7 +300,7 @@ func TestIgnoredSettingsWarnOnce(t *testing.T) {
 	require.Equal(t, int64(1), cfg.QuotaBackendBytes)
 }
 
-func TestConfigFileOverridesAll(t *testing.T) {
+func TestConfigFileOverridesFlagsAndEnvironment(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "kvd.yaml")
 	require.NoError(t, os.WriteFile(path, []byte("name: from-file\n"), 0o600))
 	for _, row := range []struct{ args, environ []string }{

@@ -17,7 +17,7 @@ func TestLogFileRotates(t *testing.T) {
 		`--log-rotation-config-json={"maxsize":1,"maxbackups":9,"filename":"other"}`)
 	require.Empty(t, cfg.Warnings)
 	require.NoError(t, cfg.Validate())
-	cfg.LogOutputs = []string{path} // the test's own output need not see it
+	cfg.LogOutputs = []string{path} // keep the log out of the test's output
 	logger, level, err := cfg.NewLogger()
 	require.NoError(t, err)
 	level.SetLevel(zap.DebugLevel)

@@ -20,7 +20,7 @@ const (
 	FromOtherValues Origin = "derived"
 )
 
-// Source says where the value of a setting comes from.
+// Source describes where a setting's value comes from.
 type Source struct {
 	Origin Origin
 	// Name is the flag, the environment variable, the file key including its section, or the
@@ -66,7 +66,7 @@ type Setting struct {
 	Without string
 }
 
-// Settings are all settings in the order of --help.
+// Settings returns all settings, in the order of --help.
 func (c *Config) Settings() []Setting {
 	table := c.options()
 	slices.SortStableFunc(table, func(a, b option) int {
@@ -95,7 +95,7 @@ func (c *Config) source(flag string) Source {
 	return Source{Origin: FromDefault}
 }
 
-// from notes where a setting comes from.
+// from records the source of a setting.
 func (c *Config) from(flag string, source Source) {
 	if c.sources == nil {
 		c.sources = make(map[string]Source)
@@ -119,13 +119,13 @@ func lineOf(err error) int {
 	return math.MaxInt
 }
 
-// Problem is one thing that is wrong with a configuration.
+// Problem is one error in a configuration.
 type Problem struct {
-	// Settings are the names of the settings that it is about.
+	// Settings holds the names of the settings involved.
 	Settings []string
 	// Source is where the offending value was set, if that is known.
 	Source Source
-	// Err says what is wrong.
+	// Err describes the problem.
 	Err error
 }
 

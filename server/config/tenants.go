@@ -15,11 +15,11 @@ const (
 	portPlaceholder   = "{port}"
 )
 
-// Tenants says how clients find the tenants of a cluster at this member.
+// Tenants configures how clients reach tenants through this member.
 type Tenants struct {
 	// Domain is the parent domain of the tenants' host names. It may be empty.
 	Domain string
-	// FirstPort and LastPort are the ports that tenants may have; 0 for none.
+	// FirstPort and LastPort bound the range of tenant ports. They are 0 if there is no range.
 	FirstPort, LastPort int
 	// ClientURLs are templates for the URLs that tenants advertise. By default, the URLs are
 	// derived from AdvertiseClientURLs.

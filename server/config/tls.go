@@ -19,10 +19,10 @@ import (
 	"github.com/kvd-io/kvd/internal/pemfile"
 )
 
-// SetupTLS completes ClientTLS and PeerTLS and reads their files once, so that a wrong path stops
-// the start and not the first connection. It makes certificates in the data directory where
-// --auto-tls or --peer-auto-tls asks for them. Certificates, trusted CAs and revocation lists are
-// read again at each handshake, so that they can be replaced in place.
+// SetupTLS completes ClientTLS and PeerTLS. It reads their files once, so that a wrong path fails
+// at startup instead of at the first connection. With --auto-tls or --peer-auto-tls, it generates
+// certificates in the data directory. Certificates, trusted CAs and revocation lists are read again
+// at each handshake, so that they can be replaced in place.
 func (c *Config) SetupTLS(lg *zap.Logger) error {
 	lowest, err := tlsutil.GetTLSVersion(c.TLSMinVersion)
 	if err != nil {
@@ -70,8 +70,8 @@ func (c *Config) SetupTLS(lg *zap.Logger) error {
 	return nil
 }
 
-// CheckTLS reads the files that SetupTLS reads, and changes nothing: neither c, nor the data
-// directory where certificates are made. It reports every problem.
+// CheckTLS validates the files that SetupTLS reads, and reports every problem. Unlike SetupTLS, it
+// changes neither c nor the data directory.
 func (c *Config) CheckTLS() []error {
 	var wrong problems
 	wrong.add(checkTLSFiles("client", &c.ClientTLS))

@@ -43,7 +43,8 @@ func newPeerListener(plain net.Listener, config *tls.Config, info *transport.TLS
 	return l
 }
 
-// run gives each handshake a goroutine, so that a silent connection delays no other.
+// run accepts connections and performs each handshake in its own goroutine, so that a stalled
+// client delays no other.
 func (l *peerListener) run() {
 	for {
 		plain, err := l.Listener.Accept()

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-func TestLastValidPairStaysWhileFilesAreReplaced(t *testing.T) {
+func TestLastValidKeyPairIsUsedWhileFilesAreReplaced(t *testing.T) {
 	dir, ca := t.TempDir(), testcert.NewCA(t, "ca")
 	cert, key := filepath.Join(dir, "crt"), filepath.Join(dir, "key")
 	write := func(path string, content []byte) { require.NoError(t, os.WriteFile(path, content, 0o600)) }

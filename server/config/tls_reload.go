@@ -62,7 +62,7 @@ func (r *reloaded[T]) loadLocked() error {
 	return nil
 }
 
-// trustedCAs follows a port's trusted CA file, starting from the pool that was read at startup.
+// trustedCAs reloads a port's trusted CA file. It starts with the pool that was read at startup.
 func trustedCAs(info *transport.TLSInfo, initial *x509.CertPool) *reloaded[*x509.CertPool] {
 	r := &reloaded[*x509.CertPool]{path: info.TrustedCAFile, parse: parseCAs, log: cmp.Or(info.Logger, zap.NewNop()), value: initial}
 	r.get()

@@ -61,7 +61,7 @@ func serveGreetings(t *testing.T, l net.Listener) func(*tls.Config) bool {
 	}
 }
 
-func TestTrustIsReloaded(t *testing.T) {
+func TestTrustedCAsAndRevocationsAreReloaded(t *testing.T) {
 	for _, port := range []string{"client", "peer"} {
 		t.Run(port, func(t *testing.T) {
 			dir := t.TempDir()

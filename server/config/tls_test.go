@@ -50,7 +50,7 @@ func TestAutoTLSServesBothPorts(t *testing.T) {
 	greet(t, peers[0].Listener, clientTLS)
 }
 
-// greet connects to a listener and passes a byte through.
+// greet connects to a listener and sends one byte over the connection.
 func greet(t *testing.T, listener net.Listener, config *tls.Config) {
 	t.Helper()
 	defer listener.Close()
@@ -93,7 +93,7 @@ func TestPlainPortsNeedNoTLS(t *testing.T) {
 	require.NoError(t, closeAll(listeners))
 }
 
-func TestAPortInUseIsNamed(t *testing.T) {
+func TestErrorNamesPortInUse(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer taken.Close()
@@ -104,7 +104,7 @@ func TestAPortInUseIsNamed(t *testing.T) {
 	require.ErrorContains(t, err, "address already in use")
 }
 
-func TestWrongCertificatesStopTheStart(t *testing.T) {
+func TestInvalidCertificatesFailStartup(t *testing.T) {
 	dir := t.TempDir()
 	garbage := filepath.Join(dir, "garbage.pem")
 	require.NoError(t, os.WriteFile(garbage, []byte("not a certificate"), 0o600))

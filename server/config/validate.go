@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// Errors that callers may look for; their texts are etcd's.
+// Errors that callers can check for. Their messages match etcd's.
 var (
 	ErrUnsetAdvertiseClientURLs = errors.New("--advertise-client-urls is required when --listen-client-urls is set explicitly")
 	ErrConflictBootstrapFlags   = errors.New("multiple discovery or bootstrap flags are set. " +
@@ -31,9 +31,9 @@ const (
 	maxElectionTimeout = 50 * time.Second
 	// maxRequestBytes ensures that a request fits into the largest frame between members.
 	maxRequestBytes = 64 << 20
-	// minBcryptCost and maxBcryptCost are those of package bcrypt.
+	// minBcryptCost and maxBcryptCost are the limits of package bcrypt.
 	minBcryptCost, maxBcryptCost = 4, 31
-	// minCacheBytes is what the smallest useful store needs.
+	// minCacheBytes is the smallest usable cache size.
 	minCacheBytes = 1 << 20
 )
 
@@ -131,7 +131,7 @@ func checkHosts(urls types.URLs) error {
 	return nil
 }
 
-// maxZone bounds the name of a zone, as Kubernetes bounds labels.
+// maxZone is the maximum length of a zone name, the same as for a Kubernetes label value.
 const maxZone = 63
 
 func (c *Config) checkCluster(wrong *problems) {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestProblems(t *testing.T) {
+func TestValidateRejectsInvalidSettings(t *testing.T) {
 	for _, row := range []struct {
 		args string
 		want string // empty if the configuration is valid
@@ -111,7 +111,7 @@ func TestProblems(t *testing.T) {
 }
 
 // kvd accepts the unusual values that etcd starts with, so that it can replace such an etcd.
-func TestValuesThatEtcdStartsWith(t *testing.T) {
+func TestUnusualValuesThatEtcdAcceptsAreAccepted(t *testing.T) {
 	for arg, got := range map[string]func(*Config) bool{
 		"--max-request-bytes=128000000":        func(c *Config) bool { return c.MaxRequestBytes == 64<<20 },
 		"--snapshot-count=0":                   func(c *Config) bool { return c.SnapshotCount == defaultSnapshotCount },
@@ -169,13 +169,13 @@ func TestCompleteAdvertisesAReachableAddress(t *testing.T) {
 	require.Equal(t, "http://localhost:2380", parse(t, listen...).AdvertisePeerURLs.String())
 }
 
-func TestCompleteWarnsOfTheDefaultName(t *testing.T) {
+func TestCompleteWarnsAboutDefaultName(t *testing.T) {
 	cfg := parse(t, "--initial-cluster=default=http://localhost:2380,b=http://localhost:2381")
 	require.Len(t, cfg.Warnings, 1)
 	require.Equal(t, "name", cfg.Warnings[0].Flag)
 }
 
-func TestAnOpenPeerPortIsMentionedOnce(t *testing.T) {
+func TestUnprotectedPeerPortWarnsOnce(t *testing.T) {
 	secured := []string{"--peer-cert-file=c", "--peer-key-file=k"}
 	for _, row := range []struct {
 		urls string

@@ -54,7 +54,7 @@ func TestEquivalentValueSpellings(t *testing.T) {
 	}
 }
 
-func TestWrongUnitsAreRefused(t *testing.T) {
+func TestWrongUnitsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"quota-backend-bytes: 8 apples":        "expected a number of bytes, such as",
 		"quota-backend-bytes: 99999999999GB":   "expected a number of bytes",

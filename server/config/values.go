@@ -68,7 +68,8 @@ func document(p *string) *value {
 	return v
 }
 
-// parsedValue is read by parse and written by show. what describes the valid input in an error.
+// parsedValue returns a value that uses parse and show to convert from and to text. what describes
+// the valid input in an error.
 func parsedValue[T any](p *T, kind, what string, parse func(string) (T, error), show func(T) string) *value {
 	return &value{kind: kind, show: func() string { return show(*p) }, set: func(s string) error {
 		parsed, err := parse(s)
@@ -144,7 +145,7 @@ func duration(p *time.Duration) *value {
 	return parsedValue(p, kindDuration, "a duration, such as 500ms, 10s or 1h30m", time.ParseDuration, shortDuration)
 }
 
-// shortDuration is Duration.String without its zero tail: 2h, not 2h0m0s.
+// shortDuration is like Duration.String, but omits trailing zero units: 2h instead of 2h0m0s.
 func shortDuration(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
@@ -204,7 +205,8 @@ func counted(s string, unit, longest time.Duration) (time.Duration, error) {
 	return time.Duration(n) * unit, err
 }
 
-// list is separated by commas. Blanks around an element and empty elements are dropped.
+// list returns a value that holds a comma-separated list. Spaces around elements and empty elements
+// are dropped.
 func list(p *[]string) *value {
 	return &value{kind: "list", show: func() string { return strings.Join(*p, ",") }, set: func(s string) error {
 		var elements []string
@@ -218,7 +220,7 @@ func list(p *[]string) *value {
 	}}
 }
 
-// urls is a list of URLs; the empty string is no URL.
+// urls returns a value that holds a list of URLs. The empty string is an empty list.
 func urls(p *types.URLs) *value {
 	return &value{kind: "urls", show: func() string { return p.String() }, set: func(s string) error {
 		if s == "" {
@@ -261,7 +263,8 @@ func folded(s string, words []string) string {
 	return s
 }
 
-// tlsVersion is TLS1.2 or TLS1.3, also as other programs write it: TLSv1.2, 1.2.
+// tlsVersion returns a value that accepts TLS1.2 or TLS1.3, and alternative spellings such as
+// TLSv1.2 and 1.2.
 func tlsVersion(p *string) *value {
 	return &value{kind: "string", show: func() string { return *p }, set: func(s string) error {
 		*p = s
@@ -273,8 +276,8 @@ func tlsVersion(p *string) *value {
 	}}
 }
 
-// keys is a list of keys, each written as the inside of a Go string: \x00, \u00e4, \" and, for a
-// comma, \x2c. They are kept in ascending order.
+// keys returns a value that holds a sorted list of keys. Keys may use Go's string escapes, such as
+// \x00, \u00e4, \" and, for a comma, \x2c.
 func keys(p *[][]byte) *value {
 	show := func() string {
 		quoted := make([]string, len(*p))

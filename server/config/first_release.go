@@ -8,9 +8,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The first release read text in a configuration file by YAML's rules: a token 0123 was 83, a name
-// 007 was 7, and yes was true. Text is now read as written, but a member that started with the old
-// reading must still find its directory and its cluster.
+// The first release read text in a configuration file by YAML's rules: the token 0123 became 83,
+// the name 007 became 7, and yes became true. Text is now read as written, but a member that was
+// created with the old interpretation must still find its directory and its cluster.
 
 // formerly returns the value that the first release parsed from node. text is the value as it is
 // parsed now.

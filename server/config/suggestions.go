@@ -26,9 +26,9 @@ func nearest(word string, names iter.Seq[string]) (name string, meant bool) {
 	return name, best >= 0 && best <= len(name)/5
 }
 
-// misspelled returns the name of which word is a typo, or an empty string. All its words must be
-// there in order, each with at most one wrong, missing or extra letter. Names that only share words
-// do not match, because they may belong to another program.
+// misspelled returns the name that word is a typo of, or an empty string. word must contain all
+// parts of the name in order, each with at most one wrong, missing or extra letter. Names that only
+// share some parts do not match, because they may belong to another program.
 func misspelled(word string, names iter.Seq[string]) string {
 	parts := strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return strings.ContainsRune("-_. ", r) })
 	for _, name := range slices.Sorted(names) {
@@ -65,7 +65,7 @@ func related(key string, names iter.Seq[string]) string {
 	return best
 }
 
-// wordsOf are the words of a name, in the singular.
+// wordsOf splits a name into words, in their singular form.
 func wordsOf(name string) []string {
 	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return !unicode.IsLetter(r) })
 	for i, word := range words {
