@@ -44,7 +44,7 @@ func TestLimitIsDividedIntoBudgets(t *testing.T) {
 	require.Equal(t, maxTables, b.Tables, "where there are many, the store has as many tables open as it likes")
 }
 
-func TestFewDescriptors(t *testing.T) {
+func TestLowDescriptorLimitIsReported(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 64, &stores, 0)
 	require.Equal(t, 1, logs.FilterMessageSnippet("raise the open file limit").Len())
@@ -99,7 +99,7 @@ func TestDescriptorsAreReservedForInitialStores(t *testing.T) {
 	most := b.Stats().MostClients
 	open = 20
 	require.Equal(t, most, b.Stats().MostClients)
-	open = 10 // shards were merged
+	open = 10 // simulate a merge of shards
 	require.Equal(t, most+10*store, b.Stats().MostClients)
 }
 
@@ -188,7 +188,7 @@ func TestPeerConnectionBudget(t *testing.T) {
 	require.Equal(t, 1, logs.Len())
 }
 
-func TestTheStoreGetsTheLastDescriptors(t *testing.T) {
+func TestSpareDescriptorsAreReleasedToStores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stores := 2
 		b, logs := newBudget(t, 1024, &stores, 0)
@@ -200,7 +200,7 @@ func TestTheStoreGetsTheLastDescriptors(t *testing.T) {
 		}
 		require.InDelta(t, waitTimeout, time.Since(began), float64(pollInterval), "then it waits for a while")
 		require.Equal(t, 1, logs.Len())
-		require.True(t, b.Peer(0), "spare ones are taken anew")
+		require.True(t, b.Peer(0), "the spare descriptors are reserved again")
 		require.Len(t, b.mu.spare, spares)
 		f := b.mu.spare[0]
 		b.Close()

@@ -8,13 +8,13 @@ import (
 	"go.uber.org/zap"
 )
 
-// Clients returns a listener that turns away connections for which there are no descriptors.
+// Clients returns a listener that rejects connections once their file descriptor budget is used up.
 func (b *Budget) Clients(l net.Listener) net.Listener {
 	return &listener{Listener: l, b: b, share: &b.clients, most: func() int { return max(b.maxClients(0), minClients) }, who: "a client"}
 }
 
-// Monitors does the same for a port that serves only metrics and health, with its own limit. A new
-// connection there replaces an idle one.
+// Monitors is like Clients, for a port that serves only metrics and health. It has its own limit,
+// at which a new connection replaces an idle one.
 func (b *Budget) Monitors(l net.Listener) net.Listener {
 	return &listener{Listener: l, b: b, share: &b.monitors, most: func() int { return monitors }, who: "monitoring", idle: &b.monitored}
 }
