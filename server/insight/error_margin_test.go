@@ -36,7 +36,7 @@ func TestErrorMarginsCoverTrueSize(t *testing.T) {
 			}
 		}
 		resp := &kvdpb.SpaceResponse{}
-		u.tell(resp, 100)
+		u.writeTo(resp, 100)
 		require.Len(t, resp.Prefixes, kinds)
 		for _, p := range resp.Prefixes {
 			want := truth[string(p.Prefix)]
@@ -56,14 +56,14 @@ func TestErrorMarginsCoverTrueSize(t *testing.T) {
 	require.Less(t, wide/float64(cases), 0.5, "a margin that holds everything says nothing")
 }
 
-func TestMargins(t *testing.T) {
+func TestErrorMarginsOfExactAndSampledSizes(t *testing.T) {
 	all := newUsage(10)
 	all.next()
 	for part := range 10 {
 		all.add(nil, &mvcc.Surveyed{Key: keyspace.User([]byte("a")), Live: true, LiveBytes: 100, Part: part}, 1)
 	}
 	resp := &kvdpb.SpaceResponse{}
-	all.tell(resp, 1)
+	all.writeTo(resp, 1)
 	require.Zero(t, resp.Total.LiveErrorBytes, "all was read")
 
 	// An estimate from a single part has a large margin. The margins of two members combine as
@@ -72,13 +72,13 @@ func TestMargins(t *testing.T) {
 	guessed.next()
 	guessed.add(nil, &mvcc.Surveyed{Key: keyspace.User([]byte("a")), Live: true, LiveBytes: 100, Part: 3}, 50)
 	resp = &kvdpb.SpaceResponse{}
-	guessed.tell(resp, 1)
+	guessed.writeTo(resp, 1)
 	require.EqualValues(t, 5000, resp.Total.LiveErrorBytes)
 	sum := newUsage(10)
 	for range 4 {
 		sum.merge(&kvdpb.SpaceResponse{Total: &kvdpb.SpaceUse{LiveBytes: 5000, LiveErrorBytes: 300}})
 	}
 	resp = &kvdpb.SpaceResponse{}
-	sum.tell(resp, 1)
+	sum.writeTo(resp, 1)
 	require.EqualValues(t, 600, resp.Total.LiveErrorBytes)
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// askTimeout limits a request to one member.
-const askTimeout = 4 * time.Second
+// queryTimeout limits a request to one member.
+const queryTimeout = 4 * time.Second
 
 // Config configures an Insight. All fields are required.
 type Config struct {
@@ -52,14 +52,14 @@ type Insight struct {
 
 // New returns an Insight. Call Register so that other members can query it.
 func New(cfg Config) *Insight {
-	members := poll.Members[kvdpb.InsightsClient]{Self: cfg.Member, Alive: cfg.Alive, Conn: cfg.Conn, Client: kvdpb.NewInsightsClient, Timeout: askTimeout}
+	members := poll.Members[kvdpb.InsightsClient]{Self: cfg.Member, Alive: cfg.Alive, Conn: cfg.Conn, Client: kvdpb.NewInsightsClient, Timeout: queryTimeout}
 	return &Insight{cfg: cfg, members: members, surveying: make(chan struct{}, 1)}
 }
 
 // Register registers the service through which other members query this member.
 func (i *Insight) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterInsightsServer(r, &service{i: i}) }
 
-// service answers the other members.
+// service serves the queries of other members.
 type service struct {
 	kvdpb.UnimplementedInsightsServer
 	i *Insight

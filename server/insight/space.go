@@ -25,7 +25,8 @@ const (
 	maxUses = 1000
 )
 
-// Space reports what uses the disk space of the whole cluster. The request must be complete.
+// Space reports the disk usage of the whole cluster. The caller must fill in the request's
+// defaults.
 func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error) {
 	span := keyspace.Below(keyspace.User(req.Prefix))
 	view := i.cfg.View()
@@ -82,11 +83,11 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 	// A concurrent split or merge may have moved keys out of or into the shards that were surveyed.
 	sameRange := func(a, b *kvdpb.Descriptor) bool { return a.Shard == b.Shard && a.Generation == b.Generation }
 	resp.Estimated = resp.Estimated || !slices.EqualFunc(view.Map.Live(), i.cfg.View().Map.Live(), sameRange)
-	sum.tell(resp, int(req.Limit))
+	sum.writeTo(resp, int(req.Limit))
 	return resp, nil
 }
 
-// holder returns the member to ask about a shard, preferring this one, or 0 if there is none.
+// holder returns the member to query about a shard, preferring this member, or 0 if there is none.
 func (i *Insight) holder(d *kvdpb.Descriptor, silent map[uint64]bool) uint64 {
 	if i.readable(d.Shard) != nil && !silent[i.cfg.Member] {
 		return i.cfg.Member
@@ -152,7 +153,7 @@ func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*k
 		}
 		resp.Estimated = resp.Estimated || !exact
 	}
-	sum.tell(resp, int(req.Limit))
+	sum.writeTo(resp, int(req.Limit))
 	return resp, nil
 }
 

@@ -21,11 +21,12 @@ type usage struct {
 	limit           int
 	total           use
 	prefixes, kinds map[string]*use
-	// part is the number of the present store's first part, and last that of the last one seen.
+	// part is the number of the current store's first part, and last is the number of the most
+	// recent part.
 	part, last int
 }
 
-// use is a SpaceUse that is being added up.
+// use accumulates one SpaceUse.
 type use struct {
 	keys, live, versions, history float64
 	liveSpread, historySpread     spread
@@ -87,7 +88,7 @@ func (u *usage) find(all map[string]*use, name string) *use {
 	return sum
 }
 
-// merge adds what another member found.
+// merge adds the results of another member.
 func (u *usage) merge(part *kvdpb.SpaceResponse) {
 	u.total.merge(part.Total)
 	for _, p := range part.Prefixes {
@@ -111,8 +112,8 @@ func (u *use) proto() *kvdpb.SpaceUse {
 	}
 }
 
-// tell writes the total and the largest prefixes and kinds to resp.
-func (u *usage) tell(resp *kvdpb.SpaceResponse, limit int) {
+// writeTo writes the total and the largest prefixes and kinds to resp.
+func (u *usage) writeTo(resp *kvdpb.SpaceResponse, limit int) {
 	resp.Total = u.total.proto()
 	for _, name := range first(sorted(u.prefixes), limit) {
 		p := u.prefixes[name].proto()

@@ -32,7 +32,7 @@ func TestKeysAreGroupedByPrefix(t *testing.T) {
 	}
 }
 
-func TestUsageKeepsTheLargest(t *testing.T) {
+func TestUsageKeepsLargestPrefixes(t *testing.T) {
 	a, b := newUsage(10), newUsage(10)
 	for i := range 100 {
 		for j, u := range []*usage{a, b} {
@@ -44,10 +44,10 @@ func TestUsageKeepsTheLargest(t *testing.T) {
 		}
 	}
 	resp := &kvdpb.SpaceResponse{}
-	b.tell(resp, 10)
+	b.writeTo(resp, 10)
 	a.merge(resp)
 	resp = &kvdpb.SpaceResponse{}
-	a.tell(resp, 10)
+	a.writeTo(resp, 10)
 	require.Len(t, resp.Prefixes, 10)
 	for _, p := range resp.Prefixes {
 		require.EqualValues(t, 2000, p.LiveBytes)
