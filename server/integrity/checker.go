@@ -22,7 +22,7 @@ const (
 	// compareTimeout limits one comparison. A replica may lag, and a large shard takes seconds to
 	// read.
 	compareTimeout = 2 * time.Minute
-	// raiseTimeout bounds the raising of an alarm.
+	// raiseTimeout limits one attempt to raise an alarm.
 	raiseTimeout = 10 * time.Second
 )
 
@@ -34,7 +34,7 @@ type Replicas interface {
 	Each(fn func(*shard.Replica) bool)
 }
 
-// Alarms raise alarms of the cluster.
+// Alarms raises cluster-wide alarms.
 type Alarms interface {
 	RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error
 	StandingAlarms() []*kvdpb.Alarm
@@ -56,7 +56,7 @@ type Placement interface {
 type Config struct {
 	Member   uint64
 	Replicas Replicas
-	// Descriptor is the newest descriptor of a shard, nil if it has none.
+	// Descriptor returns a shard's newest descriptor, or nil if the shard is unknown.
 	Descriptor func(shard uint64) *kvdpb.Descriptor
 	// Live returns the newest descriptors of all live shards.
 	Live func() []*kvdpb.Descriptor
@@ -111,8 +111,8 @@ func (c *Checker) Close() {
 
 // Stats are counts since the member started.
 type Stats struct {
-	// Compared counts comparisons of a shard with at least one other replica,
-	// Differed those that found a difference.
+	// Compared counts the shards' comparisons with at least one other replica. Differed counts the
+	// comparisons that found a difference.
 	Compared, Differed uint64
 }
 
@@ -123,32 +123,32 @@ func (c *Checker) Stats() Stats {
 
 func (c *Checker) run() {
 	// Delay the first round, because members are busy right after a start.
-	if !c.rest(c.cfg.Period / 10) {
+	if !c.sleep(c.cfg.Period / 10) {
 		return
 	}
 	for {
 		began := time.Now()
 		if p := c.cfg.Placement; p != nil && p.Serving() {
 			c.checkState()
-			if c.paced && !c.rest(restShare*time.Since(began)) {
+			if c.paced && !c.sleep(restShare*time.Since(began)) {
 				return
 			}
 		}
 		for _, id := range c.owned() {
 			start := time.Now()
 			c.check(id)
-			if c.paced && !c.rest(restShare*time.Since(start)) {
+			if c.paced && !c.sleep(restShare*time.Since(start)) {
 				return
 			}
 		}
-		if !c.rest(max(c.cfg.Period-time.Since(began), c.cfg.Period/10)) {
+		if !c.sleep(max(c.cfg.Period-time.Since(began), c.cfg.Period/10)) {
 			return
 		}
 	}
 }
 
-// rest sleeps for d. It returns false if the checker is closed first.
-func (c *Checker) rest(d time.Duration) bool {
+// sleep sleeps for d. It returns false if the checker is closed first.
+func (c *Checker) sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// comparison is the hashes of a shard's replicas at one revision, by member.
+// comparison holds the hashes of a shard's replicas at one revision, by member.
 type comparison struct {
 	shard    uint64
 	revision int64
@@ -31,12 +31,12 @@ type hashes map[uint64]uint64
 
 func hex(member uint64) string { return fmt.Sprintf("%016x", member) }
 
-// add records a member's hashes as far as they are comparable to this member's.
+// add records those of a member's hashes that are comparable to this member's.
 func (c *comparison) add(member uint64, other, own *kvdpb.HashAnswer) {
 	c.hashes[member] = uint64(other.Hash)
 	if c.revision == 0 {
-		// This member's copy has no write yet. For revision 0 the other replica hashes its newest
-		// state, which may have some.
+		// The local replica has no write yet, so the key hashes are not comparable: for revision 0,
+		// the other replica hashes its newest state, which may have writes.
 		c.hashes[member] = uint64(own.Hash)
 	}
 	if other.LeaseState == own.LeaseState {
@@ -44,7 +44,7 @@ func (c *comparison) add(member uint64, other, own *kvdpb.HashAnswer) {
 	}
 }
 
-// show lists the hashes for the log.
+// show formats the hashes for the log.
 func (c *comparison) show() map[string]string {
 	out := make(map[string]string, len(c.hashes))
 	for member, hash := range c.hashes {
@@ -136,7 +136,7 @@ func (c *Checker) hashOwn(ctx context.Context, id uint64) (*kvdpb.HashAnswer, *k
 	}
 	defer view.Close()
 	call := &kvdpb.HashCall{Shard: id, Generation: view.Generation(), Applied: view.Applied(), Revision: view.Revision()}
-	if c.cfg.Compacted != nil { // older history may be discarded before the others hash it
+	if c.cfg.Compacted != nil { // older history may be discarded before the other members hash it
 		call.CompactRevision = min(c.cfg.Compacted(), call.Revision)
 	}
 	answer, err := hashOf(ctx, view, call)

@@ -55,7 +55,7 @@ type stateAnswer struct {
 	*kvdpb.StateAnswer
 }
 
-// askStates asks all other members at once.
+// askStates queries all other members concurrently.
 func (c *Checker) askStates(ctx context.Context, members []*kvdpb.Member, indexes []uint64) (answers []stateAnswer) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -34,7 +34,7 @@ func (p *fakePlacement) StateHash(indexes []uint64) (index, hash uint64, err err
 	return index, p.states[index], nil
 }
 
-// fakeAlarms remembers alarms that were raised.
+// fakeAlarms records the alarms that were raised.
 type fakeAlarms struct{ standing []*kvdpb.Alarm }
 
 func (a *fakeAlarms) StandingAlarms() []*kvdpb.Alarm { return a.standing }
