@@ -21,13 +21,15 @@ import (
 )
 
 const (
-	// memberTimeout limits a request to a member's archiver. pollEvery is the pause between two.
+	// memberTimeout limits a request to a member's archiver. pollEvery is the pause between
+	// requests.
 	memberTimeout = 15 * time.Second
 	pollEvery     = 250 * time.Millisecond
 	// snapshotGrace is how long Snapshot tolerates a writer's error. A writer reports a past error
 	// until it has stored a file.
 	snapshotGrace = 15 * time.Second
-	// recordTimeout is how long Snapshot waits for its own log, and then for the host cluster's.
+	// recordTimeout limits each of Snapshot's two waits: for this cluster's log, and then for the
+	// host cluster's log.
 	recordTimeout = time.Minute
 )
 
@@ -76,7 +78,8 @@ func (a admin) Change(ctx context.Context, req *kvdpb.BackupChangeRequest) (*kvd
 		if err != nil {
 			return nil, refused("nothing was changed: %v", err)
 		}
-		// The next round sees whether this change was applied, or another one came first.
+		// The next iteration finds out whether this change was applied or a concurrent one came
+		// first.
 		_, err = a.c.Placement.Update(ctx, change)
 		if rejected, ok := errors.AsType[*placement.RejectedError](err); ok && rejected.Rejection != kvdpb.PlacementResult_STALE {
 			return nil, refused("%s", rejected.Reason)
@@ -129,13 +132,14 @@ func (a admin) Flush(ctx context.Context, req *kvdpb.BackupFlushRequest) (*kvdpb
 	return &kvdpb.BackupFlushResponse{Revision: r.GetRevision()}, err
 }
 
-// flush returns once the present state can be restored.
+// flush waits until the current state can be restored from the backup.
 func (a admin) flush(ctx context.Context, included bool, grace time.Duration) (*kvdpb.ArchiverReport, error) {
 	return a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Included: included, Flush: true}, grace,
 		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
 }
 
-// flushForTenant implements host.Host.FlushBackup. A tenant does not need the host cluster's base.
+// flushForTenant implements host.Host.FlushBackup. A tenant does not need the host cluster's base
+// snapshot.
 func (a admin) flushForTenant(ctx context.Context) error {
 	_, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
 	if status.Code(err) == codes.Unimplemented {
@@ -144,9 +148,9 @@ func (a admin) flushForTenant(ctx context.Context) error {
 	return err
 }
 
-// Snapshot implements kvdpb.BackupAdminServer. In a tenant it applies to both of its backups. It
-// also stores what a base lacks: the log up to the base, the settings, and the host cluster's
-// record of a tenant.
+// Snapshot implements kvdpb.BackupAdminServer. In a tenant it applies to both of the tenant's
+// backups. It also stores what a base snapshot lacks: the log up to that snapshot, the settings,
+// and the host cluster's record of a tenant.
 func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*kvdpb.BackupSnapshotResponse, error) {
 	if err := a.begin(ctx); err != nil {
 		return nil, err
@@ -157,7 +161,8 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 	}
 	resp := &kvdpb.BackupSnapshotResponse{}
 	for ; backup != nil; backup = backup.AlsoIncluded {
-		// A writer that takes over does not know of the request, so ask until a new base shows.
+		// If another member takes over as the writer, it does not know about the request. Repeat
+		// the request until a new base snapshot appears.
 		req, asked := &kvdpb.ArchiverReportRequest{Included: backup.Included, Snapshot: true}, time.Now()
 		r, err := a.awaitWriter(ctx, req, snapshotGrace, func(r *kvdpb.ArchiverReport) bool {
 			stored := !req.Snapshot && !r.SnapshotPending && r.BaseRevision > 0 && r.BaseSeconds <= int64(time.Since(asked).Seconds())
@@ -178,7 +183,7 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 	return resp, nil
 }
 
-// storeLog has the log stored up to the present, after a new base.
+// storeLog waits until the backup has stored the log up to now. Call it after a new base snapshot.
 func (a admin) storeLog(ctx context.Context, included bool) error {
 	limited, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
@@ -189,7 +194,7 @@ func (a admin) storeLog(ctx context.Context, included bool) error {
 	return err
 }
 
-// storeRecord has the host cluster's backup store the tenant's port, client CA and limits.
+// storeRecord makes the host cluster's backup store the tenant's port, client CA and limits.
 func (a admin) storeRecord(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()

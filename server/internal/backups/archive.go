@@ -64,8 +64,8 @@ func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kv
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
 }
 
-// archiveHistory has the continuous backup store the history below a revision before a physical
-// compaction discards it, because the backup would otherwise have a gap.
+// archiveHistory waits until the continuous backup has stored the history below a revision. It runs
+// before a physical compaction discards that history, which would leave a gap in the backup.
 func (b *Backups) archiveHistory(ctx context.Context, revision int64) error {
 	v := b.c.Placement.View()
 	if stored, held := v.BackupStored(); held && stored < revision && v.HistoryFloor() < revision {
@@ -130,7 +130,7 @@ func (b *Backups) openArchive(ctx context.Context, t target.Target) (store.Store
 			return nil, fmt.Errorf("the backup target %s is inside this member's data directory", t.Directory)
 		}
 		if archive.IsTenantTarget(t.String()) {
-			// Not MkdirAll: the host cluster's target itself must exist.
+			// Do not use MkdirAll: the host cluster's target directory must already exist.
 			for _, dir := range []string{filepath.Dir(t.Directory), t.Directory} {
 				if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 					return nil, err

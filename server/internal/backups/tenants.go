@@ -71,8 +71,8 @@ func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
 
-// tenantBackupSettings returns the settings of a tenant's part of its host cluster's backup. The
-// keys remain when the target goes, so that the last changes can be stored.
+// tenantBackupSettings returns the settings for a tenant's part of the host cluster's backup. They
+// keep the encryption keys after the target is removed, so that the last changes can be stored.
 func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
 	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays}
 	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
@@ -115,7 +115,7 @@ func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*k
 	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
 }
 
-// inclusionTimeout bounds awaitInclusion.
+// inclusionTimeout limits the wait in awaitInclusion.
 const inclusionTimeout = 10 * time.Second
 
 // awaitInclusion waits for the host cluster's backup id and the tenant's level. A new backup or
@@ -136,8 +136,8 @@ func (b *Backups) awaitInclusion(ctx context.Context) {
 	}
 }
 
-// Report tells the host cluster whether this member writes a backup of the tenant, and what
-// is wrong with it.
+// Report tells the host cluster whether this member writes a backup of the tenant, and reports that
+// backup's problems.
 func (b *Backups) Report(report *kvdpb.SeatReport, brief bool) {
 	first := b.Archiver.Describe()
 	if !brief {

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestTenantFollowsTheHostsBackup(t *testing.T) {
+func TestTenantInheritsHostBackupSettings(t *testing.T) {
 	tenant := &kvdpb.Tenant{Name: "a", ClusterId: 0xab}
 	host := &kvdpb.ClusterSettings{BackupTarget: new("s3://bucket/store?region=r"), BackupEncryptTo: new("key")}
 	require.Empty(t, tenantBackupSettings(host, tenant).GetBackupTarget())
