@@ -25,7 +25,7 @@ import (
 const (
 	// drainTimeout limits the release of the shards, and then the release of the sequencer.
 	drainTimeout = 5 * time.Second
-	// farewellTimeout limits the wait for the requests of other members.
+	// farewellTimeout limits the wait for other members' requests to drain.
 	farewellTimeout = time.Second
 	// stopTimeout limits the stop of the replicas. A restartable cluster then waits up to
 	// lastStopTimeout for those that are still running.
@@ -108,8 +108,8 @@ func (c *Cluster) Start() {
 // Level returns the cluster's compatibility level as this member has applied it.
 func (c *Cluster) Level() version.Level { return c.Placement.View().Level() }
 
-// HandOver transfers this member's shards and the sequencer to other members, as far as they take
-// them. It calls stopClients after it has announced the shutdown and before it transfers anything.
+// HandOver transfers this member's shards and the sequencer to other members, if they accept them.
+// It calls stopClients after it has announced the shutdown and before it transfers anything.
 func (c *Cluster) HandOver(stopClients func()) {
 	c.Placement.Stopping()
 	c.Hub.StopFeeding()

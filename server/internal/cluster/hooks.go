@@ -9,15 +9,15 @@ import (
 // hooks are the calls from the data path to components that are built after it. They are registered
 // before Start and before peers can connect, and are read without a lock afterward.
 type hooks struct {
-	// accepts reports whether a member would keep the sequencer.
+	// accepts reports whether a member is fit to take over the sequencer.
 	accepts       func(ctx context.Context, member uint64) bool
 	removal       func(ctx context.Context, member uint64) (*placement.Refusal, error)
 	beforeForget  []func(ctx context.Context, revision int64) error
 	leasesChanged []func()
 }
 
-// CheckRemovalWith registers the check whether the cluster still needs a member that is about to be
-// removed. It must be called before Start.
+// CheckRemovalWith registers a function that checks whether the cluster still needs a member that
+// is about to be removed. It must be called before Start.
 func (c *Cluster) CheckRemovalWith(f func(ctx context.Context, member uint64) (*placement.Refusal, error)) {
 	c.hooks.removal = f
 }

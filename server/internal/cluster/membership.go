@@ -60,7 +60,7 @@ func (s *Membership) MarkRemoved() {
 // Removed is closed by MarkRemoved.
 func (s *Membership) Removed() <-chan struct{} { return s.removed }
 
-// connections returns since when each member has been connected, including this member.
+// connections returns the time at which each member connected, including this member.
 func (s *Membership) connections() map[uint64]time.Time {
 	since := map[uint64]time.Time{s.self: {}}
 	for _, p := range s.mesh.Peers() {

@@ -35,7 +35,7 @@ type Options struct {
 	ClientURLs func() []string
 	// FindZone looks up the zone of a member that was started without --zone. It may be nil.
 	FindZone func(context.Context) (string, error)
-	// AuthToken, ClientCertAuth and QuotaBytes take the place of the flags of the same names.
+	// AuthToken, ClientCertAuth and QuotaBytes override the flags of the same names.
 	AuthToken      string
 	ClientCertAuth bool
 	QuotaBytes     int64
@@ -50,7 +50,8 @@ type Options struct {
 	Restartable bool
 	// WatchRingBytes limits the recent events that are kept in memory for watches.
 	WatchRingBytes int
-	// Memory is the tenant's memory budget, and Admission gives turns to its requests.
+	// Memory is the tenant's memory budget, and Admission queues its requests fairly with those of
+	// other tenants.
 	Memory    *room.Budget
 	Admission *admission.Tenant
 }
@@ -75,7 +76,7 @@ type LevelMark interface {
 // through that mesh.
 type Mesh interface {
 	router.Mesh
-	// Client is Conn with an interface as its result.
+	// Client is like Conn, but returns an interface.
 	Client(to uint64) (grpc.ClientConnInterface, error)
 	Connected(to uint64, ch peer.Channel) (since time.Time, err error)
 	Alive(member uint64) bool

@@ -47,7 +47,7 @@ func (c *Cluster) openPlacement() error {
 	} else if err != nil {
 		return err
 	}
-	c.OnClose(func() { _ = store.Close() }) // a replica that has started closes it first
+	c.OnClose(func() { _ = store.Close() }) // if the replica has started, it closes the store first
 	replica.Contains = new(store.AppliedIndex())
 	if err := c.openNode(store, replica.Replica); err != nil {
 		return err

@@ -15,7 +15,8 @@ func (c *Cluster) Join(ctx context.Context) error {
 	if _, err := c.Placement.Current(ctx); err != nil {
 		return fmt.Errorf("wait for the sequencer: %w", err)
 	}
-	// The cluster takes a published member to be caught up, and may make it a voter.
+	// Catch up first: the cluster assumes that a published member has caught up, and may make it a
+	// voter.
 	if err := c.Placement.Barrier(ctx); err != nil {
 		return fmt.Errorf("catch up with the cluster: %w", err)
 	}

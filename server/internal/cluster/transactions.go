@@ -13,7 +13,7 @@ import (
 // resolvedTimeout limits a serializable read that the local replicas cannot serve.
 const resolvedTimeout = time.Second
 
-// transactions is what the replicas need for cross-shard transactions.
+// transactions provides the operations that replicas need for cross-shard transactions.
 type transactions struct {
 	shard.TxnResolver
 	crossshard.Member
