@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// slowSync is the duration above which a write of the raft log is slow. Slower syncs than the
-	// election timeout need no detection, because raft elects another leader.
+	// slowSync is the duration above which a Raft log write counts as slow. Syncs that take longer
+	// than the election timeout need no detection, because Raft then elects another leader.
 	slowSync = 250 * time.Millisecond
 	// slowStreak is how many slow writes in a row make a disk slow.
 	slowStreak = 3
@@ -74,7 +74,7 @@ func (d *Disk) SetOutOfInodes(dir string) {
 	d.outOfInodes = dir
 }
 
-// OutOfInodes returns the directory of SetOutOfInodes.
+// OutOfInodes returns the directory that was last passed to SetOutOfInodes.
 func (d *Disk) OutOfInodes() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -65,7 +65,8 @@ func reporter(m *Member) testconn.Func {
 	return func(ctx context.Context, _ any) (proto.Message, error) { return m.Check(ctx, nil) }
 }
 
-// memberIn returns a member that has been in a state for a while. It asks *other for reports.
+// memberIn returns a member that has been in the given state for a while. It gets its peer's
+// reports from *other.
 func memberIn(link Link, slowSyncs int, other **Member) *Member {
 	disk := newTestDisk()
 	disk.samples(slowSyncs, slow)
@@ -108,7 +109,7 @@ func TestOwnershipDoesNotOscillate(t *testing.T) {
 	})
 }
 
-func TestFailoverImpairsNobodyAndOlderReleasesAreFit(t *testing.T) {
+func TestShortFailoverAndOlderReleaseDoNotCountAsImpaired(t *testing.T) {
 	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
 	began := time.Now()
 	m.Observe(began)

@@ -120,13 +120,13 @@ func (m *Member) Ask(ctx context.Context, member uint64) *kvdpb.FitnessResponse 
 // without a recent report it returns false, requests one and calls Config.Changed.
 func (m *Member) Accepts(member uint64) bool { return m.accepts(m.cached(member)) }
 
-// AcceptsNow is Accepts with a new report.
+// AcceptsNow is like Accepts, but waits for a new report.
 func (m *Member) AcceptsNow(ctx context.Context, member uint64) bool {
 	return m.accepts(m.Ask(ctx, member))
 }
 
 func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
-	// A member with slow syncs of its own is no better than the target, and never relieves it.
+	// If this member has slow syncs too, it is no better an owner than the target.
 	slow, recent := m.cfg.Disk.State()
 	return r != nil && !r.NoSequencer && r.OutOfInodes == "" && (!r.SlowDisk || slow || recent)
 }

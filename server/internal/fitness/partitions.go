@@ -17,8 +17,8 @@ type Cuts struct {
 	since    map[uint64]time.Time
 }
 
-// Observe takes the members that this member cannot reach although another member can, and returns
-// those for which this has lasted.
+// Observe takes the members that this member cannot reach although another member can. It returns
+// those that have been unreachable for at least cutAfter.
 func (c *Cuts) Observe(unreachable []uint64, now time.Time) (cut []uint64) {
 	since := make(map[uint64]time.Time, len(unreachable))
 	for _, member := range unreachable {
