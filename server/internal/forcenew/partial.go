@@ -29,7 +29,8 @@ type txnAudit struct {
 type shardEnd struct {
 	start    []byte
 	revision int64
-	// prepared has the undecided parts, and recorded the commits that inquiries will find.
+	// prepared holds the IDs of undecided transactions. recorded holds the IDs of the commits that
+	// recovery will find in this shard.
 	prepared, recorded map[string]bool
 }
 
@@ -39,10 +40,10 @@ type txnTrace struct {
 	staged, aborted bool
 }
 
-// txnSteps is what one command does to transactions.
+// txnSteps holds the transaction steps in one Raft command.
 type txnSteps struct {
 	*kvdpb.ShardTransactions
-	// anchored has the records of anchor commits.
+	// anchored holds the records of anchor commits.
 	anchored []*kvdpb.TxnRecord
 	// revision is the last one that the command applies, or 0.
 	revision int64
@@ -197,8 +198,8 @@ func (a *txnAudit) result() (p partialTxns) {
 	return p
 }
 
-// recoverable reports whether the inquiry of an undecided part will find the commit. It finds an
-// abort instead if a shard that it asks has already removed its record.
+// recoverable reports whether the recovery of an undecided part will find the commit. Recovery
+// finds an abort instead if a shard that it queries has already removed its record.
 func (a *txnAudit) recoverable(id string, t *txnTrace) bool {
 	if !t.staged {
 		return a.shardOf(t.Record.Anchor).recorded[id]
