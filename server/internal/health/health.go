@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Sources are the other features that the status reports on.
+// Sources are the other components that the status reports on.
 type Sources struct {
 	Storage *storage.Storage
 	Usage   *usage.Recorder
@@ -46,7 +46,7 @@ type Health struct {
 	shardCheck singleflight.Group
 }
 
-// Open must be called before the cluster starts.
+// Open creates the health checks. It must be called before the cluster starts.
 func Open(c *cluster.Cluster, s Sources) *Health {
 	h := &Health{c: c, sources: s}
 	h.openSafety()
@@ -66,7 +66,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 func (h *Health) Feature() feature.Feature {
 	live := &liveness{replicas: h.c.Manager, raft: h.c.Host.Raft, disks: h.c.Host.Disks}
 	if h.c.Tenant != nil {
-		// A tenant does not learn about the host process, and its seat checks readiness.
+		// A tenant must not see details of the host process, and its seat checks readiness.
 		f := status.New(status.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		return f

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// healthRetry is the pause before a health check looks again at shards without an owner.
+// healthRetry is the pause before a health check queries shards without an owner again.
 const healthRetry = 100 * time.Millisecond
 
 // CheckShards checks that every shard has a serving owner that this member can reach. A check costs

@@ -95,7 +95,7 @@ func (h *Health) stalledOperations(
 	return problems
 }
 
-// waitsFor reports whether the step depends on one of some shards.
+// waitsFor reports whether the step depends on any of the given shards.
 func (step pendingStep) waitsFor(all map[uint64]*kvdpb.Descriptor, shards []uint64) bool {
 	if step.member == 0 {
 		return slices.Contains(shards, step.shard)
