@@ -23,10 +23,10 @@ type Disks struct {
 	ballasts []*space.Ballast
 	// gaveUp is set once writes no longer wait for space.
 	gaveUp atomic.Bool
-	// detach keeps the end of the startup context from calling stopWaiting.
+	// detach stops the cancellation of the startup context from calling stopWaiting.
 	detach    func() bool
 	LastWrite LastWrite
-	// Health judges the write latency of the Raft log. Package monitor feeds it.
+	// Health tracks the write latency of the Raft log. Package monitor supplies the samples.
 	Health fitness.Disk
 	// NeededWithoutInodes is set by package monitor while this member cannot create files and the
 	// other members cannot take its place.
@@ -108,17 +108,17 @@ func (d *Disks) Space() ([]space.Disk, error) {
 }
 
 // storeFS returns the file system of the stores.
-func (d *Disks) storeFS(files *descriptors.Budget) logstore.FS { return relieved(d.ballasts[0], files) }
+func (d *Disks) storeFS(files *descriptors.Budget) logstore.FS { return scarceFS(d.ballasts[0], files) }
 
 // logFS returns the file system of the Raft log, part of which may be on another disk.
 func (d *Disks) logFS(files *descriptors.Budget) logstore.FS {
 	if d.wal == "" {
 		return d.storeFS(files)
 	}
-	return scarce.Within(d.wal, relieved(d.ballasts[1], files), d.storeFS(files))
+	return scarce.Within(d.wal, scarceFS(d.ballasts[1], files), d.storeFS(files))
 }
 
-func relieved(b *space.Ballast, files *descriptors.Budget) logstore.FS {
+func scarceFS(b *space.Ballast, files *descriptors.Budget) logstore.FS {
 	return scarce.New(nil, scarce.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 

@@ -26,7 +26,7 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// runsFile counts the runs of the members.
+// runsFile stores the run counter of each member.
 const runsFile = "runs.json"
 
 // Host holds the resources that all clusters of a process share. Its exported fields do not change
@@ -34,7 +34,7 @@ const runsFile = "runs.json"
 type Host struct {
 	lifecycle.Stack
 	Config *config.Config
-	// Identity is that of this process in the host cluster.
+	// Identity is this process's identity in the host cluster.
 	Identity    *joining.Identity
 	Dir         *datadir.Dir
 	Runs        *peer.Runs

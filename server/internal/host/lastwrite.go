@@ -12,8 +12,8 @@ type LastWrite struct {
 	taken sync.Map
 }
 
-// Take returns the time to a cluster that starts for the first time in this run. A cluster that
-// starts again may have written since, and gets zero.
+// Take returns the time of the last write if the cluster is starting for the first time in this
+// run. Otherwise it returns zero, because the cluster may have written since.
 func (l *LastWrite) Take(cluster uint32) time.Time {
 	if _, again := l.taken.LoadOrStore(cluster, nil); again {
 		return time.Time{}

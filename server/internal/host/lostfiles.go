@@ -31,12 +31,13 @@ const (
 type fileWatch struct {
 	host *Host
 	log  *inventory.FS
-	// paths are never removed by a running member. seen holds those that have existed in this run.
+	// paths lists the files that a running member never removes. seen holds those that have existed
+	// in this run.
 	paths []string
 	seen  map[string]bool
 }
 
-// newFileWatch returns a watch whose file system the Raft log must use.
+// newFileWatch returns a fileWatch. The Raft log must use its file system.
 func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 	w := &fileWatch{host: h, seen: map[string]bool{}, paths: []string{
 		h.Dir.Join(), h.Dir.Join(stampFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
@@ -81,7 +82,7 @@ func (w *fileWatch) check() error {
 	if len(loss) == 0 {
 		return nil
 	}
-	// A closed file is a spare, or its entries are still in memory.
+	// A closed log file is either kept for reuse, or its entries are still in memory.
 	spare := w.log.Closed(loss)
 	switch {
 	case !loss.Only(walExtension) || w.rescue() != nil:
@@ -109,8 +110,8 @@ func (h *Host) lostDirectory() error {
 	return nil
 }
 
-// rescue saves the contents of lost *.log files, which are also in memory. A log cleanup job tends
-// to run on all hosts at once, and no member could start again without this.
+// rescue saves the contents of lost *.log files from memory. A log cleanup job tends to run on all
+// hosts at once, so without this no member could restart.
 func (w *fileWatch) rescue() error {
 	done := make(chan error, 1)
 	go func() { done <- w.host.Raft.FlushLog() }()

@@ -9,7 +9,8 @@ import (
 const (
 	// maxSnapshots is how many tenants store a base snapshot at once. Each needs tens of MiB.
 	maxSnapshots = 2
-	// snapshotLease is when a snapshot stops counting, so that a hanging storage blocks no others.
+	// snapshotLease is the time after which a snapshot gives up its slot, so that one hanging
+	// upload does not block the others.
 	snapshotLease = 5 * time.Minute
 )
 
