@@ -37,7 +37,7 @@ func explainFailure(ctx context.Context, urls []string, clientTLS *tls.Config, e
 	return fmt.Errorf("%w; no member is running at these URLs: check the addresses and firewalls; %s", err, bootstrapAdvice)
 }
 
-// brokeOff reports whether a probe had a connection, but failed before the peer's response.
+// brokeOff reports whether a probe connected but failed before the peer responded.
 func brokeOff(err error) bool {
 	if _, refused := errors.AsType[*peer.RefusedError](err); err == nil || refused {
 		return false

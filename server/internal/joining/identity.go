@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// Identity says which member of which cluster a process or seat is.
+// Identity holds the cluster and member IDs of a process or a tenant member.
 type Identity struct {
 	Cluster, Member, Incarnation uint64
 	// Birth is the bootstrap configuration. It is nil if the flags no longer match the data
@@ -59,7 +59,8 @@ func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if id.LogUsed = stores || started; id.LogUsed || id.Fresh || log {
 		return id, nil
 	}
-	// Either the first start ended early, or only the stamp is left. The peers know which.
+	// Either the first start was interrupted, or the data was lost and only the stamp is left. Ask
+	// the peers which it is.
 	peers := id.Peers
 	if id.Birth != nil {
 		peers = PeersOf(id.Birth.Members)

@@ -188,7 +188,8 @@ func matchFlags(ctx context.Context, cfg *config.Config, b *config.Bootstrap, re
 	return joinedAs(me, resp)
 }
 
-// joinedAs takes the identity of a member, unless that member has served before.
+// joinedAs returns the cluster that this process joins as the member me. It fails if that member
+// has served before.
 func joinedAs(me *kvdpb.Member, resp *kvdpb.MembershipResponse) (*runningCluster, error) {
 	if HasServed(me) {
 		return nil, errAlreadyBootstrapped(me.Id)

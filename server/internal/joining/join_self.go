@@ -30,14 +30,14 @@ import (
 // knows the peer URLs returns the existing member. A member that has served and lost its directory
 // is rejected as usual.
 
-// joinService serves the processes that are about to join.
+// joinService serves the requests of processes that want to join.
 type joinService struct {
 	kvdpb.MembershipServer
 	add AddMember
 	log *zap.Logger
 }
 
-// AddMember is the method of that name of api.Membership.
+// AddMember has the signature of api.Membership.AddMember.
 type AddMember func(ctx context.Context, peerURLs []string, learner bool) (*kvdpb.Member, []*kvdpb.Member, error)
 
 // NewService adds Join to the membership service of a placement node.
@@ -49,7 +49,7 @@ func NewService(base kvdpb.MembershipServer, add AddMember, log *zap.Logger) kvd
 func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.MembershipResponse, error) {
 	request := &kvdpb.MembershipRequest{Level: req.Level}
 	cluster, err := s.Describe(ctx, request)
-	if err != nil || announced(cluster.Members, req.PeerUrls) {
+	if err != nil || hasMemberAt(cluster.Members, req.PeerUrls) {
 		return cluster, err
 	}
 	_, _, err = s.add(ctx, req.PeerUrls, true)
@@ -65,7 +65,8 @@ func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.
 	return s.Describe(ctx, request)
 }
 
-// postponed reports whether the cluster cannot add a member yet. The member then keeps asking.
+// postponed reports whether an error means that the cluster cannot add a member yet. The joining
+// member then retries.
 func postponed(err error) bool {
 	switch rpctypes.Error(err) {
 	case rpctypes.ErrTooManyLearners, rpctypes.ErrUnhealthy, rpctypes.ErrMemberNotEnoughStarted:
@@ -74,7 +75,7 @@ func postponed(err error) bool {
 	return false
 }
 
-func announced(members []*kvdpb.Member, urls []string) bool {
+func hasMemberAt(members []*kvdpb.Member, urls []string) bool {
 	return slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return SharesURL(m.PeerUrls, urls) })
 }
 
