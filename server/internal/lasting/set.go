@@ -8,7 +8,7 @@ import (
 // StalledAfter is how long an operation may stay at one step before the status reports it.
 const StalledAfter = 3 * time.Minute
 
-// Set remembers since when each of its keys has been present. The zero value is an empty set.
+// Set tracks how long each of its keys has been present. The zero value is an empty set.
 type Set[K comparable] struct {
 	mu    sync.Mutex
 	since map[K]time.Time
