@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxLag is the lag from which a standby is unhealthy. The times come from the wall clocks of
-// different members, whose skew is reported from the same size on.
+// maxLag is the lag at which a standby becomes unhealthy. It is measured with the wall clocks of
+// different members, so it equals the clock skew at which the status warns.
 const maxLag = time.Minute
 
 // Health is the state of a standby, according to the last reports of the migration tools.

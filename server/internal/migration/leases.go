@@ -21,8 +21,8 @@ import (
 // a proxy time to send it to the new cluster, and a failed cutover time to disarm the alarm.
 const renewalTimeout = 3 * time.Second
 
-// alarmsMaxAge is how long this member trusts its knowledge that there is no fence. A migration
-// waits 8 seconds between the fence and the cutover alarm.
+// alarmsMaxAge is how long this member assumes that there is no fence after it last checked. A
+// migration waits 8 seconds between the fence and the cutover alarm.
 const alarmsMaxAge = 6 * time.Second
 
 // barrierTimeout limits how long a request waits for this member to catch up.
