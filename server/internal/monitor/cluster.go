@@ -26,7 +26,7 @@ func leadsShards(c *cluster.Cluster) (leads bool) {
 // sequencerSuccessor returns the voter with the lowest ID that is healthier than this impaired
 // member (fitness.Member.Relieves), or 0.
 func sequencerSuccessor(c *cluster.Cluster) uint64 {
-	voters, _ := c.Groups.KnownVoters(placement.Shard) // after an error there are none
+	voters, _ := c.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	for _, id := range slices.Sorted(maps.Values(voters)) {
 		stays := c.Placement.View().Member(id) != nil && !c.Placement.Leaves(id)
 		if id != c.Identity.Member && stays && c.Alive(id) && c.Fitness.Relieves(id) {

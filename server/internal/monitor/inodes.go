@@ -61,7 +61,7 @@ func (m *Monitor) needed(ctx context.Context) bool {
 
 // voterSets returns the voting members of the placement group and of each shard.
 func voterSets(c *cluster.Cluster) [][]uint64 {
-	ofPlacement, _ := c.Groups.KnownVoters(placement.Shard) // after an error there are none
+	ofPlacement, _ := c.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	sets := [][]uint64{slices.Collect(maps.Values(ofPlacement))}
 	for _, d := range c.Placement.View().Map.Live() {
 		var voters []uint64

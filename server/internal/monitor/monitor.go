@@ -17,7 +17,7 @@ import (
 const (
 	// sampleInterval is how often the disk and the links to the sequencers are sampled.
 	sampleInterval = 500 * time.Millisecond
-	// While the disk and all links of the host work, only every calmSamples-th sample includes the
+	// While the disk and all links are healthy, only every calmSamples-th sample includes the
 	// tenants, of which there may be thousands.
 	calmSamples = 4
 	// probeInterval is how often the monitor checks whether a slow disk needs a probe.
@@ -32,7 +32,7 @@ type Monitor struct {
 	hostCluster *cluster.Cluster
 	// clusters is a set of *serving.Server.
 	clusters sync.Map
-	// handingOver is the set of those whose sequencer is being handed over.
+	// handingOver is the set of clusters whose sequencer is being handed over.
 	handingOver sync.Map
 	wg          sync.WaitGroup
 }
@@ -129,8 +129,8 @@ func (m *Monitor) watchCuts(ctx context.Context) {
 	}
 }
 
-// reachedByOthersOnly returns the hosts that are not connected to this host but to another one. It
-// uses the status report, which the releases without relays also provide.
+// reachedByOthersOnly returns the hosts that are connected to another host but not to this one. It
+// uses the status report, which older releases without relays also provide.
 func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 	c := m.hostCluster
 	var witnesses, unreachable []uint64
