@@ -201,7 +201,7 @@ func (s *seat) Placement() *placement.Node { return s.Cluster.Placement }
 
 // Votes implements tenants.Seat.
 func (s *seat) Votes(replica uint64) bool {
-	voters, _ := s.Cluster.Groups.KnownVoters(placement.Shard) // after an error there are none
+	voters, _ := s.Cluster.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	_, votes := voters[replica]
 	return votes
 }
