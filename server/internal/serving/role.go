@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
-// role is what differs between the API of the host cluster and that of a tenant.
+// role holds the differences between the host cluster's API and a tenant's.
 type role struct {
 	cluster          api.Cluster
 	membership       api.Membership
@@ -89,7 +89,7 @@ func openClientPorts(c *cluster.Cluster) ([]api.Port, error) {
 		}
 		for i := range opened {
 			l := &opened[i]
-			c.OnClose(func() { _ = l.Close() }) // in case the API never takes it over
+			c.OnClose(func() { _ = l.Close() }) // in case the API server never takes ownership of it
 			port := kind.port
 			port.Listener, port.Secure, port.Plain = kind.limit(l.Listener), l.Secure(), l.Either
 			ports = append(ports, port)

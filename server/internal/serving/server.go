@@ -24,7 +24,7 @@ import (
 // ClientGrace is how long running requests may continue once the member is stopping.
 const ClientGrace = time.Second
 
-// Hosted is what only the host cluster has. It is zero for a tenant.
+// Hosted holds the components that only the host cluster has. It is zero for a tenant.
 type Hosted struct {
 	Tenants *tenants.Tenants
 	// TLS configures the client port. It may be nil.

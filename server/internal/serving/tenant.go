@@ -89,7 +89,7 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 	for _, p := range prefixes {
 		r.RequestsPerSecond += p.Traffic.Reads + p.Traffic.Writes
 	}
-	admission.Count(r, "connection-limit", 0, 0, r.Refused) // the host has counted only those so far
+	admission.Count(r, "connection-limit", 0, 0, r.Refused) // so far, r.Refused counts only rejected connections
 	admission.Count(r, "watch-limit", 0, 0, c.tenant.refusedWatches.Load())
 	c.Admission.Report(r)
 	r.Refused += c.tenant.refusedWatches.Load() + c.Memory.Sessions.Rejected() + c.Memory.Events.Rejected()
