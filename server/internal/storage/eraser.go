@@ -30,7 +30,7 @@ const (
 const responseMargin = 2 * time.Second
 
 var (
-	// errUnavailable marks an obstacle that is not worth a client's wait.
+	// errUnavailable marks a failure that is not worth retrying while the client waits.
 	errUnavailable  = errors.New("unavailable")
 	errStillErasing = errors.New("erasing takes longer than --command-timeout, and continues in the background")
 )
@@ -44,7 +44,7 @@ type eraser struct {
 	failures atomic.Int64
 	// outcome is the result of the last attempt.
 	outcome atomic.Pointer[error]
-	// retry belongs to the job's goroutine, and may be nil.
+	// retry is the timer for the next attempt, or nil. Only the job's goroutine uses it.
 	retry *time.Timer
 }
 
@@ -54,10 +54,10 @@ func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
 	return e
 }
 
-// start erases, and returns nil once an attempt has succeeded. It retries briefly after an obstacle
-// such as a split, and then returns the obstacle. It returns errStillErasing shortly before the
-// client's deadline, because routine defragmentation must not fail when the store is large or
-// another member hangs. In any case the work continues in the background.
+// start begins erasing, and returns nil once an attempt has succeeded. After a temporary obstacle
+// such as a split, it retries briefly and then returns the error. It returns errStillErasing
+// shortly before the client's deadline, because routine defragmentation must not fail when the
+// store is large or another member hangs. In any case the work continues in the background.
 func (e *eraser) start(ctx context.Context) error {
 	retryFor := obstacleTimeout
 	if deadline, ok := ctx.Deadline(); ok {

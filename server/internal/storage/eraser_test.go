@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-func TestErasingOutlivesTheClient(t *testing.T) {
+func TestErasingContinuesAfterClientDeadline(t *testing.T) {
 	for failures, want := range map[int64]int64{0: 1, 2: 3, 1000: 1 + maxEraseRetries} {
 		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int64

@@ -14,9 +14,9 @@ import (
 const (
 	// checkEvery is how often a member checks whether history takes too much space.
 	checkEvery = 10 * time.Second
-	// logEvery is how often that is logged while it lasts.
+	// logEvery limits how often the member logs that history takes too much space.
 	logEvery = time.Hour
-	// History may take one of quotaParts parts of the quota, and one part must stay free.
+	// History may use at most 1/quotaParts of the quota, and the same fraction must stay free.
 	quotaParts = 4
 	// changeBytes is the approximate overhead of a change, apart from its key and value.
 	changeBytes = 80
@@ -36,8 +36,8 @@ type historyMeter struct {
 type historyStart struct{ revision, bytes int64 }
 
 // limitHistory discards history before it takes space that live data needs. The quota counts all
-// rows, so history has to go before the alarm would be raised. Every member checks its own space,
-// and the fullest member decides for all.
+// rows, so history must be discarded before the alarm would be raised. Every member checks its own
+// space, and the fullest member decides for all.
 func (s *Storage) limitHistory(ctx context.Context) {
 	if s.hasEngineAlone() {
 		s.history.start.Store(&historyStart{revision: s.Sum().Revision, bytes: s.changedBytes()})
@@ -96,7 +96,7 @@ type usage struct {
 func (r usage) floor(floor, compacted int64) int64 {
 	over := max(r.history-r.quota/quotaParts, r.used-(r.quota-r.quota/quotaParts))
 	switch {
-	case over <= 0, r.quota <= 0: // the disk has not been measured yet
+	case over <= 0, r.quota <= 0: // a quota of 0 means the disk is not measured yet
 		return floor
 	case over >= r.history:
 		return compacted

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestHistoryTakesAQuarterAtMost(t *testing.T) {
+func TestHistoryUsesAtMostAQuarterOfTheQuota(t *testing.T) {
 	for name, tc := range map[string]struct {
 		room usage
 		want int64

@@ -22,9 +22,9 @@ const (
 	guardTimeout = 2 * time.Second
 )
 
-// Defragment serves etcd's Defragment. It is the only time at which the reported database size
-// falls. It returns when discarded history is erased. If something prevents that in the client's
-// time, it succeeds as etcd would, and reports the obstacle in a trailer.
+// Defragment serves etcd's Defragment, the only call after which the reported database size
+// decreases. It returns when discarded history is erased. If erasing cannot finish before the
+// client's deadline, it succeeds as etcd would, and reports the reason in a trailer.
 func (s *Storage) Defragment(ctx context.Context) error {
 	defer s.shown.Store(0)
 	if err := s.freeCompacted(ctx); err != nil {
@@ -68,8 +68,8 @@ func (s *Storage) awaitFloor(ctx context.Context) {
 	}
 }
 
-// briefly wraps free with guardTimeout for use by the quota check, which cannot wait long.
-func (s *Storage) briefly(free func(context.Context) error) func() {
+// withGuardTimeout wraps free with guardTimeout for use by the quota check, which cannot wait long.
+func (s *Storage) withGuardTimeout(free func(context.Context) error) func() {
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), guardTimeout)
 		defer cancel()

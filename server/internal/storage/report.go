@@ -46,7 +46,7 @@ func (s *Storage) HoldsKey(key []byte) bool {
 type shardSum struct {
 	revision, keys int64
 	applied        uint64
-	// fullest is the most bytes that these shards take on one member.
+	// fullest is the largest total size of these shards on any one member.
 	fullest int64
 }
 

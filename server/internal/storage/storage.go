@@ -27,7 +27,7 @@ type Storage struct {
 	erasure erasure
 }
 
-// Open must be called before the cluster starts.
+// Open creates the storage manager. It must be called before the cluster starts.
 func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 	s := &Storage{c: c, erasure: erasure{c: c}}
 	s.remote = newRemoteShards(s.describeRemote, c.Config.ElectionTimeout/2)
@@ -36,7 +36,7 @@ func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 	c.OnClose(s.eraser.close)
 	cfg := space.Config{
 		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes, Alarms: alarms,
-		Size: s.LiveBytes, Reclaim: s.briefly(s.shrink), FreeGarbage: s.briefly(s.freeDiscarded), Logger: c.Log.Named("space"),
+		Size: s.LiveBytes, Reclaim: s.withGuardTimeout(s.shrink), FreeGarbage: s.withGuardTimeout(s.freeDiscarded), Logger: c.Log.Named("space"),
 		Removed: func(member uint64) bool { return !slices.Contains(c.Placement.View().Everybody(), member) },
 	}
 	if c.Tenant == nil { // the host cluster watches the disks for all tenants
@@ -56,7 +56,7 @@ func (s *Storage) Feature() feature.Feature {
 	return feature.Feature{Periodic: loops}
 }
 
-// Sum adds up the local replicas.
+// Sum returns the totals of the local replicas.
 func (s *Storage) Sum() api.Storage {
 	// As in etcd, an empty store is at revision 1.
 	sum := api.Storage{Revision: 1}
