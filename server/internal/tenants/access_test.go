@@ -62,7 +62,7 @@ func TestFirstTenantWithHostAccessIsRejected(t *testing.T) {
 }
 
 // The team's CA chains to the members' CA through an intermediate that no bundle contains.
-func TestTenantCAIsValidNowhereElse(t *testing.T) {
+func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 	root := issue(t, "root", 1, nil, true)
 	middle := issue(t, "middle", 2, root, true)
 	team := issue(t, "team", 3, middle, true)

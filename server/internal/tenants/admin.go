@@ -41,8 +41,8 @@ type Admin struct {
 	supervisor *supervisor
 	door       *Door
 	survey     *survey
-	// creations staggers new records. Concurrent ones would all take the same number, and all but
-	// one would have to be proposed again.
+	// creations staggers the creation of tenants. Concurrent proposals would all pick the same
+	// tenant number, and all but one would have to be repeated.
 	creations stagger
 }
 
@@ -129,8 +129,8 @@ func (a *Admin) applyNewSettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb
 	return a.cfg.applySettings(v, t, s)
 }
 
-// respond returns the response once the hosts have acted on a record and, if the tenant should
-// serve, one of its seats does.
+// respond waits until the hosts have acted on a record, and returns the response. If the tenant
+// should serve, it also waits until one of its seats does.
 func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvdpb.TenantResponse, error) {
 	a.cfg.Logger.Info("a tenant was "+what, zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

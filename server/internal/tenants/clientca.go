@@ -64,8 +64,8 @@ func (c *Config) trusts(v *clusterstate.View) []trust {
 	return all
 }
 
-// overlap says why one client certificate could be valid under both bundles; empty if none could.
-// With identicalOnly, it looks only for the same certificate in both.
+// overlap explains why one client certificate could be valid under both bundles, or returns "" if
+// none could. With identicalOnly, it checks only whether both contain the same certificate.
 func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 	whose := func() string {
 		if other.tenant == nil {

@@ -57,7 +57,7 @@ type Seat interface {
 	Join(ctx context.Context) error
 	// CaughtUp is closed once the seat's shard replicas have caught up too.
 	CaughtUp() <-chan struct{}
-	// Follow applies the limits and the client URLs of the newest record.
+	// Follow applies the limits and client URLs in the tenant's newest record.
 	Follow(ctx context.Context) error
 	// Take serves a connection and closes it. grpc means that the connection carries only gRPC.
 	Take(conn net.Conn, grpc bool)

@@ -10,7 +10,7 @@
 //	scheduler.go             on the host cluster's sequencer: seat placement and purging
 //	members.go               on a tenant's sequencer: membership changes that follow the record
 //	supervisor.go, local.go  on each host: starting, stopping and removing local seats
-//	door.go, conns.go        on each host: routing client connections to seats
+//	routing.go, conns.go     on each host: routing client connections to seats
 //	ports.go, portledger.go  on each host: the tenants' ports, and keeping them across restarts
 //	domains.go               detecting hosts whose tenant flags differ
 //	survey.go, status.go     tenant health; stalled.go: operations without progress

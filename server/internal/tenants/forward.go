@@ -103,15 +103,16 @@ func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 	counted, outcome := l.clientConns.admit(conn, head.DoorVersion, limit)
 	switch outcome {
 	case admitted:
-		r.Take(vouched(counted, head), head.Grpc)
+		r.Take(withClientIdentity(counted, head), head.Grpc)
 	case overLimit:
 		d.overLimit.take(conn, head.Grpc)
 	}
 	return outcome != outdated
 }
 
-// vouched attaches to a connection what the accepting host has learned about the client.
-func vouched(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
+// withClientIdentity wraps a connection with the client identity that the accepting host has
+// verified.
+func withClientIdentity(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
 	c := &clientport.Vouched{Conn: conn, Administrator: head.Administrator, From: &net.UnixAddr{Net: "unix"}}
 	c.Caller = remote.Caller{User: head.AdministratorUser, Certificate: head.AdministratorCertificate}
 	if from, err := netip.ParseAddrPort(head.Address); err == nil {
@@ -168,8 +169,8 @@ func (s *seatsServer) Carry(stream grpc.BidiStreamingServer[kvdpb.SeatsCarryRequ
 	})
 }
 
-// serveCarried turns a stream into a connection, passes that to take, and copies bytes until one
-// side closes.
+// serveCarried turns a forwarding stream into a connection, passes the connection to take, and
+// copies bytes until one side closes.
 func serveCarried[Q any, M interface {
 	*Q
 	GetData() []byte

@@ -28,7 +28,7 @@ func (c *Config) certificatesOnly(v *clusterstate.View) bool {
 	return c.requiresCertificates() && !v.Auth.Enabled()
 }
 
-// withoutCA returns the tenants in some states that have no client CA.
+// withoutCA returns the tenants in the given states that have no client CA.
 func withoutCA(v *clusterstate.View, states ...kvdpb.Tenant_State) []*kvdpb.Tenant {
 	return slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool {
 		return len(t.ClientCa) > 0 || !slices.Contains(states, t.State)

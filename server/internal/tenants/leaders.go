@@ -12,9 +12,9 @@ import (
 const (
 	// maxTransfersPerTick limits the leadership transfers that a host starts in one tick.
 	maxTransfersPerTick = 4
-	// leadSlack is how many more of their shared tenants one host may lead than another. The slack
-	// is a fifth of the tenants that the host leads if that is more. It lets a few leaders stay
-	// where an operator has put them.
+	// leadSlack is how many more of their shared tenants one host may lead than another. If a fifth
+	// of the tenants that the host leads is more, that is used instead. The slack lets a few
+	// leaders stay where an operator has put them.
 	leadSlack = 4
 )
 

@@ -62,7 +62,7 @@ type localSeat struct {
 	}
 }
 
-// run is a seat that serves, with the context that ends when it stops.
+// run is a serving seat, with a context that is canceled when the seat stops.
 type run struct {
 	Seat
 	ctx context.Context
@@ -109,7 +109,7 @@ func (l *localSeat) state() (r *run, changed <-chan struct{}, failure error) {
 	return l.mu.run, l.mu.changed, l.mu.failure
 }
 
-// serving returns nil unless the seat serves.
+// serving returns the running seat, or nil if it is not serving.
 func (l *localSeat) serving() *run {
 	r, _, _ := l.state()
 	return r
@@ -123,9 +123,9 @@ func (l *localSeat) set(r *run, failure error) {
 	l.mu.changed = make(chan struct{})
 }
 
-// live runs the seat until the host stops or the seat is retired. It then deletes the data of a
-// retired seat, and reports whether it has done so.
-func (l *localSeat) live() (gone bool) {
+// runUntilRetired runs the seat until the host stops or the seat is retired. It then deletes the
+// data of a retired seat, and reports whether it has done so.
+func (l *localSeat) runUntilRetired() (gone bool) {
 	for l.awaitRecord() {
 		err := l.runOnce()
 		if l.ctx.Err() != nil {

@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestSeatMoves steps through a move. The old seat is not removed before the new seat votes.
-func TestSeatMoves(t *testing.T) {
+// TestTenantMemberMoveSteps steps through a move. The old seat is not removed before the new seat
+// votes.
+func TestTenantMemberMoveSteps(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{{Host: 1, Replica: 1}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}}}
 	birth, err := clusterstate.TenantBirth(record, nil)
 	require.NoError(t, err)
@@ -40,7 +41,7 @@ func TestSeatMoves(t *testing.T) {
 	joins.State = kvdpb.Seat_SEATED
 	next(stepRemove, 103)
 	own.RemoveMember(&kvdpb.RemoveMember{Id: 103})
-	next(stepNone, 0) // it still has a replica
+	next(stepNone, 0) // the old seat still has a replica
 
 	// A seat that was abandoned before it became a member is marked as gone immediately. If a
 	// deposed sequencer has added it anyway, it is removed.
@@ -52,8 +53,9 @@ func TestSeatMoves(t *testing.T) {
 	next(stepRemove, 105)
 }
 
-// TestRefusedRemovalBlocksNoOther: one leaving seat may be needed until another has been removed.
-func TestRefusedRemovalBlocksNoOther(t *testing.T) {
+// A rejected removal must not block other removals, because one leaving seat may be needed until
+// another has been removed.
+func TestRejectedRemovalDoesNotBlockOtherRemovals(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{
 		{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3, State: kvdpb.Seat_LEAVING},
 	}}
@@ -67,8 +69,8 @@ func TestRefusedRemovalBlocksNoOther(t *testing.T) {
 	}
 }
 
-// TestSeatMovesInThreeZones: the new seat gets its vote only when the old one is removed.
-func TestSeatMovesInThreeZones(t *testing.T) {
+// With three zones, the new seat gets its vote only when the old seat is removed.
+func TestTenantMemberMoveInThreeZones(t *testing.T) {
 	for _, zone := range []string{"a", "b"} { // the zone of the old seat, or another one after a zone was lost
 		record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Level: 4, Seats: []*kvdpb.Seat{
 			{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}, {Host: 4, Replica: 4, State: kvdpb.Seat_JOINING},

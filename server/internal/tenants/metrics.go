@@ -99,7 +99,7 @@ func (t *Tenants) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (t *Tenants) Collect(ch chan<- prometheus.Metric) {
-	// One view never has the same name twice.
+	// Tenant names are unique within one view, so no series is duplicated.
 	for _, one := range t.supervisor.cfg.HostCluster.View().Tenants() {
 		if one.State != kvdpb.Tenant_SERVING {
 			continue

@@ -54,7 +54,7 @@ func OpenPortLedger(dataDir string, flags *config.Tenants) (*PortLedger, error) 
 	return l, nil
 }
 
-// record adds the ports of some tenants. It writes the file only if one of them is new.
+// record adds the ports of the given tenants. It writes the file only if a port is new.
 func (l *PortLedger) record(tenants []*kvdpb.Tenant) error {
 	next := map[int]int{}
 	for _, t := range tenants {

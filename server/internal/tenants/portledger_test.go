@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-func TestPortsNeverChangeTenants(t *testing.T) {
+func TestPortIsNeverReassignedToAnotherTenant(t *testing.T) {
 	dir := t.TempDir()
 	restart := func(first, last int) error {
 		l, err := OpenPortLedger(dir, &config.Tenants{FirstPort: first, LastPort: last})
@@ -36,7 +36,7 @@ func TestPortsNeverChangeTenants(t *testing.T) {
 	require.NoError(t, restart(100, 110))
 }
 
-func TestAmbiguousPorts(t *testing.T) {
+func TestConflictingTenantPortRangesAreDetected(t *testing.T) {
 	tenants := []*kvdpb.Tenant{{Port: 1}, {Port: 3}, {Port: 2, State: kvdpb.Tenant_DELETED}}
 	for first, want := range map[uint32]uint32{100: 0, 0: 0, 200: 0, 101: 0, 102: 102, 98: 100} {
 		port, _, _ := ambiguousPort(tenants, []*kvdpb.HostFacts{{FirstTenantPort: 100, TenantPorts: 5}, {FirstTenantPort: first, TenantPorts: 5}})

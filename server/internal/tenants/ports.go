@@ -36,7 +36,7 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	if p.closed {
 		return
 	}
-	// The ports open even on a full disk. The next change of a tenant records them.
+	// Open the ports even if the disk is full. The next change of a tenant records them.
 	if err := p.door.cfg.Ports.record(tenants); err != nil {
 		p.door.cfg.Logger.Warn("failed to record the tenants' ports", zap.Error(err))
 	}
@@ -87,7 +87,7 @@ func (p *ports) listenLocked(one *port) error {
 			Divert: func(string) clientport.Destination {
 				p.mu.Lock()
 				defer p.mu.Unlock()
-				return &entrance{p.door, one.tenant}
+				return &connHandler{p.door, one.tenant}
 			},
 		}
 		if l.Secure() {

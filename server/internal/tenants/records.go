@@ -68,8 +68,8 @@ func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTe
 	return false, refused("%s", rejected.Reason)
 }
 
-// fateOf reports what the records of an up-to-date view prove about a change. A change is atomic,
-// and each version of a record is written once, so one record that contradicts it is enough.
+// fateOf determines from an up-to-date view whether a change was applied. A change is atomic, and
+// each version of a record is written once, so one contradicting record proves that it was not.
 func fateOf(v *clusterstate.View, c *kvdpb.ChangeTenants) placement.Fate {
 	fate := placement.Applied
 	for _, t := range c.Drop {

@@ -36,7 +36,7 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 	}
 	var quota uint64
 	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
-		// Reject now what the last step would reject.
+		// Fail early if the last step of the restore would be rejected.
 		final, _, err := a.servingRecord(ctx, v, t, req, 0)
 		quota = final.GetLimits().GetBytes()
 		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(restoreExpiry).Unix()

@@ -19,12 +19,13 @@ const (
 )
 
 // RetirePorts implements kvdpb.TenantAdminServer. The cluster state remembers every port that a
-// record has given up, so a record that never serves takes each port in turn.
+// tenant record has released. To retire ports, a placeholder record therefore takes and releases
+// each of them.
 func (a *Admin) RetirePorts(ctx context.Context, req *kvdpb.TenantRetirePortsRequest) (*kvdpb.TenantRetirePortsResponse, error) {
 	if slices.ContainsFunc(req.Positions, func(p uint32) bool { return p == 0 || p > math.MaxUint16 }) {
 		return nil, invalid("a position in --tenant-ports must be between 1 and %d", math.MaxUint16)
 	}
-	// A port that a tenant holds is remembered when the tenant gives it up.
+	// Skip ports that a tenant holds: they are retired when the tenant releases them.
 	known := func(v *clusterstate.View, position uint32) bool {
 		return v.TenantPortWasUsed(position) || slices.ContainsFunc(v.Tenants(), func(t *kvdpb.Tenant) bool { return t.Port == position })
 	}

@@ -107,7 +107,8 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 			mu.Lock()
 			defer mu.Unlock()
 			for _, g := range groups {
-				// The tenant counts only its current members, and may be about to get more.
+				// The tenant's own count covers only its current members, but it may be about to
+				// get more.
 				one := &kvdpb.SeatsLookResponse_Group{Number: t.Number, Id: g.ID, Wanted: uint32(max(g.Wanted, wanted))}
 				for _, v := range g.Voters {
 					one.Voters = append(one.Voters, &kvdpb.SeatsLookResponse_Voter{

@@ -65,7 +65,7 @@ func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	if expired := s.expired(v.Tenants(), time.Now(), time.Now().Unix()); len(expired) > 0 {
 		clocks := s.survey.facts(ctx)
 		for _, t := range expired {
-			if mostClocksPassed(clocks, len(v.Members), t.PurgeUnix) {
+			if majorityOfClocksPassed(clocks, len(v.Members), t.PurgeUnix) {
 				return purge(t, "purged a tenant at the end of its retention period")
 			}
 		}
@@ -90,8 +90,9 @@ func (s *scheduler) expired(tenants []*kvdpb.Tenant, now time.Time, wallUnix int
 	return slices.DeleteFunc(overdue, func(t *kvdpb.Tenant) bool { return s.overdue.Age(now, t.Number) < purgeGrace })
 }
 
-// mostClocksPassed reports whether the wall clocks of a majority of the hosts have reached a time.
-func mostClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) bool {
+// majorityOfClocksPassed reports whether the wall clocks of a majority of the hosts have reached a
+// time.
+func majorityOfClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) bool {
 	passed := 0
 	for _, h := range answered {
 		if h.NowUnix >= unix {

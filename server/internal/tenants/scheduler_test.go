@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
-func TestWrongClockPurgesNothing(t *testing.T) {
+func TestWrongClockDoesNotPurgeTenants(t *testing.T) {
 	const before, after = 999, 1001
 	tenants := []*kvdpb.Tenant{{Number: 1}, {Number: 2, State: kvdpb.Tenant_DELETED, PurgeUnix: 1000}}
 	s, now := &scheduler{}, time.Now()
@@ -28,9 +28,9 @@ func TestWrongClockPurgesNothing(t *testing.T) {
 	require.Equal(t, tenants[1:], look(purgeGrace, after))
 
 	clocks := []*kvdpb.HostFacts{{NowUnix: after}, {NowUnix: before}}
-	require.False(t, mostClocksPassed(clocks, 3, 1000))
-	require.False(t, mostClocksPassed(clocks[:1], 3, 1000), "silent hosts do not agree")
-	require.True(t, mostClocksPassed(append(clocks, clocks[0]), 3, 1000))
+	require.False(t, majorityOfClocksPassed(clocks, 3, 1000))
+	require.False(t, majorityOfClocksPassed(clocks[:1], 3, 1000), "silent hosts do not agree")
+	require.True(t, majorityOfClocksPassed(append(clocks, clocks[0]), 3, 1000))
 }
 
 func TestRestoreReleasesRemovedHost(t *testing.T) {
@@ -66,7 +66,7 @@ func TestStalledOperations(t *testing.T) {
 	require.Nil(t, problem(), "a long restore that is still running is no problem")
 }
 
-func TestStalledUpload(t *testing.T) {
+func TestStalledRestoreUploadIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var u upload
 		r, w := io.Pipe()

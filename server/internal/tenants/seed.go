@@ -65,7 +65,8 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	if err := receiveFile(path, l.upload.watch(file), int64(head.FileBytes)); err != nil {
 		return 0, err
 	}
-	// All hosts receive the file in lockstep, so waiting before that could deadlock two restores.
+	// Take a slot only after the file has arrived. All hosts receive it in lockstep, so waiting
+	// earlier could deadlock two restores.
 	select {
 	case k.seedSlots <- struct{}{}:
 		defer func() { <-k.seedSlots }()

@@ -26,7 +26,8 @@ func TestStuckProposalDoesNotBlockOthers(t *testing.T) {
 		stuck := wait(maxStagger / 10)
 		wait(maxStagger)
 
-		// The stuck caller finishes late, which must not end the turn of its successor.
+		// The stuck caller finishes late. That must not release the slot that the next caller now
+		// holds.
 		stuck()
 		ctx, cancel := context.WithTimeout(t.Context(), maxStagger/2)
 		defer cancel()

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestDiagnoseMigration(t *testing.T) {
+func TestTenantStatusReportsMigrationProblems(t *testing.T) {
 	for want, report := range map[string]*kvdpb.SeatReport{
 		"alarm CORRUPT":         {Leader: 1, Corrupt: true},
 		"fenced by a migration": {Leader: 1, Corrupt: true, Fenced: true},

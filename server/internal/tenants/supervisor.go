@@ -65,7 +65,8 @@ type supervisor struct {
 		started bool
 		// seats is keyed by tenant number. It includes the seats whose data is being deleted.
 		seats map[uint32]*localSeat
-		// followed holds the records that were last acted on, and named those in service.
+		// followed holds the records that were last acted on. named holds the tenants in service,
+		// by name.
 		followed []*kvdpb.Tenant
 		named    map[string]*kvdpb.Tenant
 	}
@@ -215,7 +216,7 @@ func (k *supervisor) addLocked(t *kvdpb.Tenant, member uint64) *localSeat {
 	k.mu.seats[t.Number] = l
 	k.members.Store(member, l)
 	k.tasks.Go(func() {
-		if !l.live() {
+		if !l.runUntilRetired() {
 			return
 		}
 		k.members.Delete(member)

@@ -57,14 +57,14 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 	return resp
 }
 
-// portWarnings returns the failures of the ports through which this host forwards the clients of
-// some tenants to other hosts.
+// portWarnings returns the errors of the ports on which this host only forwards the given tenants'
+// clients to other hosts.
 func (k *supervisor) portWarnings(numbers []uint32) map[uint32]string {
 	warnings, v := map[uint32]string{}, k.cfg.HostCluster.View()
 	for _, number := range numbers {
 		t := v.Tenant(number)
 		if t.GetState() != kvdpb.Tenant_SERVING || k.cfg.Flags.Tenants.Port(t.GetPort()) == 0 || k.seat(number) != nil {
-			continue // flagProblems reports a range that is too small
+			continue // flagProblems reports a port range that is too small
 		}
 		if err := k.ports.failure(t); err != nil {
 			warnings[number] = err.Error()
@@ -177,15 +177,15 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 	return all
 }
 
-// facts asks the hosts about themselves only. It does not wait long for a frozen host.
+// facts queries only the hosts' own information, without their seats. It does not wait long for a
+// frozen host.
 func (s *survey) facts(ctx context.Context) []*kvdpb.HostFacts {
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
 	return s.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{0}, Brief: true}).hosts // no tenant has the number 0
 }
 
-// each calls ask concurrently for those of the hosts that are connected. other is nil for this
-// host.
+// each calls ask concurrently for each connected host. other is nil for this host.
 func (s *survey) each(ctx context.Context, hosts []uint64, ask func(ctx context.Context, host uint64, other kvdpb.SeatsClient)) {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()

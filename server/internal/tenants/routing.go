@@ -18,7 +18,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// lookupTimeout limits the wait to learn whether an unknown name is a newly created tenant.
+// lookupTimeout limits how long a connection waits to learn whether an unknown name is a newly
+// created tenant.
 const lookupTimeout = time.Second
 
 // Door finds the tenant of a client connection, authenticates the client and routes the connection
@@ -27,7 +28,7 @@ type Door struct {
 	cfg        *Config
 	supervisor *supervisor
 	ports      *ports
-	// unknown and overLimit tell rejected clients the reason.
+	// unknown and overLimit respond to rejected clients with the reason.
 	unknown, overLimit *rejecter
 
 	// Canceling ctx closes the connections that are forwarded to other hosts.
@@ -54,7 +55,7 @@ func (d *Door) Divert(host string) clientport.Destination {
 	if !below {
 		return nil
 	}
-	return &entrance{d, d.find(name)}
+	return &connHandler{d, d.find(name)}
 }
 
 // find returns the tenant in service with a name, or nil.
@@ -94,15 +95,15 @@ func (d *Door) close() {
 	d.tasks.Wait()
 }
 
-// entrance handles one connection. tenant is nil if no tenant has the requested name.
-type entrance struct {
+// connHandler handles one connection. tenant is nil if no tenant has the requested name.
+type connHandler struct {
 	door   *Door
 	tenant *kvdpb.Tenant
 }
 
 // TLS implements clientport.Destination. A certificate from the tenant's CA is verified after the
 // handshake, so that the handshake reveals neither the CA nor whether the tenant exists.
-func (e *entrance) TLS(port *tls.Config) (*tls.Config, error) {
+func (e *connHandler) TLS(port *tls.Config) (*tls.Config, error) {
 	c := port.Clone()
 	// A resumed session would carry a certificate that another CA has verified.
 	c.SessionTicketsDisabled = true
@@ -120,7 +121,7 @@ func (e *entrance) TLS(port *tls.Config) (*tls.Config, error) {
 }
 
 // Take implements clientport.Destination.
-func (e *entrance) Take(conn net.Conn, grpc bool) {
+func (e *connHandler) Take(conn net.Conn, grpc bool) {
 	d := e.door
 	begun := d.begin(func() {
 		head, err := e.authenticate(conn, grpc)
@@ -138,7 +139,7 @@ func (e *entrance) Take(conn net.Conn, grpc bool) {
 
 // logRejection logs a certificate that a tenant does not accept as a failed login. The name in it
 // is only a claim. Connections without a certificate, such as probes, are not logins.
-func (e *entrance) logRejection(conn net.Conn, why error) {
+func (e *connHandler) logRejection(conn net.Conn, why error) {
 	log := e.door.cfg.Logger.With(zap.Stringer("remote-addr", conn.RemoteAddr()), zap.String("tenant", e.tenant.GetName()))
 	log.Debug("rejected a connection to a tenant", zap.Error(why))
 	if state := clientport.State(conn); e.tenant != nil && state != nil && len(state.PeerCertificates) > 0 {
@@ -149,7 +150,7 @@ func (e *entrance) logRejection(conn net.Conn, why error) {
 }
 
 // authenticate verifies the client's certificate and describes the connection for the seat.
-func (e *entrance) authenticate(conn net.Conn, grpc bool) (*kvdpb.SeatsCarryRequest, error) {
+func (e *connHandler) authenticate(conn net.Conn, grpc bool) (*kvdpb.SeatsCarryRequest, error) {
 	t, state := e.tenant, clientport.State(conn)
 	if t == nil {
 		return nil, errors.New("unknown tenant name")
