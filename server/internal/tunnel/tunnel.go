@@ -37,7 +37,7 @@ type Receiver struct {
 	Returned func(member uint64, head []byte)
 }
 
-// Set is all tunnels of a host.
+// Set holds all tunnels of a host.
 type Set struct {
 	mesh *peer.Mesh
 	// missed is called when a frame arrives for a seat that is not running on this host.
@@ -55,7 +55,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	s := &Set{mesh: mesh, missed: missed}
 	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
 		s.each(host, func(t *Tunnel, member uint64) {
-			t.forgetAbsence(member) // a frame that shows that the seat is back may have been lost
+			t.forgetAbsence(member) // the frame that announced the seat's return may have been lost
 			t.to.Down(member, ch)
 		})
 	})
@@ -92,7 +92,7 @@ func (s *Set) with(member uint64, use func(*Tunnel)) bool {
 	return true
 }
 
-// Receive takes a frame of kind peerframe.TunnelEnvelope.
+// Receive handles a frame of kind peerframe.TunnelEnvelope.
 func (s *Set) Receive(host uint64, frame []byte) {
 	if len(frame) < headerBytes {
 		return
@@ -128,7 +128,7 @@ func (s *Set) awaitOutgoingConn(host uint64) {
 }
 
 func (s *Set) sendNotRunning(host, from, to uint64) {
-	// If the connection is down, the other host notices that by itself.
+	// Ignore the error: the other host detects a broken connection on its own.
 	_ = s.mesh.Send(host, peer.ChannelRequest, wrap(from, to, nil))
 }
 

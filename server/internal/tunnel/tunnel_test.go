@@ -72,7 +72,7 @@ func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 	}
 }
 
-func TestFramesAreReturnedUntilTheSeatRuns(t *testing.T) {
+func TestFramesAreReturnedUntilTenantMemberRuns(t *testing.T) {
 	a, b := twoHosts(t, nil)
 	first, hears := seatOn(t, a, 101)
 	long := strings.Repeat("x", 2*returnedBytes)
@@ -96,7 +96,7 @@ func TestFramesAreReturnedUntilTheSeatRuns(t *testing.T) {
 }
 
 // Hosts of older releases neither return undeliverable frames nor understand returned frames.
-func TestSeatIsReportedDownIfFrameIsNotReturned(t *testing.T) {
+func TestTenantMemberIsReportedDownIfFrameIsNotReturned(t *testing.T) {
 	a, _ := twoHosts(t, func(frame []byte) bool { return [8]byte(frame[9:]) == [8]byte{} })
 	first, hears := seatOn(t, a, 101)
 	require.NoError(t, first.Send(102, peer.ChannelRequest, []byte("one")))
