@@ -24,7 +24,7 @@ type Config struct {
 	View   func() *clusterstate.View
 	// Sequencer returns the sequencer's member, which divides the limits, or 0 if there is none.
 	Sequencer func() uint64
-	// Conn connects with another member.
+	// Conn returns a connection to another member.
 	Conn func(member uint64) grpc.ClientConnInterface
 }
 
@@ -38,7 +38,7 @@ type Limits struct {
 		sync.Mutex
 		division limit.Division
 	}
-	// told is the last view passed to the limiter. telling is held during that call.
+	// told is the last view that was passed to the limiter. telling is held during that call.
 	told    *clusterstate.View
 	telling sync.Mutex
 	// imposed is nil unless the cluster is a tenant that its hosts limit.
