@@ -34,7 +34,7 @@ type scalar struct {
 	value      func(*snapshot) float64
 }
 
-// vector is a metric with labels. values calls show for each number.
+// vector is a metric with labels. Its function values calls show once per series.
 type vector struct {
 	name, help string
 	kind       prometheus.ValueType
@@ -79,15 +79,15 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
-	s := c.sources.look()
+	s := c.sources.takeSnapshot()
 	for i := range scalars {
-		if m := &scalars[i]; c.shows(m.name) {
+		if m := &scalars[i]; c.exports(m.name) {
 			ch <- prometheus.MustNewConstMetric(m.desc(), m.kind, m.value(s))
 		}
 	}
 	for i := range vectors {
 		m := &vectors[i]
-		if !c.shows(m.name) {
+		if !c.exports(m.name) {
 			continue
 		}
 		d := m.desc()
@@ -96,7 +96,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		})
 	}
 	for i := range distributions {
-		if c.shows(distributions[i].name) {
+		if c.exports(distributions[i].name) {
 			ch <- distributions[i].metric(s)
 		}
 	}
@@ -116,7 +116,8 @@ func (m *distribution) metric(s *snapshot) prometheus.Metric {
 	return prometheus.MustNewConstHistogram(m.desc(), h.Count, float64(h.Sum)/float64(m.unit), buckets, m.values...)
 }
 
-// raised is a metric that is shown with its largest value so far.
+// raised describes a metric that is exported as its highest value so far, so that it never
+// decreases.
 type raised struct{ name, help string }
 
 func (r raised) desc() *prometheus.Desc { return prometheus.NewDesc(r.name, r.help, nil, nil) }

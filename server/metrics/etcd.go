@@ -133,7 +133,7 @@ var vectors = append([]vector{
 		}},
 	{"etcd_network_known_peers", "The current number of known peers.", gauge, []string{"Local", "Remote"}, func(s *snapshot, show func(float64, ...string)) {
 		for _, m := range s.view.Members {
-			// A member that is alone shows itself, as in etcd.
+			// As in etcd, a single-member cluster lists the member itself.
 			if m.Id != s.Member || len(s.view.Members) == 1 {
 				show(1, hex(s.Member), hex(m.Id))
 			}

@@ -8,7 +8,7 @@ import (
 
 // LeaseStats holds the lease metrics since the member started.
 type LeaseStats struct {
-	// Granted, Revoked, Renewed and Expired count what happened to leases here.
+	// Granted, Revoked, Renewed and Expired count the lease operations on this member.
 	Granted, Revoked, Renewed, Expired uint64
 	// TTLs are the times to live that leases were granted with.
 	TTLs histogram.Snapshot

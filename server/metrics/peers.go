@@ -6,7 +6,7 @@ import (
 
 var rttDesc = prometheus.NewDesc("etcd_network_peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers", []string{"To"}, nil)
 
-// collectRTTs shows one histogram for each other member.
+// collectRTTs exports one round-trip time histogram per peer.
 func collectRTTs(s *snapshot, ch chan<- prometheus.Metric) {
 	for _, p := range s.peers {
 		buckets := make(map[float64]uint64, len(p.RTTs.Bounds))

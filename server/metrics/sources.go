@@ -33,10 +33,10 @@ type Sources struct {
 	Ranges func() router.RangeStats
 	// Leases returns statistics on client leases. It may be nil.
 	Leases func() LeaseStats
-	// Integrity counts the comparisons of shards with other replicas, and those that
-	// found a difference; nil for none.
+	// Integrity returns the number of replica comparisons, and how many found a difference. It may
+	// be nil.
 	Integrity func() (compared, differed uint64)
-	// Damaged counts the damaged replicas of this member; nil for none.
+	// Damaged returns the number of this member's corrupt replicas. It may be nil.
 	Damaged func() int
 	// Fragile counts the raft groups that currently tolerate no failure. Only the sequencer's
 	// member counts them. It may be nil.
@@ -77,7 +77,7 @@ type snapshot struct {
 	replicas           replicaSums
 }
 
-// replicaSums add up this member's replicas.
+// replicaSums holds the totals over this member's replicas.
 type replicaSums struct {
 	// phases counts the replicas in each ownership phase.
 	phases map[shard.Phase]int
@@ -86,7 +86,7 @@ type replicaSums struct {
 	stats   shard.Stats
 }
 
-func (s Sources) look() *snapshot {
+func (s Sources) takeSnapshot() *snapshot {
 	snap := &snapshot{
 		Sources: s, raft: s.Raft(), stores: s.Stores(), peers: s.Peers(), links: s.Links(), watches: s.Watches(), view: s.View(),
 	}

@@ -28,6 +28,6 @@ func NewOfTenant(s Sources) *Collector {
 	return &Collector{sources: s, tenant: true}
 }
 
-func (c *Collector) shows(name string) bool {
+func (c *Collector) exports(name string) bool {
 	return !c.tenant || slices.ContainsFunc(ofTenants, func(begin string) bool { return strings.HasPrefix(name, begin) })
 }
