@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// balanceEvery is how often the sequencer's member looks at the loads.
+	// balanceEvery is how often the sequencer's member runs the balancer.
 	balanceEvery = 5 * time.Second
 	// reportTimeout limits the request for one member's load report.
 	reportTimeout = 2 * time.Second
@@ -32,8 +32,8 @@ const (
 	carryOutTimeout = 30 * time.Second
 )
 
-// Balancer gathers what members report of their loads while this member is the
-// sequencer, and carries out what package balance decides.
+// Balancer collects the members' load reports and carries out the decisions of package balance. It
+// is active only on the sequencer's member.
 type Balancer struct {
 	kvdpb.UnimplementedLoadsServer
 	o     *Operations
@@ -42,7 +42,7 @@ type Balancer struct {
 	recent decisions
 
 	mu struct {
-		// Mutex is held over a whole pass: two never run at once.
+		// The mutex is held for a whole pass, so that passes never overlap.
 		sync.Mutex
 		core *balance.Balancer
 		// last holds each member's previous report, from which rates are computed.
@@ -154,7 +154,7 @@ func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {
 	return err
 }
 
-// observe asks all members. Those that do not answer count as not alive.
+// observe collects the load reports of all members. A member that does not respond counts as down.
 func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	v := b.o.placement.View()
 	set := clusterstate.BalanceSettings(v.Settings)
@@ -234,7 +234,7 @@ func follows(before, now timedReport) bool {
 	return before.report != nil && before.report.Incarnation == now.report.Incarnation && now.at.Sub(before.at) >= time.Second
 }
 
-// ask asks members for their reports, all at once.
+// ask requests the members' reports concurrently.
 func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes int64) map[uint64]timedReport {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 
 // Rates need two reports that are at least a second apart, with no restart of the member in
 // between.
-func TestRates(t *testing.T) {
+func TestRatesFromTwoLoadReports(t *testing.T) {
 	start := time.Now()
 	report := func(at time.Duration, incarnation uint64, cpu, writes int64) timedReport {
 		return timedReport{at: start.Add(at), report: &kvdpb.LoadReport{Incarnation: incarnation, Cpus: 4, CpuMicros: cpu,
@@ -28,7 +28,7 @@ func TestRates(t *testing.T) {
 		{"the first report", timedReport{}, report(2*time.Second, 1, 5e6, 700), -1, 0},
 		{"after a restart", report(0, 1, 1e6, 100), report(2*time.Second, 2, 5e6, 700), -1, 0},
 		{"too close", report(0, 1, 1e6, 100), report(time.Second/2, 1, 5e6, 700), -1, 0},
-		{"another replica counts anew", report(0, 1, 1e6, 100), report(2*time.Second, 1, 5e6, 7), 0.5, 0},
+		{"a new replica restarts the count", report(0, 1, 1e6, 100), report(2*time.Second, 1, 5e6, 7), 0.5, 0},
 	} {
 		require.InDelta(t, c.cpu, cpuShare(c.before, c.now), 1e-9, c.name)
 		rates := ratesOf(c.before, c.now, c.now.report.Shards[0])

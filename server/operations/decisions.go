@@ -10,7 +10,7 @@ import (
 // maxDecisions is how many decisions are remembered.
 const maxDecisions = 20
 
-// decisions remembers what was decided recently.
+// decisions holds the most recent automatic decisions.
 type decisions struct {
 	mu    sync.Mutex
 	words []decision

@@ -49,7 +49,7 @@ type cluster struct {
 	bytes int64
 }
 
-// self is the member whose operations are tested. It has no replica, so that it asks others.
+// self is the member under test. It has no replica, so it must query other members.
 const self = 100
 
 func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Operations) {

@@ -32,7 +32,7 @@ func (l *led) MoveSequencer(_ context.Context, to uint64) error {
 	return nil
 }
 
-func TestAnyMemberMovesTheLeader(t *testing.T) {
+func TestMoveLeaderWorksThroughAnyMember(t *testing.T) {
 	c, o := newCluster(t, 3)
 	l := &led{cluster: c, leader: self}
 	o.placement = l

@@ -59,7 +59,8 @@ func (o *Operations) changeLimit(ctx context.Context, name string, next func(bef
 		if after, err = next(before); err != nil {
 			return nil, err
 		}
-		// A limit that already has the new value is not stale, so a stale one proves nothing.
+		// A repeated command that was already applied is not rejected as stale. A stale result
+		// therefore says nothing about an earlier attempt.
 		unknown := func(*clusterstate.View) placement.Fate { return placement.Unknown }
 		if stale, err := o.compareAndSet(ctx, clusterstate.Command(&kvdpb.ChangeLimit{Before: before, After: after}), unknown); !stale {
 			return after, err

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// neighbour is the live shard that begins where another one ends.
+// neighbour returns the live shard that begins where the given shard ends.
 func neighbour(m *clusterstate.Map, d *kvdpb.Descriptor) *kvdpb.Descriptor {
 	if o := m.Lookup(d.End); o != nil && bytes.Equal(o.Start, d.End) {
 		return o

@@ -30,7 +30,7 @@ type Operations struct {
 	cfg       Config
 	placement placementNode
 	router    shardRouter
-	// conn reaches another member's peer port.
+	// conn returns a connection to another member's peer port.
 	conn     func(member uint64) (*grpc.ClientConn, error)
 	balancer *Balancer
 }
@@ -87,7 +87,7 @@ func New(cfg Config) *Operations {
 	return o
 }
 
-// Balancer is this member's balancer.
+// Balancer returns this member's balancer.
 func (o *Operations) Balancer() *Balancer { return o.balancer }
 
 // Split splits the shard that contains a user key, making key the start of the right half. It
@@ -115,7 +115,7 @@ func (o *Operations) shard(ctx context.Context, id uint64) (*kvdpb.Descriptor, e
 	return d, nil
 }
 
-// words describes what is in progress with a shard.
+// words describes a shard's operation in progress, for messages.
 func (o *Operations) words(doing clusterstate.Operation, d *kvdpb.Descriptor) string {
 	return doing.Words(d, o.Name)
 }
@@ -300,7 +300,7 @@ func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (
 	}, id)
 }
 
-// newest is the replica that was added last.
+// newest returns the most recently added replica.
 func newest(d *kvdpb.Descriptor) uint64 {
 	id := uint64(0)
 	for _, r := range d.GetReplicas() {
