@@ -2,15 +2,16 @@ package safety
 
 import "slices"
 
-// Standing is how far a voter can be counted on for quorum.
+// Standing describes how far a voter counts toward quorum.
 type Standing uint8
 
 const (
-	// Absent: its member is down or does not respond, or the replica is corrupt or being rebuilt.
+	// Absent means that the member is down or unresponsive, or that the replica is corrupt or being
+	// rebuilt.
 	Absent Standing = iota
-	// Behind: it is running and replicating, but lacks some committed entries.
+	// Behind means that the replica is running and replicating, but lacks some committed entries.
 	Behind
-	// Current: it has all entries that were committed a moment ago.
+	// Current means that the replica has all entries that were committed a moment ago.
 	Current
 )
 
@@ -20,7 +21,8 @@ type Voter struct {
 	Standing Standing
 	// Moving is set while the replica is being added or removed, so it may or may not have a vote.
 	Moving bool
-	// relayed: it counts as Behind only because its link to another voter is broken.
+	// relayed is set if the voter counts as Behind only because its link to another voter is
+	// broken.
 	relayed bool
 }
 
@@ -38,14 +40,15 @@ type Group struct {
 // spares reports whether the group, at its intended size, can tolerate the failure of a voter.
 func (g *Group) spares() bool { return g.Wanted > 2 }
 
-// holds reports whether a majority of the voters has at least the given standing without some
-// members, whether or not the moving replicas vote.
+// holds reports whether, without the given members, a majority of the voters has at least the given
+// standing. The result must hold whether or not the moving replicas vote.
 func (g *Group) holds(least Standing, without Members) bool {
 	voters, count, moving := 0, 0, 0
 	for _, v := range g.Voters {
 		ok := v.Standing >= least && !without[v.Member]
 		if v.Moving && ok {
-			// The worst case is that it does not vote, because another good voter never hurts.
+			// Assume that a healthy moving replica does not vote. That is the worst case, because
+			// an additional healthy voter never hurts.
 			moving++
 			continue
 		}
@@ -57,7 +60,7 @@ func (g *Group) holds(least Standing, without Members) bool {
 	return count > voters/2 || voters == 0 && moving > 0
 }
 
-// voter is a member's voter, or nil.
+// voter returns a member's voter, or nil.
 func (g *Group) voter(member uint64) *Voter {
 	for i := range g.Voters {
 		if g.Voters[i].Member == member {
@@ -87,7 +90,7 @@ func Of(ids ...uint64) Members {
 type Cost struct {
 	// Stalled are the groups that could not accept writes while the members are down.
 	Stalled []*Group
-	// Lost are those whose majority would be gone permanently if the members never came back.
+	// Lost are the groups that would lose quorum permanently if the members never came back.
 	Lost []*Group
 }
 
@@ -109,8 +112,8 @@ func Judge(groups []Group, gone Members) (c Cost) {
 	return c
 }
 
-// JudgeRemoval returns the groups that keep a member from being removed, while others that were
-// removed before are leaving. Members that leave may be stopped at any time, so they count as gone.
+// JudgeRemoval returns the groups that prevent a member's removal while previously removed members
+// are still leaving. Leaving members may be stopped at any time, so they count as gone.
 //
 // In a cluster of one or two members, a group tolerates no failure, so a leaving member is needed
 // until its replica is removed. It can be removed if it is running and has all data, and the others

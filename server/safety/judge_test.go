@@ -144,7 +144,7 @@ func TestShutdownWaitsOnlyIfItHelps(t *testing.T) {
 	}
 }
 
-func TestRemoval(t *testing.T) {
+func TestJudgeRemoval(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		group   Group

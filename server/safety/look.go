@@ -26,7 +26,7 @@ import (
 const (
 	// catchUpTimeout is how long a replica may take to reach its owner's applied index.
 	catchUpTimeout = time.Second
-	// responseTimeout is how long a member may take to respond beyond that.
+	// responseTimeout is how long a member may take to respond, in addition to catchUpTimeout.
 	responseTimeout = 500 * time.Millisecond
 	// barrierTimeout limits the wait for the newest placement state, which never comes without a
 	// quorum.
@@ -44,7 +44,7 @@ type Placement interface {
 // Replicas provides this member's replicas. *manager.Manager implements it.
 type Replicas interface {
 	Replica(shard uint64) (*shard.Replica, bool)
-	// Harmed reports whether the replica of a shard here is known to be damaged.
+	// Harmed reports whether the local replica of a shard is known to be corrupt.
 	Harmed(shard uint64) bool
 }
 
@@ -67,16 +67,16 @@ type Config struct {
 	Voters func() (map[uint64]uint64, error)
 	// Shards describes all shards with their owners' reports, without sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
-	// Alive reports whether a member is connected with this one.
+	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
-	// Conn connects with another member.
+	// Conn returns a connection to another member.
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Leads reports whether this member is the sequencer.
 	Leads func() bool
 	// Fitness returns the members' reports on their disks and links; nil for none.
 	Fitness func(ctx context.Context) map[uint64]*kvdpb.FitnessResponse
-	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
-	// default.
+	// Election is Raft's election timeout, with which the protocol's timeouts are scaled. Zero
+	// means the default.
 	Election time.Duration
 	Logger   *zap.Logger
 }
@@ -185,8 +185,8 @@ func (p *Picture) standing(group, member uint64) Standing {
 	return a.standings[group]
 }
 
-// placementGroup has the voters that raft knows, and the members that it may promote at any moment:
-// those that the cluster state gives a vote and that have caught up.
+// placementGroup returns the placement group's voters. It includes the members that Raft may
+// promote at any moment: those that have a vote in the cluster state and have caught up.
 func (s *Safety) placementGroup(p *Picture) Group {
 	g := Group{ID: placement.Shard}
 	voters, err := s.cfg.Voters()
@@ -229,10 +229,11 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 	return g
 }
 
-// owned reports whether a status is that of an owner, or of one that is about to be.
+// owned reports whether a status comes from a shard's owner, or from a replica that is becoming the
+// owner.
 func owned(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
 
-// Wanted is how many replicas a shard should have.
+// Wanted returns how many replicas a shard should have.
 func Wanted(v *clusterstate.View) int { return v.WantedReplicas() }
 
 var errDown = errors.New("it is down")
@@ -243,7 +244,7 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 	defer cancel()
 	if member == s.cfg.Member {
 		r, err := s.Reached(ctx, q)
-		return told(q, r), err
+		return answerOf(q, r), err
 	}
 	if !s.cfg.Alive(member) {
 		return nil, errDown
@@ -254,12 +255,12 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 	}
 	r, err := kvdpb.NewSafetyClient(conn).Reached(ctx, q)
 	if status.Code(err) == codes.Unimplemented {
-		return askFormer(ctx, conn, q)
+		return askOlderRelease(ctx, conn, q)
 	}
-	return told(q, r), err
+	return answerOf(q, r), err
 }
 
-func told(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
+func answerOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
 	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: r.GetReady()}
 	for _, id := range q.Groups {
 		a.standings[id] = Current
@@ -273,9 +274,9 @@ func told(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
 	return a
 }
 
-// askFormer polls a member of an older release, which reports only its applied indexes. Such a
-// member counts as ready.
-func askFormer(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.ReachedRequest) (*answer, error) {
+// askOlderRelease polls a member of an older release, which reports only its applied indexes. Such
+// a member counts as ready.
+func askOlderRelease(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.ReachedRequest) (*answer, error) {
 	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: true}
 	indexes := make(map[uint64]uint64, len(q.Groups))
 	var open []uint64

@@ -25,14 +25,15 @@ type fakePlacement struct{ view *clusterstate.View }
 func (p fakePlacement) View() *clusterstate.View      { return p.view }
 func (p fakePlacement) Barrier(context.Context) error { return nil }
 
-// nothing is a member without replicas.
-type nothing struct{}
+// noReplicas is a member without replicas.
+type noReplicas struct{}
 
-func (nothing) Replica(uint64) (*shard.Replica, bool) { return nil, false }
-func (nothing) Harmed(uint64) bool                    { return false }
+func (noReplicas) Replica(uint64) (*shard.Replica, bool) { return nil, false }
+func (noReplicas) Harmed(uint64) bool                    { return false }
 
-// looking sets up the check on member 1, which has no replicas. The other members hold shard 7.
-func looking(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safety {
+// newTestSafety returns the Safety of member 1, which has no replicas. The other members hold shard
+// 7.
+func newTestSafety(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safety {
 	v := clusterstate.NewState().View(nil, 5)
 	v.Members = []*kvdpb.Member{{Id: 1, Name: "m1"}}
 	d := &kvdpb.Descriptor{Shard: 7}
@@ -43,7 +44,7 @@ func looking(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safe
 		}
 	}
 	return New(Config{
-		Member: 1, Placement: fakePlacement{v}, Replicas: nothing{},
+		Member: 1, Placement: fakePlacement{v}, Replicas: noReplicas{},
 		Voters: func() (map[uint64]uint64, error) { return map[uint64]uint64{1: 1}, nil },
 		Shards: func(context.Context) ([]router.ShardInfo, uint64, error) {
 			return []router.ShardInfo{{Descriptor: d, Status: status}}, 1, nil
@@ -55,12 +56,12 @@ func looking(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safe
 	})
 }
 
-// TestPendingPromotionCounts: member 4 is about to become the fourth voter while member 3 is down.
-// If it were lost just after that, only two of four voters would remain.
-func TestPendingPromotionCounts(t *testing.T) {
+// Member 4 is about to become the fourth voter while member 3 is down. If member 4 were lost just
+// after that, only two of four voters would remain.
+func TestPendingPromotionCountsAsVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		current := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
-		s := looking(map[uint64]testconn.Func{2: current, 3: nil, 4: current}, nil)
+		s := newTestSafety(map[uint64]testconn.Func{2: current, 3: nil, 4: current}, nil)
 		s.cfg.Shards = func(context.Context) ([]router.ShardInfo, uint64, error) { return nil, 1, nil }
 		voters := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 		s.cfg.Voters = func() (map[uint64]uint64, error) { return voters, nil }
@@ -77,8 +78,8 @@ func TestPendingPromotionCounts(t *testing.T) {
 	})
 }
 
-// TestLookClassifiesMemberStates: members that are down, silent, behind, damaged or of an older
-// release are told apart, and none of them delays the answer for long.
+// Look distinguishes members that are down, unresponsive, lagging, corrupt or on an older release.
+// None of them delays the result for long.
 func TestLookClassifiesMemberStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reached := func(r *kvdpb.ReachedResponse) testconn.Func {
@@ -94,7 +95,7 @@ func TestLookClassifiesMemberStates(t *testing.T) {
 			if _, ok := req.(*kvdpb.DescribeRequest); !ok {
 				return nil, status.Error(codes.Unimplemented, "unknown service")
 			}
-			applied++ // it catches up while it is asked
+			applied++ // the replica catches up while it is being polled
 			return &kvdpb.DescribeResponse{Replicas: []*kvdpb.ReplicaStatus{{Shard: 7, AppliedIndex: applied, Phase: string(shard.PhaseFollowing)}}}, nil
 		}
 		paused := func(ctx context.Context, _ any) (proto.Message, error) {
@@ -102,7 +103,7 @@ func TestLookClassifiesMemberStates(t *testing.T) {
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
 		owner := &kvdpb.ReplicaStatus{Phase: string(shard.PhaseServing), AppliedIndex: 40}
-		s := looking(map[uint64]testconn.Func{
+		s := newTestSafety(map[uint64]testconn.Func{
 			2: reached(&kvdpb.ReachedResponse{}), 3: reached(&kvdpb.ReachedResponse{Behind: []uint64{7}}),
 			4: former, 5: paused, 6: nil,
 		}, owner)
@@ -127,10 +128,10 @@ func TestLookClassifiesMemberStates(t *testing.T) {
 }
 
 // Without an owner, it is unknown which entries a shard has committed.
-func TestWithoutAnOwner(t *testing.T) {
+func TestShardWithoutOwnerCountsAsStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
-		s := looking(map[uint64]testconn.Func{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})
+		s := newTestSafety(map[uint64]testconn.Func{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})
 		c := Judge(s.Look(t.Context()).Groups, Of(2))
 		require.Len(t, c.Stalled, 1)
 		require.Empty(t, c.Lost)

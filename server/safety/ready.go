@@ -28,9 +28,9 @@ const (
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
-// readiness is whether a rolling restart may count on this member and stop the next one. Once
-// ready, it stays ready: later lag is no reason to send clients elsewhere, and SafeToStop reports
-// it.
+// readiness tracks whether a rolling restart may rely on this member and stop the next one. Once
+// ready, a member stays ready: later lag is no reason to send clients elsewhere, and SafeToStop
+// reports it.
 type readiness struct {
 	// why is nil once the member is ready.
 	why atomic.Pointer[error]
@@ -40,8 +40,8 @@ type readiness struct {
 
 func (r *readiness) because(err error) { r.why.Store(&err) }
 
-// Ready returns nil once this member's replicas have caught up, and until then an error that says
-// what is missing. It is cheap.
+// Ready returns nil once this member's replicas have caught up. Until then, its error says what is
+// missing. It is cheap.
 func (s *Safety) Ready() error {
 	if why := s.ready.why.Load(); why != nil {
 		return *why
@@ -100,8 +100,8 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 	s.cfg.Logger.Info("this member's replicas have caught up", zap.Duration("took", time.Since(began)))
 }
 
-// lack lists the shards that keep a member from being ready.
-type lack struct {
+// missingReplicas lists the shards that keep a member from being ready.
+type missingReplicas struct {
 	// behind are the shards whose local replica lags, missing those that should get one, and
 	// headless those without an owner to compare with.
 	behind, missing, headless, unsound []uint64
@@ -116,7 +116,7 @@ func (s *Safety) lacks(ctx context.Context) error {
 	v := s.cfg.Placement.View()
 	me := v.Member(s.cfg.Member)
 	wanted, repairs := awaitedReplicas(v), clusterstate.OrDefault(v.Settings.Repair, true)
-	l := &lack{}
+	l := &missingReplicas{}
 	reached, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	for _, i := range infos {
@@ -186,7 +186,7 @@ func (s *Safety) elects(i router.ShardInfo) bool {
 	return up > voters/2
 }
 
-func (l *lack) err() error {
+func (l *missingReplicas) err() error {
 	var texts []string
 	say := func(shards []uint64, one, many string) {
 		switch n := len(shards); {
@@ -220,7 +220,7 @@ func list(shards []uint64) string {
 	return strings.Join(texts, ", ")
 }
 
-// othersReady reports whether another member runs and is ready.
+// othersReady reports whether another member is running and ready.
 func (s *Safety) othersReady(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// Removal reports why a member must not be removed now; nil if it may be.
+// Removal returns the reason why a member must not be removed now, or nil if it may be removed.
 func (s *Safety) Removal(ctx context.Context, member uint64) (*placement.Refusal, error) {
 	p := s.Look(ctx)
 	if err := ctx.Err(); err != nil {

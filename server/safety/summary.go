@@ -51,8 +51,8 @@ func (p *Picture) leaving() Members {
 	return leaving
 }
 
-// StopCost describes what the cluster loses while this member is down. It is empty if that is
-// nothing, or unavoidable in so small a cluster.
+// StopCost describes what the cluster loses while this member is down. It is empty if nothing is
+// lost, or if the cluster is too small to avoid the loss.
 func (s *Safety) StopCost(ctx context.Context) string {
 	return s.stopCost(ctx, func(*Picture, *Group) bool { return true })
 }
@@ -63,7 +63,7 @@ func (s *Safety) Awaited(ctx context.Context) string {
 	return s.stopCost(ctx, func(p *Picture, g *Group) bool { return p.awaits(g, s.cfg.Member) })
 }
 
-// awaits reports whether a group that takes writes needs a member now, and may soon do without it.
+// awaits reports whether a writable group needs a member now, but may soon stop needing it.
 func (p *Picture) awaits(g *Group, member uint64) bool {
 	gone := Of(member)
 	return g.holds(Current, nil) && !g.holds(Current, gone) && p.mayRecover(g, gone, Current)

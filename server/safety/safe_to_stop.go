@@ -89,12 +89,12 @@ func find(v *clusterstate.View, texts []string) ([]uint64, error) {
 			}
 			switch len(called) {
 			case 0:
-				return nil, status.Errorf(codes.InvalidArgument, "kvd: there is no member %q; the members are %s", text, introduce(v))
+				return nil, status.Errorf(codes.InvalidArgument, "kvd: there is no member %q; the members are %s", text, describeMembers(v))
 			case 1:
 				id = called[0]
 			default:
 				return nil, status.Errorf(codes.InvalidArgument,
-					"kvd: %d members are named %q, so specify the member ID; the members are %s", len(called), text, introduce(v))
+					"kvd: %d members are named %q, so specify the member ID; the members are %s", len(called), text, describeMembers(v))
 			}
 		}
 		if !slices.Contains(ids, id) {
@@ -104,7 +104,7 @@ func find(v *clusterstate.View, texts []string) ([]uint64, error) {
 	return ids, nil
 }
 
-func introduce(v *clusterstate.View) string {
+func describeMembers(v *clusterstate.View) string {
 	const most = 12
 	var texts []string
 	for i, m := range v.Members {
