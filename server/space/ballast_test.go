@@ -47,7 +47,7 @@ func fill(t *testing.T, dir string) string {
 
 func held(b *Ballast, bytes int64) func() bool { return func() bool { return b.Held() == bytes } }
 
-const patience = 30 * time.Second
+const waitLimit = 30 * time.Second
 
 func TestBallastIsReleasedAndReallocated(t *testing.T) {
 	dir := smallDisk(t, 64)
@@ -55,7 +55,7 @@ func TestBallastIsReleasedAndReallocated(t *testing.T) {
 	require.Zero(t, b.Held())
 	b.Start()
 	defer b.Close()
-	require.Eventually(t, held(b, 2<<20), patience, time.Millisecond)
+	require.Eventually(t, held(b, 2<<20), waitLimit, time.Millisecond)
 	disks, err := Room(dir)
 	require.NoError(t, err)
 	require.EqualValues(t, 62<<20, disks[0].Free, "it is really taken")
@@ -70,7 +70,7 @@ func TestBallastIsReleasedAndReallocated(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "log"), make([]byte, 64<<10), 0o600))
 
 	require.NoError(t, os.Remove(filler))
-	require.Eventually(t, held(b, 2<<20), patience, time.Millisecond)
+	require.Eventually(t, held(b, 2<<20), waitLimit, time.Millisecond)
 }
 
 func TestWritesWaitOnceTheBallastIsUsedUp(t *testing.T) {
@@ -98,7 +98,7 @@ func TestWritesWaitOnceTheBallastIsUsedUp(t *testing.T) {
 		close(full)
 	}()
 	waits := func() bool { return logs.FilterMessageSnippet("ballast is used up").Len() == 1 }
-	require.Eventually(t, waits, patience, time.Millisecond)
+	require.Eventually(t, waits, waitLimit, time.Millisecond)
 	select {
 	case <-full:
 		t.Fatal("an urgent write must wait")
@@ -121,7 +121,7 @@ func TestDirectoriesOfOneDiskShareTheBallast(t *testing.T) {
 	require.NoError(t, os.Mkdir(wal, 0o700))
 	a.Start()
 	b.Start(a)
-	require.Eventually(t, held(a, 2<<20), patience, time.Millisecond)
+	require.Eventually(t, held(a, 2<<20), waitLimit, time.Millisecond)
 	require.NoFileExists(t, b.file())
 	fill(t, dir)
 	b.Full(true)
@@ -166,7 +166,7 @@ func TestBallastOnExt4(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(mount, "log"), make([]byte, 64<<10), 0o600))
 }
 
-func TestBallastWithoutAllocation(t *testing.T) {
+func TestBallastAndMemtableSizesDependOnDiskSize(t *testing.T) {
 	require.EqualValues(t, maxBallast, ballastFor(1<<40))
 	require.EqualValues(t, 16<<20, MemtableShare(t.TempDir(), 16<<20))
 	dir := smallDisk(t, 128)
@@ -176,7 +176,7 @@ func TestBallastWithoutAllocation(t *testing.T) {
 }
 
 // The file system reports free space, but writes exceed a disk quota.
-func TestQuota(t *testing.T) {
+func TestBallastUnderFileSystemQuota(t *testing.T) {
 	dir := smallDisk(t, 64)
 	left := int64(40 << 20)
 	limited := func() *Ballast {
@@ -222,7 +222,7 @@ func TestQuota(t *testing.T) {
 	require.EqualValues(t, 64<<20, free(again))
 }
 
-func TestSmallQuotaFromTheBeginning(t *testing.T) {
+func TestBallastShrinksToFitSmallFileSystemQuota(t *testing.T) {
 	b := NewBallast(smallDisk(t, 64), zap.NewNop())
 	defer b.Close()
 	b.allocate = func(f *os.File, held, size int64) error {

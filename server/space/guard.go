@@ -19,13 +19,12 @@ import (
 const (
 	// interval is how often the store size and the free disk space are checked.
 	interval = time.Second
-	// clearGrace is how long this member raises no quota alarm after one was cleared, because its
-	// replicas may still be garbage collecting. It starts again while the store shrinks.
+	// clearGrace is how long after a quota alarm was cleared this member raises no new one, because
+	// its replicas may still be collecting garbage. The period restarts while the store shrinks.
 	clearGrace = 5 * time.Second
 	// raiseTimeout limits one attempt to raise or clear an alarm.
 	raiseTimeout = 5 * time.Second
-	// maxReserve and reserveShare are the default reserve: the smaller of a size and a share of the
-	// disk.
+	// The default reserve is the smaller of maxReserve and 1/reserveShare of the disk.
 	maxReserve   = 1 << 30
 	reserveShare = 20
 )
@@ -81,9 +80,9 @@ type Guard struct {
 
 	mu struct {
 		sync.Mutex
-		// stood means that a NOSPACE alarm was active at the last check. cleared is when one was
-		// seen to be gone, and disarmed when a client of this member disarmed one.
-		stood             bool
+		// wasActive means that a NOSPACE alarm was active at the last check. cleared is when a
+		// check found the alarm gone, and disarmed is when a client of this member disarmed it.
+		wasActive         bool
 		cleared, disarmed time.Time
 		// smallest is the lowest size since cleared.
 		smallest int64
@@ -118,7 +117,7 @@ func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
 // active.
 func (g *Guard) Watch(ctx context.Context) {
 	for range tick.Every(ctx, interval) {
-		g.look()
+		g.check()
 	}
 }
 
@@ -170,7 +169,7 @@ func (g *Guard) Cleared() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cfg.Reclaim()
-	g.mu.stood = g.standing(kvdpb.Alarm_NO_SPACE)
+	g.mu.wasActive = g.standing(kvdpb.Alarm_NO_SPACE)
 	g.mu.cleared, g.mu.disarmed = time.Time{}, time.Now()
 	g.headroom.Store(g.quota.Load() - g.cfg.Size())
 }
@@ -184,7 +183,7 @@ func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 		return rpctypes.ErrGRPCNoSpace
 	}
 	if g.overLocked(bytes) {
-		g.mu.stood = g.raise(ctx, kvdpb.Alarm_QUOTA) || g.mu.stood
+		g.mu.wasActive = g.raise(ctx, kvdpb.Alarm_QUOTA) || g.mu.wasActive
 		return rpctypes.ErrGRPCNoSpace
 	}
 	return nil
@@ -193,12 +192,12 @@ func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 // observeAlarmLocked reports whether a NOSPACE alarm is active. It starts or extends clearGrace.
 func (g *Guard) observeAlarmLocked() (stands bool) {
 	stands = g.standing(kvdpb.Alarm_NO_SPACE)
-	if gone := g.mu.stood && !stands; gone || time.Since(g.mu.cleared) < clearGrace {
+	if gone := g.mu.wasActive && !stands; gone || time.Since(g.mu.cleared) < clearGrace {
 		if size := g.cfg.Size(); gone || size < g.mu.smallest && size > g.quota.Load() {
 			g.mu.cleared, g.mu.smallest = time.Now(), size
 		}
 	}
-	g.mu.stood = stands
+	g.mu.wasActive = stands
 	return stands
 }
 
@@ -206,7 +205,7 @@ func (g *Guard) observeAlarmLocked() (stands bool) {
 // returns false for clearGrace after an alarm was cleared.
 func (g *Guard) overLocked(bytes int64) bool {
 	left := g.quota.Load() - g.cfg.Size()
-	if left < bytes && g.cfg.FreeGarbage != nil && !g.mu.stood && time.Since(g.mu.cleared) >= clearGrace {
+	if left < bytes && g.cfg.FreeGarbage != nil && !g.mu.wasActive && time.Since(g.mu.cleared) >= clearGrace {
 		g.cfg.FreeGarbage()
 		left = g.quota.Load() - g.cfg.Size()
 	}
@@ -214,8 +213,8 @@ func (g *Guard) overLocked(bytes int64) bool {
 	return left < bytes && time.Since(g.mu.cleared) >= clearGrace
 }
 
-// look runs the periodic checks.
-func (g *Guard) look() {
+// check runs one round of the periodic checks.
+func (g *Guard) check() {
 	if g.cfg.Disks != nil {
 		g.checkDisks()
 	}
@@ -228,10 +227,10 @@ func (g *Guard) look() {
 	if stands || time.Since(g.mu.cleared) < clearGrace {
 		g.cfg.Reclaim()
 	}
-	// As in etcd, the client sees the alarm cleared. The next write that does not fit raises it
-	// again.
+	// As in etcd, do not raise the alarm again right after a client has disarmed it. The next write
+	// that does not fit raises it.
 	if g.overLocked(0) && !stands && time.Since(g.mu.disarmed) >= clearGrace {
-		g.mu.stood = g.raise(g.ctx, kvdpb.Alarm_QUOTA)
+		g.mu.wasActive = g.raise(g.ctx, kvdpb.Alarm_QUOTA)
 	}
 }
 

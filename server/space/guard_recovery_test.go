@@ -11,17 +11,17 @@ import (
 )
 
 // The operator compacts and disarms through another member, while this one still has the garbage.
-func TestRecoveryThroughAnotherMember(t *testing.T) {
+func TestQuotaAlarmDisarmedThroughAnotherMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500, size: 200}
 		g := w.guard(100, 0)
-		g.look()
+		g.check()
 		require.Len(t, w.causes(), 1)
 		w.alarms = nil
 		require.NoError(t, g.Grow(t.Context(), 1), "a write arrives before the next check")
 		for ; w.size > 100; w.size -= 5 {
 			pause.For(t.Context(), time.Second)
-			g.look()
+			g.check()
 			require.Empty(t, w.causes(), "the store is still shrinking at %d bytes", w.size)
 		}
 	})

@@ -95,7 +95,7 @@ func write(w *world, g *Guard, bytes int64) error {
 	return err
 }
 
-func TestQuotaTripsAndIsDisarmed(t *testing.T) {
+func TestQuotaAlarmIsRaisedAndDisarmed(t *testing.T) {
 	w := &world{free: 500}
 	g := w.guard(53248, 0)
 	puts := 0
@@ -120,7 +120,7 @@ func TestQuotaTripsAndIsDisarmed(t *testing.T) {
 	require.Equal(t, int64(53248), g.Quota())
 }
 
-func TestDisarmedAlarmIsSeenToBeGone(t *testing.T) {
+func TestDisarmedAlarmIsNotRaisedAgainImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500, size: 150}
 		g := w.guard(100, 0)
@@ -143,7 +143,7 @@ func TestDisarmedAlarmIsSeenToBeGone(t *testing.T) {
 	})
 }
 
-func TestQuotaWhoseAlarmCannotBeRaised(t *testing.T) {
+func TestQuotaIsEnforcedIfAlarmCannotBeRaised(t *testing.T) {
 	w := &world{free: 500, fails: errors.New("no sequencer")}
 	g := w.guard(100, 0)
 	require.ErrorIs(t, write(w, g, 101), rpctypes.ErrGRPCNoSpace, "it is too large whoever knows of it")
@@ -153,7 +153,7 @@ func TestQuotaWhoseAlarmCannotBeRaised(t *testing.T) {
 	require.Len(t, w.causes(), 1)
 }
 
-func TestQuotaSeenFromAnotherMember(t *testing.T) {
+func TestQuotaCoversWritesThroughOtherMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500}
 		g := w.guard(100, 0)
@@ -233,7 +233,7 @@ func TestDiskAlarmFromPreviousRun(t *testing.T) {
 	})
 }
 
-func TestReserve(t *testing.T) {
+func TestDiskReserveSize(t *testing.T) {
 	require.EqualValues(t, 50, New(Config{}).reserve(Disk{Total: 1000}))
 	require.EqualValues(t, maxReserve, New(Config{}).reserve(Disk{Total: 1 << 40}))
 	require.EqualValues(t, 7, New(Config{Reserve: 7}).reserve(Disk{Total: 1000}))
@@ -250,7 +250,7 @@ func TestGarbageRaisesNoAlarm(t *testing.T) {
 	w := &world{free: 500, size: 60, garbage: 60}
 	g := w.guard(100, 0)
 	g.cfg.FreeGarbage = g.cfg.Reclaim
-	g.look()
+	g.check()
 	require.NoError(t, write(w, g, 30))
 	require.Empty(t, w.causes())
 	require.ErrorIs(t, write(w, g, 30), rpctypes.ErrGRPCNoSpace)
@@ -264,6 +264,6 @@ func TestDiskAlarmOfARemovedMemberIsCleared(t *testing.T) {
 	w := &world{free: 500, alarms: []*kvdpb.Alarm{present, alarm(9, kvdpb.Alarm_DISK), quota}}
 	g := w.guard(0, 0)
 	g.cfg.Removed = func(member uint64) bool { return member == 9 }
-	g.look()
+	g.check()
 	require.Equal(t, []*kvdpb.Alarm{present, quota}, w.StandingAlarms(), "as in etcd, a quota alarm stays until it is disarmed")
 }

@@ -1,6 +1,6 @@
 package space
 
-// Reserved is a disk with the space that the member keeps free on it.
+// Reserved is a disk and the space that the member keeps free on it.
 type Reserved struct {
 	Disk
 	Reserve int64
