@@ -60,7 +60,8 @@ func New(cfg Config) *Service {
 }
 
 const (
-	// updateTimeout bounds one change of the placement group, roundTimeout one try of a round.
+	// updateTimeout limits one change of the placement group, and roundTimeout limits one attempt
+	// of a round.
 	updateTimeout = 10 * time.Second
 	roundTimeout  = 10 * time.Second
 	// maxKeysPerPage is the maximum number of keys in one response of Keys.
@@ -71,7 +72,7 @@ const (
 
 // change applies a standby command in the placement group, and returns the resulting status.
 func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
-	// A member of an older kvd would stop at a command that it does not know.
+	// A member of an older release would exit on a command that it does not know.
 	if level := s.cfg.Placement.View().Level(); level < version.Level2 {
 		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a standby needs level %d: "+
 			"upgrade all members, and see `kvctl cluster versions`", level, version.Level2)
@@ -240,8 +241,8 @@ func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvd
 	if err != nil {
 		return nil, err
 	}
-	// The caller may have given up on this request, begun a session and reopened the source. If it
-	// has not, it retries.
+	// Another session has begun if the caller gave up on this request and reopened the source. If
+	// the caller has not given up, it retries.
 	session := fenced.GetStandby().GetSession()
 	if session != req.Session+1 {
 		return nil, status.Errorf(codes.Unavailable, "kvd: cannot open the standby: another session has begun since session %d", req.Session)

@@ -120,7 +120,7 @@ func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, erro
 	return &feed{s: s, session: m.Session, reached: now.Reached, upto: m.After}, nil
 }
 
-// take adds a message to the next round.
+// take adds a message's contents to the next round.
 func (r *feed) take(m *kvdpb.StandbyWrite) error {
 	if m.Session != r.session {
 		return status.Error(codes.InvalidArgument, "kvd: one call belongs to one session")
@@ -154,7 +154,7 @@ func (r *feed) take(m *kvdpb.StandbyWrite) error {
 }
 
 // compact repeats a compaction of the source. The source's compaction revision is sent
-// periodically, so one that is skipped or fails is made up for later.
+// periodically, so a skipped or failed compaction is retried later.
 func (r *feed) compact(ctx context.Context, revision int64) {
 	if revision == 0 || revision > r.reached {
 		return

@@ -128,7 +128,7 @@ func at(revisions ...int64) (events []*kvdpb.HistoryEvent) {
 
 // A round grants leases, writes events, advances the revision and revokes leases, in that order.
 // Temporary failures are retried.
-func TestRoundInOrder(t *testing.T) {
+func TestRoundStepsRunInOrder(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	now, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
@@ -193,7 +193,7 @@ func TestWriteRejectsInvalidMessages(t *testing.T) {
 }
 
 // Open invalidates the previous session, even if opening the standby then fails.
-func TestOpenFencesFirst(t *testing.T) {
+func TestOpenInvalidatesPreviousSessionFirst(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
@@ -219,7 +219,7 @@ func TestStandbyRequiresCompatibilityLevel(t *testing.T) {
 	require.True(t, f.state.View(before, 1).SameNews(before))
 }
 
-func TestTellValidatesReports(t *testing.T) {
+func TestProgressReportsAreValidated(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5, Name: strings.Repeat("x", maxText+1)})
