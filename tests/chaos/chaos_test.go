@@ -31,8 +31,8 @@ func TestEachKindOfFault(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// `make soak` checks the recovery time on an idle machine; here the cluster only has to
-			// recover. A round in which the machine mostly stalled proves little, so another one is
-			// run.
+			// recover. A round that passes with too few responses, because the machine stalled,
+			// proves little and is repeated once.
 			cfg := Config{Binary: bin, Seed: c.seed, Only: c.faults, Faults: 8 * time.Second, Recovery: time.Minute, Log: t.Logf}
 			result, err := Run(t.Context(), cfg)
 			if err == nil && result.Report.Answered < 100 {

@@ -94,7 +94,8 @@ func (r *round) checkResources(ctx context.Context, before []resources, healed t
 		}
 		for i, m := range r.cluster.Members {
 			b, n := before[i], now[i]
-			more := max(n.replicas-b.replicas, 0) // no lower limit for fewer replicas: it may own more of them
+			// Fewer replicas do not lower the allowance, because the member may own more of them.
+			more := max(n.replicas-b.replicas, 0)
 			if limit := int(tolerance*float64(b.goroutines)) + slackGoroutines + more*goroutinesPerReplica; n.goroutines > limit {
 				return fmt.Errorf("%s has %d goroutines, had %d, may have %d", m.Name, n.goroutines, b.goroutines, limit)
 			}
