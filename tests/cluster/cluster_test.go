@@ -97,7 +97,7 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-func TestLifecycle(t *testing.T) {
+func TestMemberStartStopAndKill(t *testing.T) {
 	t.Setenv("ETCD_NAME", "leaks")
 	o := memberOptions()
 	o.Members = 3
@@ -194,7 +194,7 @@ func TestMembersDieWithTheirParent(t *testing.T) {
 	t.Fatalf("process %d runs on", pid)
 }
 
-func TestLogReaderAcrossReads(t *testing.T) {
+func TestLogReaderFindsTextSplitAcrossReads(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	require.NoError(t, os.WriteFile(path, []byte("an old needle\n"), 0o600))
 	r, err := openLog(path, 14)
