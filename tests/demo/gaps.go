@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// gap is a run of revisions that no watch showed: first to last, both included.
+// gap is a range of revisions that no watch delivered, from first to last inclusive.
 type gap struct{ first, last int64 }
 
 func (g gap) size() int64 { return g.last - g.first + 1 }
@@ -17,7 +17,7 @@ func (g gap) String() string {
 	return fmt.Sprintf("revisions %d to %d (%d)", g.first, g.last, g.size())
 }
 
-// findGaps lists what is missing in events from revision first on.
+// findGaps returns the gaps in the revisions of events, starting at revision first.
 func findGaps(events []seen, first int64) []gap {
 	var gaps []gap
 	for _, e := range events {
@@ -29,22 +29,22 @@ func findGaps(events []seen, first int64) []gap {
 	return gaps
 }
 
-// limits say where revisions may be missing and how many.
+// limits describes which revisions a failover may skip, and how many.
 type limits struct {
-	// after: what was under way when the member was killed asked for its revision after this one
-	// was known to a client, so the loss cannot have reached down to it.
+	// after is the highest revision that was acknowledged before any of the interrupted puts began.
+	// Those puts got higher revisions, so every gap must be above it.
 	after int64
-	// before: this revision was given to a put that began when the new owners had answered for
-	// every shard, so what was lost lies below.
+	// before is the lowest revision of a put that began after all shards had recovered. Every gap
+	// must be below it. It is 0 if there is no such put.
 	before int64
-	// most is the number of revisions that may be missing in all.
+	// most is the maximum total number of skipped revisions.
 	most int64
 }
 
-// lossLimits finds where revisions may be missing when a member was killed at one time and new
-// owners had answered for all shards at another.
+// lossLimits returns the range of revisions that a failover may have skipped. The member was killed
+// at the time killed, and all shards accepted writes again at the time recovered.
 func lossLimits(puts []put, killed, recovered time.Duration) limits {
-	oldest := killed // start of the oldest put that was under way at the kill
+	oldest := killed // start of the oldest put in flight at the kill
 	for _, p := range puts {
 		if p.started < killed && (p.ended == 0 || p.ended >= killed) {
 			oldest = min(oldest, p.started)
@@ -52,7 +52,7 @@ func lossLimits(puts []put, killed, recovered time.Duration) limits {
 	}
 	var l limits
 	for _, p := range puts {
-		if p.fate != acked {
+		if p.outcome != acked {
 			continue
 		}
 		if p.ended < oldest {
@@ -65,17 +65,17 @@ func lossLimits(puts []put, killed, recovered time.Duration) limits {
 	return l
 }
 
-// within tells whether a gap lies where it may.
+// within reports whether a gap is inside the allowed range.
 func (l limits) within(g gap) bool {
 	return g.first > l.after && (l.before == 0 || g.last < l.before)
 }
 
-// peakRate is the largest number of puts that were answered within one second.
+// peakRate returns the highest number of puts that were acknowledged in one second.
 func peakRate(puts []put) int64 {
 	perSecond := map[int64]int64{}
 	var peak int64
 	for _, p := range puts {
-		if p.fate == acked {
+		if p.outcome == acked {
 			s := int64(p.ended / time.Second)
 			perSecond[s]++
 			peak = max(peak, perSecond[s])

@@ -29,17 +29,17 @@ func TestFindGaps(t *testing.T) {
 	}
 }
 
-// TestLossLimits: a revision may be missing only above what was known before the oldest put under
-// way at the kill began, and below what a put got that began after the recovery.
-func TestLossLimits(t *testing.T) {
+// A gap must be above every revision that was acknowledged before the interrupted puts began, and
+// below the revision of every put that began after the recovery.
+func TestLossLimitsBoundGapsAroundFailover(t *testing.T) {
 	s := func(n int) time.Duration { return time.Duration(n) * time.Second }
 	puts := []put{
-		{fate: acked, revision: 10, started: s(1), ended: s(2)},
-		{fate: acked, revision: 11, started: s(3), ended: s(5)}, // answered while the put below was under way
-		{fate: unknown, started: s(4), ended: s(20)},            // under way at the kill
-		{fate: acked, revision: 40, started: s(11), ended: s(13)},
-		{fate: acked, revision: 51, started: s(16), ended: s(17)},
-		{fate: acked, revision: 50, started: s(16), ended: s(18)},
+		{outcome: acked, revision: 10, started: s(1), ended: s(2)},
+		{outcome: acked, revision: 11, started: s(3), ended: s(5)}, // acknowledged while the next put was in flight
+		{outcome: unknown, started: s(4), ended: s(20)},            // in flight at the kill
+		{outcome: acked, revision: 40, started: s(11), ended: s(13)},
+		{outcome: acked, revision: 51, started: s(16), ended: s(17)},
+		{outcome: acked, revision: 50, started: s(16), ended: s(18)},
 	}
 	l := lossLimits(puts, s(10), s(15))
 	if l.after != 10 || l.before != 50 {

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// model is what the demo itself did: the dumb twin that the store is compared with.
+// model records every put that the demo sends. The store's contents are checked against it.
 type model struct {
 	base    time.Time
-	keys    []string // sorted, each once
+	keys    []string // sorted and unique
 	stanzas []stanza
-	keyOf   []int32 // stanza -> key
+	keyOf   []int32 // for each stanza, the index of its key in keys
 
 	mu struct {
 		sync.Mutex
@@ -22,25 +22,25 @@ type model struct {
 		acked   int
 		unknown int
 		maxRev  int64
-		first   error // the first put that ended in an error
+		first   error // the error of the first failed put
 	}
 }
 
-// put is one put that was sent.
+// put is the record of one put request.
 type put struct {
 	stanza   int32
-	fate     fate
+	outcome  outcome
 	revision int64         // if answered
 	started  time.Duration // since base
-	ended    time.Duration // 0 while under way
+	ended    time.Duration // 0 while the put is in flight
 }
 
-type fate uint8
+type outcome uint8
 
 const (
-	underway fate = iota
+	inFlight outcome = iota
 	acked
-	unknown // it ended in an error: it may have happened, once, or not
+	unknown // the put failed, so it applied either once or not at all
 )
 
 // tag begins the last line of every value; the put's number follows.
@@ -60,7 +60,7 @@ func newModel(stanzas []stanza) *model {
 	return m
 }
 
-// begin registers a put of a stanza and gives its number, key and value.
+// begin records the start of a put of stanza st, and returns the put's number, key and value.
 func (m *model) begin(st int) (n int, key, value string) {
 	m.mu.Lock()
 	n = len(m.mu.puts)
@@ -71,33 +71,35 @@ func (m *model) begin(st int) (n int, key, value string) {
 
 func (m *model) value(st, n int) string { return m.stanzas[st].text + tag + strconv.Itoa(n) + "\n" }
 
-// end registers the answer of put n.
+// end records the result of put n.
 func (m *model) end(n int, revision int64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := &m.mu.puts[n]
 	p.ended = time.Since(m.base)
 	if err != nil {
-		p.fate = unknown
+		p.outcome = unknown
 		m.mu.unknown++
 		if m.mu.first == nil {
 			m.mu.first = fmt.Errorf("put %d of %s: %w", n, m.stanzas[p.stanza].key, err)
 		}
 		return
 	}
-	p.fate, p.revision = acked, revision
+	p.outcome, p.revision = acked, revision
 	m.mu.acked++
 	m.mu.maxRev = max(m.mu.maxRev, revision)
 }
 
-// counts tells how many puts were answered, how many ended in an error, and the first error.
+// counts returns the numbers of acknowledged and failed puts, the highest acknowledged revision,
+// and the first error.
 func (m *model) counts() (answered, lost int, maxRev int64, first error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.acked, m.mu.unknown, m.mu.maxRev, m.mu.first
 }
 
-// identify finds the put that wrote a value and checks the value byte by byte.
+// identify returns the number of the put that wrote a value. It fails unless the key and the value
+// are exactly those that the put sent.
 func (m *model) identify(key, value string) (int, error) {
 	i := strings.LastIndex(value, tag)
 	if i < 0 {
@@ -116,12 +118,12 @@ func (m *model) identify(key, value string) (int, error) {
 	return n, nil
 }
 
-// snapshot copies the puts.
+// snapshot returns a copy of the recorded puts.
 func (m *model) snapshot() []put {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.mu.puts)
 }
 
-// now is the time in the model's terms.
+// now returns the time since the model was created. All recorded times use this clock.
 func (m *model) now() time.Duration { return time.Since(m.base) }

@@ -10,60 +10,62 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// lookEvery is the pause between two looks at a member's counters, metricsTimeout bounds one look.
+// pollInterval is the pause between two scrapes of a member's metrics, and metricsTimeout limits
+// one scrape.
 const (
-	lookEvery      = 250 * time.Millisecond
+	pollInterval   = 250 * time.Millisecond
 	metricsTimeout = 5 * time.Second
 )
 
-// change is a time in which an ownership, of a shard or of the revisions, ended without having been
-// handed over: a member that gets no CPU or whose disk stalls for longer than an election loses
-// what it owns as a dead one does, and the revisions under way with it.
+// change is a time interval in which a member lost a shard or the sequencer without a handover.
+// That happens to a running member if its CPU or disk stalls for longer than the election timeout.
+// As after a crash, the revisions in flight are skipped.
 type change struct {
 	member   string
 	from, to time.Duration
 }
 
-// changeCounters rise with each end of an ownership.
+// changeCounters are the metrics that increase when a shard's ownership ends or the sequencer
+// changes.
 var changeCounters = []string{"kvd_shard_ownerships_ended_total", "kvd_sequencer_claims_total"}
 
-// observer follows the counters of one member.
+// observer polls one member's changeCounters to detect ownership changes.
 type observer struct {
-	member  *cluster.Member
-	now     func() time.Duration
-	looked  bool
-	last    float64
-	at      time.Duration
-	changes []change
+	member      *cluster.Member
+	now         func() time.Duration
+	hasBaseline bool
+	last        float64
+	at          time.Duration
+	changes     []change
 }
 
-// run looks until ctx ends. Whoever reads changes waits for that.
+// run polls until ctx ends. Do not read o.changes until run has returned.
 func (o *observer) run(ctx context.Context) {
 	for {
 		began := o.now()
 		if count, err := o.count(ctx); err == nil {
-			o.see(count, began, o.now())
+			o.record(count, began, o.now())
 		}
-		if !pause.For(ctx, lookEvery) {
+		if !pause.For(ctx, pollInterval) {
 			return
 		}
 	}
 }
 
-// see takes in a count that was taken between two times. The first one is what others are compared
-// with. One that fell is of a new process, which began at zero.
-func (o *observer) see(count float64, began, ended time.Duration) {
+// record handles a counter sum that was scraped between began and ended. The first sum is only a
+// baseline. A sum that decreased comes from a restarted process, whose counters began at zero.
+func (o *observer) record(count float64, began, ended time.Duration) {
 	if count < o.last {
 		o.last = 0
 	}
-	if o.looked && count > o.last {
+	if o.hasBaseline && count > o.last {
 		o.changes = append(o.changes, change{o.member.Name, o.at, ended})
 	}
-	o.looked, o.last, o.at = true, count, began
+	o.hasBaseline, o.last, o.at = true, count, began
 }
 
-// count reads the sum of the counters. A server that has none of them counts as one where nothing
-// changes.
+// count returns the sum of changeCounters. It is 0 for a server without these metrics, such as
+// etcd.
 func (o *observer) count(ctx context.Context) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
 	defer cancel()

@@ -14,20 +14,20 @@ import (
 
 const prefix = "/debian/"
 
-// aptHelper prints index files of apt whatever their compression.
+// aptHelper is the program that decompresses apt's index files.
 const aptHelper = "/usr/lib/apt/apt-helper"
 
 //go:embed testdata/packages.txt
 var excerpt []byte
 
-// stanza is one package as the index describes it.
+// stanza is one package's entry in the Debian package index.
 type stanza struct {
 	key  string // /debian/<section>/<package>
 	text string
 }
 
-// readIndex gives the stanzas of this machine's package index, or the checked-in excerpt if it has
-// none, and says where they come from.
+// readIndex returns the stanzas of this machine's package index and a description of their source.
+// If the machine has no index, it uses the checked-in excerpt.
 func readIndex(ctx context.Context) (stanzas []stanza, source string, err error) {
 	out, err := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages").Output()
 	if err == nil {
@@ -35,7 +35,7 @@ func readIndex(ctx context.Context) (stanzas []stanza, source string, err error)
 		for _, file := range files {
 			text, err := exec.CommandContext(ctx, aptHelper, "cat-file", file).Output()
 			if err != nil {
-				continue // listed, but not fetched
+				continue // apt lists this index but has not downloaded it
 			}
 			s, err := parseIndex(bytes.NewReader(text))
 			if err != nil {

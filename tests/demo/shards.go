@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// admin runs kvctl.
+// admin runs kvctl's shard commands against the cluster.
 type admin struct {
 	kvctl     string
 	endpoints []string
@@ -31,7 +31,7 @@ func (a *admin) split(ctx context.Context, key string) error {
 	return err
 }
 
-// count is the number of shards.
+// count returns the number of shards.
 func (a *admin) count(ctx context.Context) (int, error) {
 	out, err := a.run(ctx, "shard", "list", "-w", "json")
 	if err != nil {
@@ -46,13 +46,13 @@ func (a *admin) count(ctx context.Context) (int, error) {
 	return len(list), nil
 }
 
-// table is the list for people: range, owner, replicas, size and keys of every shard.
+// table returns the human-readable shard list: each shard's range, owner, replicas, size and keys.
 func (a *admin) table(ctx context.Context) (string, error) {
 	return a.run(ctx, "shard", "list", "-w", "table")
 }
 
-// boundaries gives n-1 keys that cut sorted keys into n parts of about the same number. A cut is
-// moved to the first package of a section where one begins nearby.
+// boundaries returns up to n-1 split keys that divide the sorted keys into parts of about equal
+// count. If a section begins near a split key, the split moves to that section's first package.
 func boundaries(keys []string, n int) []string {
 	var out []string
 	for i := 1; i < n; i++ {
@@ -74,5 +74,5 @@ func boundaries(keys []string, n int) []string {
 	return slices.Compact(out)
 }
 
-// section is the key up to the package's name.
+// section returns the key without the package name at its end.
 func section(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }

@@ -12,11 +12,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// pageKeys is the number of keys that a paged scan asks for at a time.
+// pageKeys is the page size of a paginated scan, in keys.
 const pageKeys = 3000
 
-// history is what happened, as the puts and the watches tell it together: in the order of
-// revisions, each once.
+// history combines the recorded puts with the events that a watch delivered, in revision order.
 type history struct {
 	model  *model
 	puts   []put
@@ -24,8 +23,8 @@ type history struct {
 	first  int64 // the revision that the first event must have
 }
 
-// checkAnswered proves that every answered put happened once, at the revision that was answered,
-// and that nothing else happened but puts of unknown fate.
+// checkAnswered checks that every acknowledged put applied exactly once, at the revision in its
+// response. A failed put may have applied at most once; resolved counts those that did.
 func (h *history) checkAnswered() (resolved int, err error) {
 	at := make([]int64, len(h.puts))
 	for _, e := range h.events {
@@ -33,23 +32,23 @@ func (h *history) checkAnswered() (resolved int, err error) {
 		switch {
 		case at[e.put] != 0:
 			return 0, fmt.Errorf("put %d happened twice, at revisions %d and %d", e.put, at[e.put], e.revision)
-		case p.fate == acked && p.revision != e.revision:
+		case p.outcome == acked && p.revision != e.revision:
 			return 0, fmt.Errorf("put %d was answered with revision %d but is seen at %d", e.put, p.revision, e.revision)
-		case p.fate == unknown:
+		case p.outcome == unknown:
 			resolved++
 		}
 		at[e.put] = e.revision
 	}
 	for n, p := range h.puts {
-		if p.fate == acked && at[n] == 0 {
+		if p.outcome == acked && at[n] == 0 {
 			return 0, fmt.Errorf("put %d was answered with revision %d, no watch saw it", n, p.revision)
 		}
 	}
 	return resolved, nil
 }
 
-// checkRealTime proves the order of revisions: a put that began after another was answered has the
-// larger revision.
+// checkRealTime checks that revisions respect real time: a put that began after another was
+// acknowledged must have a higher revision.
 func (h *history) checkRealTime() error {
 	type edge struct {
 		at    int64
@@ -58,7 +57,7 @@ func (h *history) checkRealTime() error {
 	}
 	var edges []edge
 	for _, p := range h.puts {
-		if p.fate == acked {
+		if p.outcome == acked {
 			edges = append(edges, edge{int64(p.started), true, p.revision}, edge{int64(p.ended), false, p.revision})
 		}
 	}
@@ -75,7 +74,7 @@ func (h *history) checkRealTime() error {
 	return nil
 }
 
-// checkSame proves that a watch saw what the first one saw.
+// checkSame checks that f delivered the same events as the first watch.
 func (h *history) checkSame(f *follower) error {
 	events := f.list()
 	if i := slices.IndexFunc(events, func(e seen) bool { return e.revision > h.events[len(h.events)-1].revision }); i >= 0 {
@@ -94,14 +93,14 @@ func (h *history) checkSame(f *follower) error {
 	return nil
 }
 
-// version is a key as the model has it at some revision.
+// version is the expected state of a key at some revision.
 type version struct {
 	put         int32
 	create, mod int64
 	version     int64
 }
 
-// at is the state of all keys at a revision; keys that did not exist are absent.
+// at returns the expected state of all keys that exist at a revision.
 func (h *history) at(rev int64) map[string]version {
 	state := map[string]version{}
 	for _, e := range h.events {
@@ -117,7 +116,7 @@ func (h *history) at(rev int64) map[string]version {
 	return state
 }
 
-// checkState compares what a scan gave, in its order, with the model's state.
+// checkState checks that the result of a scan is sorted and matches the expected state.
 func (h *history) checkState(kvs []*mvccpb.KeyValue, want map[string]version) error {
 	if len(kvs) != len(want) {
 		return fmt.Errorf("%d keys, the model has %d", len(kvs), len(want))
@@ -143,13 +142,13 @@ func (h *history) checkState(kvs []*mvccpb.KeyValue, want map[string]version) er
 	return nil
 }
 
-// scanWay is one way to read the whole index at a revision; all must give the same.
-type scanWay struct {
+// scanMethod is one way to read all keys at a revision. All methods must return the same result.
+type scanMethod struct {
 	name string
 	scan func(ctx context.Context, cli *clientv3.Client, rev int64) ([]*mvccpb.KeyValue, error)
 }
 
-var scanWays = []scanWay{{"in pages", scanPages}, {"as a stream", scanStream}, {"in one answer", scanOnce}}
+var scanWays = []scanMethod{{"in pages", scanPages}, {"as a stream", scanStream}, {"in one answer", scanOnce}}
 
 func scanPages(ctx context.Context, cli *clientv3.Client, rev int64) ([]*mvccpb.KeyValue, error) {
 	var kvs []*mvccpb.KeyValue
@@ -190,7 +189,7 @@ func scanOnce(ctx context.Context, cli *clientv3.Client, rev int64) ([]*mvccpb.K
 	return resp.Kvs, nil
 }
 
-// checks collects what was proved and what was not.
+// checks prints the result of each check and remembers the failures.
 type checks struct {
 	failed []string
 }

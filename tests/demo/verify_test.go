@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// sample is a model of two packages with three answered puts, one that was lost, and one of unknown
-// fate that happened.
+// sample returns a history of two packages with three acknowledged puts and two failed puts. One of
+// the failed puts applied.
 func sample() (*model, *history) {
 	m := newModel([]stanza{{prefix + "x/a", "Package: a\n"}, {prefix + "x/b", "Package: b\n"}})
 	for i, p := range []struct {
@@ -26,7 +26,7 @@ func sample() (*model, *history) {
 	return m, &history{model: m, puts: m.snapshot(), first: 2, events: []seen{{2, 0}, {3, 1}, {4, 3}, {6, 4}}}
 }
 
-func TestChecksTakeWhatHappened(t *testing.T) {
+func TestChecksAcceptValidHistory(t *testing.T) {
 	m, h := sample()
 	if n, err := h.checkAnswered(); err != nil || n != 1 {
 		t.Errorf("%d resolved, %v", n, err)
@@ -52,7 +52,7 @@ func TestChecksTakeWhatHappened(t *testing.T) {
 	}
 }
 
-func TestChecksFindWhatDidNot(t *testing.T) {
+func TestChecksRejectInvalidHistory(t *testing.T) {
 	for name, mutate := range map[string]func(*history){
 		"an answered put is missing":      func(h *history) { h.events = h.events[1:] },
 		"a put happened twice":            func(h *history) { h.events = append(h.events, seen{7, 3}) },
@@ -72,14 +72,14 @@ func TestChecksFindWhatDidNot(t *testing.T) {
 	}
 }
 
-func TestFollowerRefuses(t *testing.T) {
+func TestFollowerRejectsInvalidEvents(t *testing.T) {
 	m, _ := sample()
 	event := func(rev int64, key, value string) *clientv3.Event {
 		return &clientv3.Event{Kv: &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), ModRevision: rev}}
 	}
 	key := prefix + "x/a"
 	f := &follower{model: m}
-	assert.NoError(t, f.take(event(5, key, m.value(0, 0)), 5), "a good event")
+	assert.NoError(t, f.record(event(5, key, m.value(0, 0)), 5), "a good event")
 	deleted := event(5, key, "")
 	deleted.Type = mvccpb.Event_DELETE
 	for name, ev := range map[string]*clientv3.Event{
@@ -90,7 +90,7 @@ func TestFollowerRefuses(t *testing.T) {
 		"a value without a put":     event(5, key, "Package: a\n"),
 		"a cut value":               event(5, key, strings.TrimPrefix(m.value(0, 0), "P")),
 	} {
-		if err := f.take(ev, 5); err == nil {
+		if err := f.record(ev, 5); err == nil {
 			t.Errorf("%s was taken", name)
 		}
 	}
@@ -99,9 +99,9 @@ func TestFollowerRefuses(t *testing.T) {
 func TestPeakRate(t *testing.T) {
 	var puts []put
 	for i := range 30 {
-		puts = append(puts, put{fate: acked, ended: time.Duration(i) * 100 * time.Millisecond})
+		puts = append(puts, put{outcome: acked, ended: time.Duration(i) * 100 * time.Millisecond})
 	}
-	puts = append(puts, put{fate: acked, ended: 1500 * time.Millisecond}, put{fate: unknown, ended: 1500 * time.Millisecond})
+	puts = append(puts, put{outcome: acked, ended: 1500 * time.Millisecond}, put{outcome: unknown, ended: 1500 * time.Millisecond})
 	if got := peakRate(puts); got != 11 {
 		t.Errorf("peak rate %d", got)
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/kvd-io/kvd/internal/notify"
 )
 
-// seen is one event: which put it shows, at which revision.
+// seen is a watch event, reduced to its revision and the number of the put that caused it.
 type seen struct {
 	revision int64
 	put      int32
 }
 
-// follower is one watch over the whole index through one member. It outlives that member: a stock
-// client resumes.
+// follower watches all keys through one member. If that member is killed, the stock client resumes
+// the watch after the restart.
 type follower struct {
 	name  string
 	model *model
@@ -30,15 +30,15 @@ type follower struct {
 		events []seen
 		err    error
 	}
-	advanced chan struct{} // capacity 1: something was added
+	advanced chan struct{} // signals a new event or an error; capacity 1
 }
 
-// follow watches from a revision until ctx ends.
+// follow starts a follower at revision from. It runs until ctx ends.
 func follow(ctx context.Context, name string, cli *clientv3.Client, m *model, from int64) *follower {
 	f := &follower{name: name, model: m, advanced: make(chan struct{}, 1)}
 	ch := cli.Watch(clientv3.WithRequireLeader(ctx), prefix, clientv3.WithPrefix(), clientv3.WithRev(from))
-	// A watch that requires a leader is ended by the server when there is none for a while, and
-	// must be opened again by its user.
+	// The server cancels a watch that requires a leader if there is no leader for a while. The
+	// client library does not resume such a watch, so reopen it here.
 	go func() {
 		for {
 			next, err := f.drain(ch, from)
@@ -59,14 +59,14 @@ func follow(ctx context.Context, name string, cli *clientv3.Client, m *model, fr
 	return f
 }
 
-// drain takes events until the watch ends and gives the revision to go on from.
+// drain records events until the watch ends, and returns the revision from which to resume.
 func (f *follower) drain(ch clientv3.WatchChan, from int64) (int64, error) {
 	for resp := range ch {
 		if resp.CompactRevision != 0 {
 			return 0, fmt.Errorf("history from revision %d was compacted to %d", from, resp.CompactRevision)
 		}
 		for _, ev := range resp.Events {
-			if err := f.take(ev, from); err != nil {
+			if err := f.record(ev, from); err != nil {
 				return 0, err
 			}
 			from = ev.Kv.ModRevision + 1
@@ -79,8 +79,8 @@ func (f *follower) drain(ch clientv3.WatchChan, from int64) (int64, error) {
 	return from, nil
 }
 
-// take checks one event against the puts that were sent and against the order.
-func (f *follower) take(ev *clientv3.Event, from int64) error {
+// record adds an event, unless it is out of order or matches no put that was sent.
+func (f *follower) record(ev *clientv3.Event, from int64) error {
 	rev := ev.Kv.ModRevision
 	if rev < from {
 		return fmt.Errorf("revision %d after %d: out of order or twice", rev, from-1)
@@ -102,7 +102,7 @@ func (f *follower) signal() {
 	notify.Wake(f.advanced)
 }
 
-// position is the revision of the last event and how many there were.
+// position returns the revision of the last event, the number of events, and the watch's error.
 func (f *follower) position() (rev int64, count int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -112,7 +112,7 @@ func (f *follower) position() (rev int64, count int, err error) {
 	return rev, count, f.mu.err
 }
 
-// waitFor waits until the event of a revision was seen.
+// waitFor waits until the watch has reached revision rev.
 func (f *follower) waitFor(ctx context.Context, rev int64) error {
 	for {
 		at, _, err := f.position()
