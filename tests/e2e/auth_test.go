@@ -27,7 +27,7 @@ import (
 type authEnv struct {
 	*env
 	root, alice *clientv3.Client
-	// through holds alice's clients, each pinned to one member.
+	// through holds one client of alice per member, each connected to that member only.
 	through []*clientv3.Client
 }
 

@@ -112,7 +112,7 @@ func TestContinuousBackup(t *testing.T) {
 	awaitStored(writeSome(80))
 	for _, m := range c.Members {
 		if m.Name == first {
-			writeSome(20) // the backup has at most some of these when the member dies
+			writeSome(20) // the backup may not have all of these when the member is killed
 			must(t, "kill", m.Kill())
 		}
 	}

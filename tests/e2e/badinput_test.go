@@ -101,9 +101,9 @@ func TestWrongClusterTokenIsRejected(t *testing.T) {
 	}
 }
 
-// TestForeignDirectory checks that a data directory of another cluster, another member or etcd is
-// rejected, and that unrelated files are left alone.
-func TestForeignDirectory(t *testing.T) {
+// TestForeignDataDirectoryIsRejected checks that a data directory of another cluster, another
+// member or etcd is rejected, and that unrelated files are left alone.
+func TestForeignDataDirectoryIsRejected(t *testing.T) {
 	onlyKvd(t)
 	mine := testcluster.Start(t, cluster.Options{})
 	cli := testcluster.Client(t, mine)
@@ -150,9 +150,9 @@ func TestForeignDirectory(t *testing.T) {
 	}
 }
 
-// TestDirectoryInUse checks that a second process on the same directory exits, and that the first
-// keeps running.
-func TestDirectoryInUse(t *testing.T) {
+// TestDataDirectoryInUseIsRejected checks that a second process on the same directory exits, and
+// that the first keeps running.
+func TestDataDirectoryInUseIsRejected(t *testing.T) {
 	onlyKvd(t)
 	first := testcluster.Start(t, cluster.Options{Token: "same"})
 	second := testcluster.New(t, cluster.Options{Token: "same"})

@@ -152,8 +152,8 @@ func loseKey(t *testing.T, m *cluster.Member, key string) {
 	})
 }
 
-// removeFromStore calls take on each store of a stopped member, and checks that it removed
-// something from exactly one of them.
+// removeFromStore calls take on each store of a stopped member, and checks that take removed a
+// record from exactly one store.
 func removeFromStore(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (taken bool, err error)) {
 	t.Helper()
 	dirs, err := filepath.Glob(filepath.Join(m.DataDir, manager.Dir, "*"))

@@ -118,7 +118,8 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 const (
 	bankAccounts = 12
 	bankStart    = 100
-	// bankMoves and bankSums are the minimum numbers of transfers and balance checks.
+	// bankMoves is the minimum number of transfers in the test, and bankSums the minimum number of
+	// balance checks.
 	bankMoves = 200
 	bankSums  = 100
 )

@@ -28,7 +28,8 @@ type env struct {
 	tests   int
 }
 
-// surfaceTests are the subtests of TestSurface, in order. Each gets its own key prefix, p.
+// surfaceTests are the subtests of TestSurface, which cover etcd's API. They run in order, and each
+// gets its own key prefix, p.
 var surfaceTests = []struct {
 	name string
 	run  func(t *testing.T, e *env, p string)

@@ -32,7 +32,7 @@ func TestEraseSecret(t *testing.T) {
 
 	host.split(t, "secret/m")
 	secrets := append(tenant.writeSecrets(t), host.writeSecrets(t)...)
-	host.split(t, "secret/") // both halves link to the files with the secrets
+	host.split(t, "secret/") // after the split, both shards link to the files with the secrets
 	for _, secret := range secrets {
 		require.Error(t, searchFiles(c, secret), "the search must find a secret before it is erased")
 	}

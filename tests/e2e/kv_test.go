@@ -54,7 +54,7 @@ func testPutGetDelete(t *testing.T, e *env, p string) {
 	}
 	again := e.put(t, k, "five")
 	if kv := e.get(t, k).Kvs[0]; kv.CreateRevision != again || kv.Version != 1 {
-		t.Errorf("created anew: %v", kv)
+		t.Errorf("recreated key: %v", kv)
 	}
 	// An empty value and a 32 KiB key are both valid.
 	long := p + string(bytes.Repeat([]byte("l"), 32<<10))

@@ -31,7 +31,7 @@ func TestLargeValuesSurviveKills(t *testing.T) {
 	}
 	var acked sync.Map
 	var count, next atomic.Int64
-	// amid calls kill during the writes, once enough of them have completed.
+	// amid calls kill while the writes are running, once enough of them have completed.
 	amid := func(kill func() error) {
 		ctx, stop := context.WithCancel(testcluster.Context(t))
 		var wg sync.WaitGroup

@@ -172,8 +172,9 @@ func TestMemberCatchesUp(t *testing.T) {
 	})
 }
 
-// TestNoFlags checks that a member without any flags uses etcd's default ports and data directory.
-func TestNoFlags(t *testing.T) {
+// TestStartWithoutFlagsUsesEtcdDefaults checks that a member without any flags uses etcd's default
+// ports and data directory.
+func TestStartWithoutFlagsUsesEtcdDefaults(t *testing.T) {
 	for _, port := range []int{2379, 2380} {
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err != nil {

@@ -108,8 +108,8 @@ func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]erro
 }
 
 // expectOwnCopy waits until a member serves a serializable read of at least the given number of
-// keys from its own replicas. Members learn the shards' progress periodically, and replicas start
-// shortly after the member. Until then it forwards the read, which its call counter shows.
+// keys from its own replicas. Replicas start shortly after the member, which learns their progress
+// periodically. Until then the member forwards the read, and its router call counter increases.
 func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix string, keys int64) {
 	t.Helper()
 	calls := func(ctx context.Context) (sum float64, err error) {

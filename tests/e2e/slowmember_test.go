@@ -25,8 +25,8 @@ var slowMiB = flag.Int("slow-mib", 220, "TestOneSlowMember: how much is written 
 const (
 	slowValue   = 1 << 20
 	slowWriters = 8
-	// slowAfter is the number of values written after the member recovers. slowShort is the number
-	// written during the faults that do not fill its memory.
+	// slowAfter is the number of values written after the slow member recovers. slowShort is the
+	// number written during the faults that are too short to fill its memory.
 	slowAfter, slowShort = 24, 24
 	// slowWait is the longest that one slow member may delay a write. It is far above the latency
 	// on an idle machine, and below the time that one or two elections take on a busy one.

@@ -58,8 +58,8 @@ func (a *repeatModel) list() string {
 }
 
 // txn generates a transaction that etcd accepts, and applies it to the model. Deletions to the end
-// of the key space may precede or follow puts of the same keys; other deletions may only follow
-// puts in nested transactions. ended allows deleting keys that the transaction has put.
+// of the key space may precede or follow puts of the same keys. Other deletions may only follow
+// puts in nested transactions. If ended is set, the transaction may delete keys that it has put.
 func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []string) {
 	a.before = maps.Clone(a.keys)
 	a.rev++
@@ -110,7 +110,7 @@ func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers 
 		}
 	}
 	if len(put) == 0 && !(deleted && len(a.events) > 0 && a.events[len(a.events)-1].rev == a.rev) {
-		a.rev-- // It had no effect.
+		a.rev-- // The transaction had no effect, so it uses no revision.
 	}
 	// etcd accepts fewer combinations within one nesting level.
 	for i := range ops {

@@ -18,10 +18,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSurfaceOfTenant runs TestSurface on a tenant, next to a noisy neighbor and tenants that are
+// TestEtcdAPIInTenant runs TestSurface on a tenant, next to a noisy neighbor and tenants that are
 // created and deleted. Clients reach the tenant by name, while etcdctl and single-endpoint calls
 // use its port.
-func TestSurfaceOfTenant(t *testing.T) {
+func TestEtcdAPIInTenant(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{
 		Members: 3, TenantPorts: 1, Args: noFsync("--watch-progress-notify-interval=1s", "--tenant-domain="+cluster.TenantDomain),
@@ -51,7 +51,7 @@ func TestSurfaceOfTenant(t *testing.T) {
 	require.Positive(t, n.passed.Load())
 }
 
-// repeat calls step at once and then at most once per pace, until stop is closed.
+// repeat calls step immediately and then at most once per interval pace, until stop is closed.
 func repeat[T any](ctx context.Context, stop <-chan struct{}, pace time.Duration, with T, step func(context.Context, T) error) error {
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
