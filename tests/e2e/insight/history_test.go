@@ -51,7 +51,7 @@ func TestHistoryOfCompactedKeys(t *testing.T) {
 		cli, err := o.Client(m)
 		require.NoError(t, err)
 		for _, opts := range [][]clientv3.OpOption{{}, {clientv3.WithPrefix()}, {clientv3.WithSerializable(), clientv3.WithPrefix()}} {
-			require.Eventually(t, func() bool { // a serializable read may be behind
+			require.Eventually(t, func() bool { // a serializable read may be stale
 				_, err := cli.Get(ctx, "/apps/", append(opts, clientv3.WithRev(good))...)
 				return errors.Is(err, rpctypes.ErrCompacted)
 			}, testcluster.Timeout, 20*time.Millisecond)
