@@ -44,7 +44,7 @@ func (h *hosts) waitForSeatDirs() {
 	})
 }
 
-func TestRenameDeleteRestore(t *testing.T) {
+func TestTenantRenameDeleteAndRestore(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3, TenantPorts: 1})
 	require.NoDirExists(t, filepath.Join(h.Members[0].DataDir, "tenants"))
@@ -86,7 +86,7 @@ func TestRenameDeleteRestore(t *testing.T) {
 	events := a.Watch(h.ctx, "k", clientv3.WithRev(today+1))
 	h.run("tenant restore a " + file)
 	watched := <-events
-	require.ErrorIs(t, watched.Err(), rpctypes.ErrCompacted, "who watches has to read anew")
+	require.ErrorIs(t, watched.Err(), rpctypes.ErrCompacted, "a watcher must list again")
 	require.Equal(t, "yesterday", h.value(a, "k"))
 	require.Greater(t, h.put(a, "other", ""), today)
 	require.Contains(t, h.run("tenant show a"), "--writes 1000")

@@ -24,9 +24,9 @@ func (h *hosts) restart(m *cluster.Member, args ...string) {
 	require.NoError(h.t, m.Restart(h.ctx))
 }
 
-// TestMemberWithoutDomain checks that a member without --tenant-domain rejects requests for a
-// tenant's host name, instead of serving them from the host cluster.
-func TestMemberWithoutDomain(t *testing.T) {
+// TestMemberWithoutTenantDomainRejectsTenantNames checks that a member without --tenant-domain
+// rejects requests for a tenant's host name, instead of serving them from the host cluster.
+func TestMemberWithoutTenantDomainRejectsTenantNames(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
 	h.run("tenant create a")
@@ -84,7 +84,7 @@ func TestRecoverWithoutHostShard(t *testing.T) {
 	require.Contains(t, h.run("get own"), "again")
 }
 
-func TestPortsAndRepeatedRestores(t *testing.T) {
+func TestTenantPortsAcrossRepeatedRestores(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{TenantPorts: 2})
 	second := h.Members[0].TenantURL(2)

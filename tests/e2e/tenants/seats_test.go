@@ -112,9 +112,9 @@ func TestCorruptTenantMemberIsRebuilt(t *testing.T) {
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"))
 }
 
-// TestHostsThatATenantNeedsAreProtected checks that safe-to-stop and member removal protect a
+// TestSafeToStopProtectsTenantQuorum checks that safe-to-stop and member removal protect a
 // tenant's quorum, even if the five-member host cluster itself could lose a second member.
-func TestHostsThatATenantNeedsAreProtected(t *testing.T) {
+func TestSafeToStopProtectsTenantQuorum(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 5})
 	testcluster.SetReplicas(t, h.Cluster, 3)
