@@ -75,7 +75,7 @@ func boot(t *testing.T, dir, setup string) *host {
 	require.NoError(t, cmd.Start())
 	h := &host{dir: dir, pid: cmd.Process.Pid, powerOff: sync.OnceFunc(func() {
 		_ = power.Close()
-		_ = cmd.Wait() // read fails at the end of its input
+		_ = cmd.Wait() // the shell's read command fails when its input is closed
 	})}
 	t.Cleanup(h.powerOff)
 	line, _ := bufio.NewReader(console).ReadString('\n')
@@ -114,7 +114,7 @@ ssh root@10.0.0.%[1]d 'ip address add 10.0.0.%[1]d/24 dev eth0; ip link set eth0
 
 // journal returns the log of the host's service.
 func (h *host) journal() string {
-	content, _ := os.ReadFile(filepath.Join(h.dir, "var/lib/journal")) // addHost created it
+	content, _ := os.ReadFile(filepath.Join(h.dir, "var/lib/journal")) // addHost created the file
 	return strings.TrimSpace(string(content))
 }
 

@@ -159,7 +159,7 @@ func (s *shell) start(t *testing.T, script string) *job {
 }
 
 func (j *job) screen() string {
-	content, _ := os.ReadFile(j.log) // start created it
+	content, _ := os.ReadFile(j.log) // start created the file
 	return string(content)
 }
 

@@ -75,7 +75,8 @@ func setUp(t *testing.T, g *guide) {
 	require.LessOrEqual(t, len(regexp.MustCompile(`(?m)^ *(kvctl|etcdctl) `).FindAllString(typed, -1)), 5)
 
 	g.run("kvctl cert init prod")
-	// This client has a valid certificate but no permissions, and tries to be the first.
+	// This client has a valid certificate but no permissions. It tries to connect before
+	// authentication is set up.
 	g.sh.run(t, "kvctl cert add-user prod early")
 	early := g.sh.start(t, asUser("early", "1")+"put /early bird; echo finished")
 	g.run("--no-block")

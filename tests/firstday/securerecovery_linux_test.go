@@ -107,7 +107,8 @@ func (p *prepared) check(t *testing.T, dir string, keys ...string) {
 // snapshotVolumes copies each running member at one instant, with writes in between. m1 is last.
 func (p *prepared) snapshotVolumes(t *testing.T) {
 	for _, name := range []string{"m3", "m2", "m1"} {
-		// After two rounds, each member has stored how far the logs of the others have got.
+		// After two rounds of writes, each member has persisted the log positions of the other
+		// members.
 		for range 2 {
 			for _, through := range preparedMembers {
 				p.sh.retry(t, p.as("prod", "app", through)+"put /app/late v")

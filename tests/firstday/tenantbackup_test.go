@@ -14,7 +14,7 @@ import (
 
 // tenantBackupGuide restores the newest state in place of the page's time of day.
 func tenantBackupGuide(t *testing.T, programs string) {
-	target := "file://" + t.TempDir() // it is removed after the member has stopped
+	target := "file://" + t.TempDir() // the directory is removed after the member has stopped
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 1, TenantPorts: 4})
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	m := c.Members[0]
@@ -58,7 +58,7 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		g.run(`rebuild s3://bucket/store --at`)
 		requireRestored(t)
 		require.Equal(t, "last\n", sh.run(t, "kvctl user list"))
-		// Of the four ports, one is retired and one is taken.
+		// Of the four tenant ports, one is retired and one is in use.
 		sh.run(t, "kvctl tenant create b && kvctl tenant create c && ! kvctl tenant create d")
 	})
 }

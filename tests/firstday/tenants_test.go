@@ -16,7 +16,7 @@ import (
 
 // tenantGuides reaches tenants by port instead of by DNS name, and backs them up to a directory.
 func tenantGuides(t *testing.T, programs string) {
-	target := "file://" + t.TempDir() // it is removed after the member has stopped
+	target := "file://" + t.TempDir() // the directory is removed after the member has stopped
 	source, old := runningCluster(t, programs, 1)
 	old.run(t, "kvctl put migrated yes")
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 1, TenantPorts: 8})
