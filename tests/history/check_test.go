@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-func TestGoodHistoriesPass(t *testing.T) {
+func TestValidHistoriesPass(t *testing.T) {
 	for seed := range uint64(20) {
 		d := newFakeStore(t)
 		d.run(seed, 400)
@@ -168,9 +168,9 @@ func TestCheckFindsPlantedBugs(t *testing.T) {
 	}
 }
 
-// TestPorcupineAlone checks that the Porcupine check detects a stale read and a wrong response
-// without help from the other checks.
-func TestPorcupineAlone(t *testing.T) {
+// TestPorcupineCheckFindsBugsIndependently checks that the Porcupine check detects a stale read and
+// a wrong response without help from the other checks.
+func TestPorcupineCheckFindsBugsIndependently(t *testing.T) {
 	d := newFakeStore(t)
 	d.run(3, 300)
 	opinion := func(ops []*Operation) []error {
@@ -223,7 +223,7 @@ func TestUnknownDeletionsAreMatched(t *testing.T) {
 	d.do(put("a", "2"))
 	d.do(put("b", "3"))
 	both := lost(d.do(del("a", "c")))
-	both.Call = 0 // so that it is tried first
+	both.Call = 0 // so that the matching tries this deletion first
 	if report := mustPass(t, d.operations, d.log()); report.Happened != 2 {
 		t.Errorf("%+v", report)
 	}

@@ -23,7 +23,7 @@ type WatchRequest struct {
 // and reconnections are invisible.
 type WatchResponse struct {
 	Time                        int64
-	Revision                    int64 // of the header
+	Revision                    int64 // the revision in the response header
 	CompactRevision             int64 `json:",omitempty"`
 	Created, Canceled, Progress bool
 	Events                      []*mvccpb.Event `json:",omitempty"`
@@ -143,7 +143,7 @@ func (w *LiveWatch) add(now int64, resp clientv3.WatchResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ctx.Err() != nil {
-		return // the client has closed it
+		return // the client has closed the watch
 	}
 	w.mu.watch.Responses = append(w.mu.watch.Responses, out)
 	if n := len(out.Events); n > 0 {
