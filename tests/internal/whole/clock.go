@@ -2,14 +2,15 @@ package whole
 
 import "time"
 
-// clock is how the clocks of a machine differ from virtual time.
+// clock describes how a machine's clocks differ from virtual time.
 type clock struct {
 	// uptime is the reading of CLOCK_BOOTTIME at the start of the run, and drift its rate error.
 	uptime time.Duration
 	drift  float64
 	// wall is added to the wall clock.
 	wall time.Duration
-	// missed is the time that all clocks stood still. They have done so since stoppedAt, if set.
+	// missed is the total time for which the machine's clocks were stopped. If they are stopped
+	// now, stoppedAt is the time at which they stopped.
 	missed, stoppedAt time.Duration
 }
 

@@ -18,7 +18,7 @@ import (
 // stopTimeout is how long kvd tries to stop gracefully before it exits anyway.
 const stopTimeout = 20 * time.Second
 
-// Machine is a host with a disk and clocks, on which one member runs.
+// Machine is a simulated host with its own disk and clocks. It runs one member.
 type Machine struct {
 	Number int
 	Name   string
@@ -33,7 +33,8 @@ type Machine struct {
 	w *World
 	// process is nil while no member runs.
 	process *process
-	// off is set from a power loss to the next start. The machine does not answer packets then.
+	// off is set from a power loss until the next start. The machine drops all packets during that
+	// time.
 	off     bool
 	clock   clock
 	trigger *trigger
@@ -60,7 +61,7 @@ func (p *process) gate() {
 func (w *World) AddMachine() *Machine {
 	n := len(w.Machines) + 1
 	m := &Machine{Number: n, Name: fmt.Sprint("m", n), Disk: disk.New(), w: w}
-	// No two quartz crystals agree: the rates differ by up to 200 parts per million.
+	// Simulate clock drift: the rates of two machines differ by up to 200 parts per million.
 	m.clock = clock{uptime: time.Duration(n) * time.Hour, drift: (w.rng.Float64() - 0.5) * 200e-6}
 	w.Machines = append(w.Machines, m)
 	return m

@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// Event is something that a member does, and at which a fault can be aimed.
+// Event is an action of a member that can trigger a fault.
 type Event string
 
 const (
