@@ -66,7 +66,7 @@ func TestRenameIsAtomicAndDurableOnlyAfterItsDirectoryIsSynced(t *testing.T) {
 	require.Equal(t, map[string]bool{"final": true}, outcomes("dir"))
 }
 
-func TestFullDiskTakesWritesAfterTheLastLinkIsRemoved(t *testing.T) {
+func TestFullDiskAcceptsWritesAfterTheLastLinkIsRemoved(t *testing.T) {
 	d := New()
 	ballast, f := create(t, d, "ballast", false), create(t, d, "f", false)
 	require.Zero(t, d.Resize(ballast, 1<<20))
