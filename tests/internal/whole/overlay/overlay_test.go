@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestUnfittingReleaseIsRefused(t *testing.T) {
+func TestUnsupportedGoReleaseIsRejected(t *testing.T) {
 	require.ErrorContains(t, New().Simulate(t.TempDir(), "go1.99.1"), "does not fit go1.99.1: its edits of the Go runtime are written for "+Release)
 
 	goroot := t.TempDir()
@@ -35,7 +35,7 @@ func TestPatchAppliesCompletelyOrNotAtAll(t *testing.T) {
 	require.Equal(t, "top\none\n\n2\nsame\nadded\nsame again\n", o.files[path])
 }
 
-func TestOverrideWrapsOnlyUses(t *testing.T) {
+func TestOverrideRewritesUsesButNotDeclarations(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "p.go")
 	const kept = "package p\nconst size = 8\nconst twice = 2 * size\nvar a [size]int\nfunc (s S) size() int { return s.size() + "
