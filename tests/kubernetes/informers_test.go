@@ -41,8 +41,8 @@ func changeOf(kind watch.EventType, object any) change {
 	return change{Version: version, Kind: kind, Name: of.Name, Value: of.Data["value"]}
 }
 
-// plain is an object as clients get it. The cache hands one to several watches, each of which
-// writes it to its client.
+// plain returns an object as clients receive it. The cache shares one object among several watches,
+// each of which serializes it for its client.
 func plain(object any) any {
 	if shared, ok := object.(runtime.CacheableObject); ok {
 		return shared.GetObject()
@@ -50,7 +50,7 @@ func plain(object any) any {
 	return object
 }
 
-// record is a list of changes that several may add to.
+// record is a list of changes that is safe for concurrent use.
 type record struct {
 	mu   sync.Mutex
 	all  []change
@@ -112,7 +112,7 @@ func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, 
 		var err error
 		switch {
 		case !there[object.Name]:
-			// Some have a lease, as events have.
+			// Some objects get a lease, like Kubernetes events.
 			kind, there[object.Name] = watch.Added, true
 			err = to.Create(attempt, key, object, out, uint64(n%2*3600))
 		case random.IntN(4) == 0:
@@ -279,7 +279,7 @@ func TestInformers(t *testing.T) {
 	require.Greater(t, want[len(want)-1].Version, last+300)
 	require.Equal(t, want[100:], watched.await(ctx, t, "the watch", len(want)-100))
 	got := told.await(ctx, t, "the informer", len(want))
-	slices.SortFunc(got[:100], func(a, b change) int { return cmp.Compare(a.Version, b.Version) }) // a list is in the order of keys
+	slices.SortFunc(got[:100], func(a, b change) int { return cmp.Compare(a.Version, b.Version) }) // a list is sorted by key
 	require.Equal(t, want, got)
 	require.Equal(t, before, []int64{below.lists.Load(), below.watches.Load(), asked.Load()}, "lists and watches of the cache, and requests of the informer")
 

@@ -46,7 +46,7 @@ func codec(t *testing.T) runtime.Codec {
 	return serializer.NewCodecFactory(scheme).CodecForVersions(form, form, versions, versions)
 }
 
-// counted is the storage below the cache. It counts how often the cache restarts.
+// counted wraps the storage below the cache, and counts how often the cache restarts.
 type counted struct {
 	storage.Interface
 	lists, watches atomic.Int64
@@ -62,8 +62,8 @@ func (c *counted) Watch(ctx context.Context, key string, opts storage.ListOption
 	return c.Interface.Watch(ctx, key, opts)
 }
 
-// apiServer returns what an API server has for each kind of object: its etcd storage, and the cache
-// that serves lists and watches.
+// apiServer returns the two layers that an API server has for each resource: the etcd storage, and
+// the cache that serves lists and watches.
 func apiServer(t *testing.T, endpoint string) (cached storage.Interface, below *counted) {
 	t.Helper()
 	config := storagebackend.NewDefaultConfig("/registry", codec(t))

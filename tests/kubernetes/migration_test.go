@@ -20,11 +20,11 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// move is an etcd that is moved to kvd behind a proxy.
+// move is a migration from etcd to kvd behind a proxy.
 type move struct {
 	kvctl string
 	sides []string
-	// URL is the proxy's.
+	// URL is the proxy's client URL.
 	URL string
 }
 
@@ -50,7 +50,7 @@ func newMove(ctx context.Context, t *testing.T) *move {
 	return m
 }
 
-// await returns when the proxy sends requests to a side.
+// await waits until the proxy forwards requests to the given side of the migration.
 func (m *move) await(ctx context.Context, t *testing.T, side string) {
 	t.Helper()
 	require.NoError(t, probe.Until(ctx, 20*time.Millisecond, func(ctx context.Context) error {
@@ -86,7 +86,7 @@ func (m *move) prepare(ctx context.Context, t *testing.T) {
 	}()
 	t.Cleanup(func() {
 		<-ended
-		_ = feeding.Wait() // whoever carries the move out takes its place
+		_ = feeding.Wait() // it fails once the cutover has superseded it
 	})
 	select {
 	case <-following:
