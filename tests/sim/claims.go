@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Claim is a bound that a run must meet, with the measured value.
+// Claim is a requirement that a run must meet, with the measured value.
 type Claim struct {
 	What       string
 	Got, Bound string
@@ -20,8 +20,8 @@ func atLeast(what string, got, bound float64, format string) Claim {
 	return Claim{What: what, Got: fmt.Sprintf(format, got), Bound: "at least " + fmt.Sprintf(format, bound), Holds: got >= bound}
 }
 
-// balanced claims that every member is within 10% of the mean. The claim also holds if the members
-// differ by at most unit, the smallest amount that balancing can move.
+// balanced returns the claim that every member is within 10% of the mean. The claim also holds if
+// the members differ by at most unit, the smallest amount that balancing can move.
 func balanced(what string, s Spread, unit float64) Claim {
 	c := atMost(what+": largest deviation from the mean", 100*s.Off(), 10, "%.1f %%")
 	c.Holds = c.Holds || s.Max-s.Min <= unit
@@ -42,7 +42,7 @@ func commonClaims(r Result) []Claim {
 	}
 }
 
-// settled claims that no decision was made for at least the given time at the end of the run.
+// settled returns the claim that the run ends with at least the given time without a decision.
 func settled(r Result, long time.Duration) Claim {
 	return atLeast("minutes without a decision at the end", r.Quiet.Minutes(), long.Minutes(), "%.0f")
 }

@@ -85,7 +85,7 @@ func pick[T any](full bool, large, small T) T {
 	return small
 }
 
-// growing starts with one shard on three members, and adds data and members.
+// growing is the scenario that starts with one shard on three members, and adds data and members.
 func growing(seed uint64, full bool) Scenario {
 	members, bytes, hours := pick(full, 30, 6), pick(full, 1024.0*gib, 24.0*gib), pick(full, 150*time.Minute, 40*time.Minute)
 	s := Scenario{
@@ -125,7 +125,7 @@ func growing(seed uint64, full bool) Scenario {
 	return s
 }
 
-// losing is a large cluster whose members fail, temporarily and permanently.
+// losing is the scenario in which members of a large cluster fail, temporarily and permanently.
 func losing(seed uint64, full bool) Scenario {
 	members, shards := pick(full, 200, 12), pick(full, 100_000, 240)
 	const (
@@ -191,7 +191,7 @@ func losing(seed uint64, full bool) Scenario {
 	}
 }
 
-// joining is a large cluster that several members join at once.
+// joining is the scenario in which several members join a large cluster at once.
 func joining(seed uint64, full bool) Scenario {
 	members, shards, join := pick(full, 100, 12), pick(full, 20_000, 240), pick(full, 10, 2)
 	return Scenario{
@@ -227,7 +227,7 @@ func joining(seed uint64, full bool) Scenario {
 	}
 }
 
-// heated is a large cluster with a skewed load and a moving hot spot.
+// heated is the scenario of a large cluster with a skewed load and a moving hot spot.
 func heated(seed uint64, full bool) Scenario {
 	members, shards := pick(full, 200, 12), pick(full, 100_000, 240)
 	every := 25 * time.Minute
@@ -265,8 +265,8 @@ func heated(seed uint64, full bool) Scenario {
 	}
 }
 
-// following is a small cluster in which the sequencer's member owns the shards until its CPU is
-// overloaded.
+// following is the scenario of a small cluster in which the sequencer's member owns the shards
+// until its CPU is overloaded.
 func following(seed uint64, full bool) Scenario {
 	shards := pick(full, 1_000, 60)
 	return Scenario{

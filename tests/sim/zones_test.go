@@ -36,7 +36,7 @@ func TestZones(t *testing.T) {
 	w.Run(16 * time.Minute)
 	require.Zero(t, w.samples[len(w.samples)-1].Headless, "every shard has a majority without a zone")
 	w.Run(time.Hour)
-	require.Equal(t, 200, crowded(), "the replicas of the lost zone were made anew in the others")
+	require.Equal(t, 200, crowded(), "the replicas of the lost zone were rebuilt in the others")
 
 	w.Restart(zone...)
 	require.NoError(t, w.Join(2))
