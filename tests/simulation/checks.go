@@ -16,11 +16,11 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// failoverTimeout is how long a majority may take to serve again while one fault lasts.
+// failoverTimeout is how long the remaining members may take to serve again during a single fault.
 const failoverTimeout = 20 * time.Second
 
-// serves writes the member's share of the keys and reads all of them. Together the members write
-// every key.
+// serves checks that a member can write its share of the keys and read all keys. The members'
+// shares cover every key.
 func (r *round) serves(ctx context.Context, m *member) error {
 	var keys []int
 	for k := m.Number - 1; k < traffic.Keys; k += r.founders {
@@ -92,8 +92,8 @@ func (r *round) healthy(ctx context.Context) error {
 
 var backupGap = regexp.MustCompile(`: the changes of revisions \d+ to \d+ cannot be restored$`)
 
-// outage holds one fault until the rest of the cluster has failed over. The members that the fault
-// spares must serve, and a member that does not serve must not report a healthy cluster.
+// outage keeps one fault active until the rest of the cluster has failed over. The unaffected
+// members must serve, and a member that does not serve must not report a healthy cluster.
 func (r *round) outage(f fault) {
 	victim := r.strike(f)
 	var checks sync.WaitGroup
@@ -111,7 +111,8 @@ func (r *round) outage(f fault) {
 	r.Counts["outages"]++
 }
 
-// checkReportsUnhealthy is called after requests through the member have failed for a long time.
+// checkReportsUnhealthy checks that a member does not report itself as healthy. Call it after
+// requests through the member have failed for a long time.
 func (r *round) checkReportsUnhealthy(m *member, serves func(context.Context) error) {
 	var status *kvdpb.StatusResponse
 	unanswered := within(traffic.Timeout, func(ctx context.Context) (err error) {
@@ -136,7 +137,7 @@ func (r *round) finalChecks() {
 			f.check(r)
 		}
 	}
-	// Progress notifications that are still on their way belong to the history too.
+	// Wait for progress notifications in flight, so that the history includes them.
 	time.Sleep(2 * time.Second)
 	r.until(recoveryTimeout, "every watch catches up", func(context.Context) error { return r.watchers.CaughtUp() })
 	report, watches, err := r.watchers.Judge(true)
@@ -144,7 +145,7 @@ func (r *round) finalChecks() {
 		r.Fail("history: %v", err)
 	}
 	all, _, _ := r.watchers.Snapshot()
-	log, _ := history.NewLog(all) // Judge has built the same log
+	log, _ := history.NewLog(all) // cannot fail: Judge has built the same log
 	for _, check := range r.expectations {
 		check(log)
 	}

@@ -48,7 +48,7 @@ func (r *round) episode() {
 	r.Note("all members serve %v after healing", r.Now()-healed)
 }
 
-// disturbance is one or two faults close to an operation, which starts before or after them.
+// disturbance injects one or two faults shortly before or after the start of an operation.
 func (r *round) disturbance() {
 	operationFirst := r.rng.IntN(2) == 0
 	if operationFirst {
@@ -71,7 +71,7 @@ func (r *round) disturbance() {
 	}
 }
 
-// strike aims a fault at the member with some role, at some point in a burst of requests.
+// strike injects a fault into the member that has a random role, during a burst of requests.
 func (r *round) strike(f fault) (victim *member) {
 	coordinator := pick(r.rng, r.gateways())
 	role := pick(r.rng, roles)

@@ -17,8 +17,8 @@ type fault struct {
 	name string
 	// inject breaks the victim. Faults of one link use the link to the peer.
 	inject func(r *round, victim, peer *member)
-	// spares reports whether a member must keep serving while this is the only fault. It is nil if
-	// the fault gives no such guarantee.
+	// spares reports whether a member is unaffected, and must keep serving while this is the only
+	// fault. It is nil if the fault gives no such guarantee.
 	spares func(m, victim *member) bool
 }
 
@@ -50,7 +50,7 @@ var faults = []fault{
 	}, allButVictim},
 
 	{"isolate", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), cut, cut) }, allButVictim},
-	// No member reaches another, so a leader that steps down can become its own successor.
+	// All members are isolated, so a leader that steps down may be elected again.
 	{"isolate-all", func(r *round, _, _ *member) {
 		for _, m := range r.members {
 			r.setLinks(m, r.others(m), cut, cut)
@@ -61,10 +61,12 @@ var faults = []fault{
 	// A third member relays around one broken link.
 	{"cut-link", func(r *round, m, peer *member) { r.setLinks(m, []*member{peer}, cut, cut) }, everyMember},
 	{"cut-one-way", func(r *round, m, peer *member) { r.Network.Set(m.Machine, peer.Machine, cut) }, everyMember},
-	// TCP connections stall one by one, so raft and requests can disagree about who is reachable.
+	// TCP connections can stall independently, so Raft and requests may disagree about which
+	// members are reachable.
 	{"stall-raft", stallRaft, nil},
 	{"stall-requests", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), whole.Link{}, stalled(whole.RequestConns)) }, nil},
-	// The others take the member for dead and elect new leaders at once, while it notices nothing.
+	// The other members consider the member dead and elect new leaders immediately, while the
+	// member notices nothing.
 	{"half-open", func(r *round, m, peer *member) {
 		stallRaft(r, m, peer)
 		for _, other := range r.others(m) {
@@ -83,7 +85,8 @@ var faults = []fault{
 	}, nil},
 
 	{"slow-disk", func(r *round, m, _ *member) { m.SyncDelay = between(r.rng, 20*time.Millisecond, time.Second) }, allButVictim},
-	// The member keeps running for a while on writes that it then loses.
+	// The member keeps running for a while with unsynced writes, which the power loss then
+	// discards.
 	{"slow-disk-power-loss", func(r *round, m, _ *member) {
 		m.SyncDelay = time.Second
 		time.Sleep(between(r.rng, time.Millisecond, 200*time.Millisecond))
@@ -131,7 +134,8 @@ func (r *round) heal() {
 	}
 }
 
-// role is a member's part in a transaction. find returns nil if no member reports who has it.
+// role selects a fault's victim by its function in the cluster. find returns nil if no member
+// reports which member has the role.
 type role struct {
 	name string
 	find func(r *round, coordinator *member) *member

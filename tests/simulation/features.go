@@ -23,8 +23,8 @@ type feature struct {
 	flags func(m *member) []string
 	// setUp runs on the healthy cluster, in the order of the list.
 	setUp func(r *round)
-	// work starts a workload. One that the history does not record must keep to keys outside the
-	// range of package traffic, and check its own results.
+	// work starts a workload. If the history does not record its requests, it must use only keys
+	// outside the range of package traffic, and check its own results.
 	work func(r *round)
 	// burst starts requests through a member just before a fault.
 	burst func(r *round, via *member)
@@ -46,7 +46,7 @@ var features = []feature{
 	{name: "zones", flags: func(m *member) []string { return []string{fmt.Sprint("--zone=z", m.Number%3)} }},
 	{name: "backup", setUp: startBackup, check: checkBackup},
 	{name: tenantFeature, flags: func(*member) []string { return []string{"--tenant-ports=23800-23809"} }, setUp: moveIntoTenant},
-	// Tokens outlive every jump of a clock.
+	// The token TTL is longer than any clock jump.
 	{name: "auth", flags: func(*member) []string { return []string{"--auth-token-ttl=1000000"} },
 		setUp: enableAuth, work: changePermissions},
 	{name: "leases", work: useLeases, check: checkLeasesExpire},
@@ -54,14 +54,14 @@ var features = []feature{
 	{name: "undo", work: undoChanges},
 	{name: "roles", burst: addRoles, check: checkRoles},
 	{name: "progress", work: followProgress},
-	// variedKV adds these three to the recorded requests.
+	// variedKV applies the next three features to the recorded requests.
 	{name: "large-values", work: listWithoutValues},
 	{name: "read-options", work: listWithoutValues},
 	{name: "range-streams"},
 	{name: "hot-keys", burst: contendForHotKeys},
 	{name: "leased-txns", burst: putWithLease, check: checkLeasesExpire},
 	{name: "bulk-deletes", burst: deleteInBulk},
-	// exceedQuota replaces one episode.
+	// With this feature, exceedQuota runs instead of one episode.
 	{name: "quota", flags: func(*member) []string { return []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes)} }},
 	{name: "no-retention", setUp: func(r *round) { r.changeSetting("history-seconds", "0") }},
 	{name: "hashkv", accompany: hashDuringOperation},
@@ -76,8 +76,8 @@ var features = []feature{
 	{name: "diagnostics", flags: func(*member) []string { return []string{"--corrupt-check-time=5s"} }, work: diagnose, check: checkDiagnoses},
 }
 
-// repeat starts a workload that runs step until the round ends. A step that returns an error has
-// met a fault and proves nothing; one that finds a violation fails the round.
+// repeat starts a workload that runs step until the round ends. Errors from step are ignored,
+// because faults cause them. A step that finds a violation must fail the round itself.
 func (r *round) repeat(name string, step func(ctx context.Context, rng *rand.Rand, n int) error) {
 	rng := r.newRand()
 	r.working.Go(func() {

@@ -30,7 +30,7 @@ var zones = []string{"a", "b", "c"}
 type hostRound struct {
 	*round
 	zone map[*member]string
-	// lost has the hosts that are off forever and still in the member list.
+	// lost holds the hosts that are permanently off but still in the member list.
 	lost    []*member
 	tenants []*tenant
 }
@@ -59,19 +59,19 @@ func playHosts(w *whole.World, seed uint64) {
 
 	for range hostChanges {
 		r.changeHosts()
-		// Otherwise the next change begins while the tenants still move.
+		// Wait only sometimes, so that other changes begin while tenant members are still moving.
 		if rng.IntN(3) == 0 && len(r.emptyZones()) == 0 {
-			r.checkTenantsRest()
+			r.checkTenantsStable()
 		}
 	}
 	for _, zone := range r.emptyZones() {
 		r.addHost(zone)
 	}
-	r.checkTenantsRest()
+	r.checkTenantsStable()
 	r.removeLostHosts()
 	close(r.stop)
 	r.working.Wait()
-	r.checkHostsRest()
+	r.checkHostsStable()
 	r.checkTenantsSurviveZone(pick(rng, zones))
 }
 
@@ -105,7 +105,7 @@ func (r *hostRound) changeHosts() {
 		r.interruptZone(r.zone[victim])
 	default:
 		if r.rng.IntN(2) == 0 && len(r.members) < maxHosts {
-			r.addHost(r.zone[victim]) // the replacement comes first
+			r.addHost(r.zone[victim]) // add the replacement before removing the host
 		}
 		if n%2 == 0 {
 			r.removeHost(victim)
@@ -121,7 +121,7 @@ func (r *hostRound) changeHosts() {
 
 // addHost starts a host with --join and waits until it is a voting member.
 func (r *hostRound) addHost(zone string) {
-	r.removeLostHosts() // a cluster adds no member while one is down
+	r.removeLostHosts() // the cluster rejects a new member while another is down
 	var urls []string
 	for _, m := range r.members {
 		urls = append(urls, m.PeerURL())
@@ -187,7 +187,8 @@ func (r *hostRound) unlist(m *member) {
 	})
 }
 
-// awaitSafeToLose is "kvctl member safe-to-stop --for-good --wait".
+// awaitSafeToLose waits until a host is safe to stop permanently, like "kvctl member safe-to-stop
+// --for-good --wait".
 func (r *hostRound) awaitSafeToLose(m *member) {
 	r.removeLostHosts()
 	r.until(completionTimeout, m.Name+" becomes safe to stop", func(ctx context.Context) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// restTime is how long no tenant member may move before the tenants count as being at rest.
+// restTime is how long no tenant member may move before the placement counts as stable.
 const restTime = 3 * time.Second
 
 // tenant is a tenant of a hostRound.
@@ -73,9 +73,9 @@ func (r *hostRound) keepWriting(t *tenant) {
 	})
 }
 
-// checkTenantsRest waits until every tenant has three voting members on running hosts in three
+// checkTenantsStable waits until every tenant has three voting members on running hosts in three
 // zones, and no member has moved for restTime. Every zone must have a running host.
-func (r *hostRound) checkTenantsRest() {
+func (r *hostRound) checkTenantsStable() {
 	r.until(completionTimeout, "every tenant rests on three voting members in three zones", func(ctx context.Context) error {
 		before, err := r.seatedVersions(ctx)
 		if err != nil {
@@ -147,8 +147,9 @@ func (m *member) hasThreeVoters(ctx context.Context) error {
 	return err
 }
 
-// checkHostsRest checks that the host cluster is healthy, and that no removed host keeps a vote.
-func (r *hostRound) checkHostsRest() {
+// checkHostsStable checks that the host cluster is healthy, and that no removed host is still a
+// voter.
+func (r *hostRound) checkHostsStable() {
 	r.until(completionTimeout, "the host cluster comes to rest", func(ctx context.Context) error {
 		status, err := r.anyHost().admin().Status(ctx, &kvdpb.StatusRequest{})
 		switch {
@@ -164,8 +165,8 @@ func (r *hostRound) checkHostsRest() {
 	})
 }
 
-// checkTenantsSurviveZone tests the votes instead of trusting the reports: without one zone, every
-// tenant must take a write and return all that it has acknowledged.
+// checkTenantsSurviveZone verifies the placement by stopping one zone. Every tenant must still
+// accept a write and return all acknowledged keys.
 func (r *hostRound) checkTenantsSurviveZone(zone string) {
 	r.Note("FAULT zone %s is lost", zone)
 	for _, m := range r.hostsIn(zone) {

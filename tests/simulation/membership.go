@@ -55,12 +55,12 @@ func (r *round) join(via *member) {
 	})
 	r.members = append(r.members, m)
 	m.Flags = append(m.Flags, r.initialCluster(), "--initial-cluster-state=existing")
-	// Its first start fails if it cannot reach the cluster.
+	// The member's first start fails if it cannot reach the cluster.
 	m.mayExit = true
 	m.Start()
 }
 
-// promote reports whether the member was a learner.
+// promote promotes a member, and reports whether it was a learner.
 func (r *round) promote(via, m *member) (wasLearner bool) {
 	r.until(membershipTimeout, "promoting "+m.Name, func(ctx context.Context) error {
 		entry, err := via.listed(ctx, m.PeerURL())
@@ -89,7 +89,8 @@ func (r *round) remove(via, m *member) {
 		}
 		return err
 	})
-	// A member leaves the list before its handover. Only a successful response allows stopping it.
+	// A member disappears from the member list before it has handed over its replicas. It is safe
+	// to stop only after the removal has returned successfully.
 	for end := r.Now() + completionTimeout; !confirmed && !m.removed && r.Now() < end; {
 		time.Sleep(100 * time.Millisecond)
 	}

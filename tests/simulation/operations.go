@@ -17,8 +17,8 @@ import (
 // maxShards bounds the shards with user keys. Each costs CPU time at every restart.
 const maxShards = 6
 
-// operation is something that an operator or the balancer does. It may fail, because it runs during
-// faults, but whatever it has started must finish.
+// operation is an administrative action, such as a split or a compaction. It may fail, because it
+// runs during faults, but any change that it has started must finish.
 type operation struct {
 	name string
 	run  func(ctx context.Context, o *operator) error
@@ -26,7 +26,7 @@ type operation struct {
 
 func (o operation) String() string { return o.name }
 
-// operator has what an operation needs.
+// operator holds the client and the state with which an operation runs.
 type operator struct {
 	*round
 	rng    *rand.Rand
@@ -96,7 +96,8 @@ func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 // compact compacts once or twice in a row, and sometimes defragments.
 func compact(ctx context.Context, o *operator) (err error) {
 	for range 1 + o.rng.IntN(2) {
-		// The watches from which the history's log is built must be able to resume.
+		// Do not compact beyond the watches that build the history's log, because they must be able
+		// to resume.
 		revision := max(1, min(o.traffic.Seen(), o.watchers.Position())-o.rng.Int64N(10))
 		request := &pb.CompactionRequest{Revision: revision, Physical: o.rng.IntN(3) > 0}
 		_, err = o.newClient(o.via).Do(ctx, history.Request{Compact: request})

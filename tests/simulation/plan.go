@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// plan is what a seed decides before the round starts.
+// plan holds the choices that are derived from the seed before the round starts.
 type plan struct {
 	seed uint64
 	// founders is the number of initial members. Clients connect to these.
@@ -34,8 +34,8 @@ type plan struct {
 // named is a feature, an operation, a fault or an aim.
 type named interface{ String() string }
 
-// newPlan makes the plan of a seed. If only names features, operations or faults, the plan has
-// exactly the named ones of that kind. A name with a leading minus is left out.
+// newPlan returns the plan for a seed. If the list only contains names of features, operations or
+// faults, the plan has exactly those of that kind. A name with a leading minus is excluded.
 func newPlan(seed uint64, only []string) (*plan, error) {
 	for _, name := range only {
 		if !slices.Contains(allNames(), strings.TrimPrefix(name, "-")) {
@@ -57,12 +57,14 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		// The flag sets the quota of the host cluster only.
 		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
 	}
-	// A sole voter has no peer that keeps its unsynced writes, and its learner receives only the
-	// cluster state. So these rounds always write that state and lose power.
+	// A single voter has no peer with a copy of its unsynced writes, and its learner receives only
+	// the cluster state. To test that case, these rounds always write the cluster state and lose
+	// power.
 	if p.founders == 1 && len(only) == 0 {
 		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
 	}
-	// An aim brings its own faults, so a plan with named faults has only the named aims.
+	// Each aim injects its own faults, so a plan that is limited to named faults includes only
+	// named aims.
 	p.aims = slices.DeleteFunc(subset(rng, aims, 2, only), func(a aim) bool {
 		named := func(f fault) bool { return slices.Contains(only, f.name) }
 		return p.founders < 3 || slices.ContainsFunc(faults, named) && !slices.Contains(only, a.name)
@@ -92,7 +94,8 @@ func namesOf[T named](all []T) (names []string) {
 	return names
 }
 
-// subset returns the elements that only names. If it names none, each has a chance of one in oneIn.
+// subset returns the elements whose names are in the list only. If there are none, it selects each
+// element with a probability of 1/oneIn.
 func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	random := slices.DeleteFunc(slices.Clone(all), func(one T) bool {
 		return rng.IntN(oneIn) != 0 || slices.Contains(only, "-"+one.String())

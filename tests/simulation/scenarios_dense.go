@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// plannedOperations are those that must not skip a revision.
+// plannedOperations are the operations that must not skip a revision.
 var plannedOperations = []string{"split", "merge", "transfer", "move", "move-leader"}
 
 // operateWithoutFaults runs planned operations while clients write through all members. No write

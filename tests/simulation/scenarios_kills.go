@@ -11,15 +11,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// must runs a call that has no reason to fail.
+// must runs a call and fails the round if it returns an error.
 func (s *spread) must(what string, call func(context.Context) error) {
 	if err := within(recoveryTimeout, call); err != nil {
 		s.Fail("%s: %v", what, err)
 	}
 }
 
-// killLeaseOwner kills the owner of the leases twice. A lease's remaining time must neither start
-// again nor be lost, and a lease that expires meanwhile must end.
+// killLeaseOwner kills the owner of the leases twice. A lease's remaining TTL must be neither reset
+// nor lost, and a lease that expires during the failover must be deleted.
 func killLeaseOwner(s *spread) {
 	via := s.members[0]
 	leases := map[string]clientv3.LeaseID{}

@@ -57,7 +57,8 @@ func revokeUnderFaults(s *spread) {
 	}
 }
 
-// openAndRevoke returns false if the key may not have been attached.
+// openAndRevoke grants a lease, attaches a key and tries to revoke the lease. It returns false if
+// the key may not have been attached.
 func (s *spread) openAndRevoke(via *member, key string) (x session, ok bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()

@@ -31,8 +31,8 @@ func (s *spread) cutLink(c linkCut) {
 	}
 }
 
-// cutEachKindOfLink cuts one or both directions, with and without the sequencer. All other members
-// have the same role.
+// cutEachKindOfLink cuts one or both directions of a link, both to the sequencer and between two
+// other members. The other links are equivalent to these.
 func cutEachKindOfLink(s *spread) {
 	last := len(s.members) - 1
 	s.checkSingleCuts([]linkCut{{0, 1, true}, {0, 2, false}, {1, 0, false}, {1, last, true}, {last, 1, false}})

@@ -43,7 +43,7 @@ func slowDownSequencerDisk(s *spread) {
 	})
 	s.awaitService(s.others(slow))
 
-	// Without requests, the report must last as long as the disk is slow, and no longer.
+	// Even without requests, the status must report the disk for exactly as long as it is slow.
 	time.Sleep(recoveryTimeout)
 	s.must("the idle disk is still reported", func(ctx context.Context) error { return s.reportsSlowDisk(ctx, via) })
 	slow.MinSyncTime = 0
@@ -151,7 +151,7 @@ func loseQuorum(s *spread) {
 		return err
 	}
 	s.eventually("the member has its own copy", readLocally)
-	time.Sleep(time.Second) // the read may have gone to the owner; by now the copy has caught up
+	time.Sleep(time.Second) // let the local replica catch up, in case the owner served that read
 	for _, m := range s.others(alone) {
 		m.Kill()
 	}

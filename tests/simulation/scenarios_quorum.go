@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// loseShardQuorum takes the quorum from the third of four shards, while the other shards and the
+// loseShardQuorum makes the third of four shards lose quorum, while the other shards and the
 // placement group keep theirs.
 func loseShardQuorum(s *spread) {
 	via, lost := s.members[0], s.members[3:]
@@ -82,7 +82,8 @@ func (s *spread) checkFails(txn func(context.Context) error) {
 	}
 }
 
-// checkOtherShardsWrite checks that all keys but the last take puts while transactions fail.
+// checkOtherShardsWrite checks that puts to all keys but the last succeed while the transactions
+// fail.
 func (s *spread) checkOtherShardsWrite(txns ...func(context.Context) error) {
 	var running sync.WaitGroup
 	for _, txn := range txns {

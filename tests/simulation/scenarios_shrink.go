@@ -33,7 +33,7 @@ func growAfterShrinking(s *spread) {
 	for range 4 {
 		go func() {
 			for ; reading.Err() == nil; time.Sleep(time.Millisecond) {
-				_, _ = stays.cli.Get(reading, s.keys[0]) // only keeps a read in progress
+				_, _ = stays.cli.Get(reading, s.keys[0]) // the result is irrelevant; this only keeps a read in flight
 			}
 		}()
 	}

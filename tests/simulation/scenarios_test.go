@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestScenarioNames also prints the gate's scenarios, for the program in directory run.
+// TestScenarioNames also prints the names of the scenarios that CI runs, for tests/simulation/run.
 func TestScenarioNames(t *testing.T) {
 	taken := append(allNames(), hostsScenario)
 	for _, c := range scenarios {

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// TestRound plays one seed. The program in directory run sets the environment.
+// TestRound runs one seed. tests/simulation/run selects it through environment variables.
 func TestRound(t *testing.T) {
 	if !whole.Available {
 		t.Skip("the simulator needs its own build: run make simulate")
@@ -37,7 +37,7 @@ func TestRound(t *testing.T) {
 	}, story)
 }
 
-func TestPlansCoverEverything(t *testing.T) {
+func TestPlansCoverAllFeaturesOperationsAndFaults(t *testing.T) {
 	unused := map[string]bool{}
 	for _, name := range allNames() {
 		unused[name] = true

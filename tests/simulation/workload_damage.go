@@ -15,11 +15,11 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// accident is damage to the files of one store that match a pattern.
+// accident is a way to corrupt the files of one store whose names match a pattern.
 type accident struct {
 	pattern string
 	do      func(path string) error
-	// running is set if the member keeps running meanwhile.
+	// running is set if the files are corrupted while the member runs.
 	running bool
 	// latent is set if the damaged bytes may never be read.
 	latent bool

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// diagnoses are calls that inspect a running cluster. Each returns an error unless its response is
-// right for a healthy cluster without writes.
+// diagnoses are calls that inspect a running cluster. Each returns an error unless the response is
+// correct for a healthy, idle cluster.
 var diagnoses = []func(ctx context.Context, r *round, m *member) error{
 	func(ctx context.Context, _ *round, m *member) error {
 		count, err := m.cli.Get(ctx, traffic.Begin, clientv3.WithPrefix(), clientv3.WithCountOnly())

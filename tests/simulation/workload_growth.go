@@ -18,7 +18,7 @@ const (
 	growthTxnKeys     = 100
 )
 
-// grownStore is a separate cluster of one member, which makes megabytes of data affordable.
+// grownStore is a separate single-member cluster, in which megabytes of data are cheap to simulate.
 type grownStore struct {
 	*round
 	m *member
@@ -45,10 +45,11 @@ func growStore(r *round) {
 		_, err := m.cli.Delete(ctx, "g/0/", clientv3.WithPrefix())
 		return err
 	})
-	m.Stop() // flushes the store
+	m.Stop() // stopping flushes the store
 	m.Start()
 	g.until(recoveryTimeout, "the reports of a large store are right", g.checkReports)
-	// History does not count toward a split, and small limits make its estimate too coarse.
+	// Compact first: history does not count toward the split size, and its estimate is too coarse
+	// with reduced limits.
 	g.compact()
 	g.until(recoveryTimeout, "lowering the split size", func(ctx context.Context) error {
 		_, err := m.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "split-bytes", Value: "1048576"})
@@ -105,7 +106,7 @@ func (g *grownStore) fill(directory int) {
 	var puts []clientv3.Op
 	for i := range growthTxnKeys {
 		value := make([]byte, 100+max(0, i%5-3)*(24<<10))
-		_, _ = rand.Read(value) // the seed decides these bytes too
+		_, _ = rand.Read(value) // crypto/rand is deterministic in the simulator
 		puts = append(puts, clientv3.OpPut(fmt.Sprintf("g/%d/%05d", directory, g.keys[directory]), string(value)))
 		g.keys[directory]++
 	}

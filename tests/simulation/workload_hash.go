@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// hashDuringOperation asks the members for the hash of one revision again and again.
+// hashDuringOperation repeatedly requests the hash of one revision from the members.
 func hashDuringOperation(ctx context.Context, r *round) {
 	rng, revision := r.newRand(), max(1, r.traffic.Seen())
 	for pause := time.Millisecond; ctx.Err() == nil; pause += pause / 6 {

@@ -25,7 +25,7 @@ func followProgress(r *round) {
 	}
 }
 
-// watchIdleKeys checks that the progress of a watch never goes back, until the stream ends.
+// watchIdleKeys checks that a watch's progress revision never decreases, until the stream ends.
 func (r *round) watchIdleKeys(m *member, rng *rand.Rand) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

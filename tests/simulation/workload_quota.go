@@ -59,9 +59,10 @@ func (r *round) fillQuota() {
 	})
 	written, filler := 0, make([]byte, fillerBytes)
 	r.until(recoveryTimeout, "the quota raises the alarm", func(ctx context.Context) error {
-		// A member measures its store once a second, and does not count writes through others.
+		// A member measures its store once per second, and does not count writes sent through other
+		// members.
 		for ; written < 2*quotaBytes; written += fillerBytes {
-			_, _ = rand.Read(filler) // the seed decides these bytes too
+			_, _ = rand.Read(filler) // crypto/rand is deterministic in the simulator
 			if _, err := r.anyClient(r.rng).Put(ctx, fmt.Sprint(fillerKeys, written), string(filler)); err != nil {
 				break
 			}

@@ -53,7 +53,7 @@ func (r *round) logIn(m *member, user string) (token string) {
 	return token
 }
 
-// resumeWatches stands in for an application that watches again after "no leader". With
+// resumeWatches simulates an application that reopens its watches after "no leader". With
 // authentication enabled, a member that cannot check permissions ends its watches with that error.
 // The stock client resumes them only after other errors.
 func (r *round) resumeWatches(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,

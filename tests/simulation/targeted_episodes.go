@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// aim is a kind of episode that combines a role, a fault and requests which would rarely meet by
-// chance. It needs a cluster of at least three members.
+// aim is a targeted episode. It combines a victim's role, a fault and requests in a way that random
+// choice would rarely produce. It needs a cluster of at least three members.
 type aim struct {
 	name string
 	play func(r *round)
@@ -29,7 +29,7 @@ var aims = []aim{
 	{"lost-successor", loseSuccessor},
 }
 
-// keysOf returns the numbers of a shard's keys. Every shard has at least one.
+// keysOf returns the indexes of the test keys in a shard. Every shard has at least one.
 func keysOf(s *kvdpb.ShardInfo) (keys []int) {
 	for k := range traffic.Keys {
 		if key := traffic.Key(k); key >= string(s.Start) && (s.EndInternal || len(s.End) == 0 || key < string(s.End)) {
@@ -39,10 +39,10 @@ func keysOf(s *kvdpb.ShardInfo) (keys []int) {
 	return keys
 }
 
-// loseCoordinator stops a coordinator between two steps of a transaction. The shards then finish
-// the transaction without it, while an operation changes them.
+// loseCoordinator stops a coordinator between two steps of a transaction. The shards must then
+// finish the transaction without it, during an operation such as a merge.
 func loseCoordinator(r *round) {
-	// A coordinator that has no other role leaves the shards working.
+	// Prefer a coordinator with no other role, so that the shards keep working when it stops.
 	busy := []*member{r.sequencer()}
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) == 0 {
@@ -55,7 +55,7 @@ func loseCoordinator(r *round) {
 	if idle := slices.DeleteFunc(slices.Clone(r.gateways()), func(m *member) bool { return slices.Contains(busy, m) }); len(idle) > 0 {
 		victim = pick(r.rng, idle)
 	}
-	// The transactions span two neighboring shards, on which the operation then works.
+	// The transactions span the two neighboring shards that the operation will change.
 	keys := anyKeys
 	if len(shards) > 1 {
 		shards = shards[r.rng.IntN(len(shards)-1):][:2]
@@ -73,24 +73,25 @@ func loseCoordinator(r *round) {
 	r.Note("FAULT %s: %s (coordinator) at request number %d", f, victim.Name, n)
 	r.Counts["faults"]++
 	f.inject(r, victim, pick(r.rng, r.others(victim)))
-	// A merge has the most rules about undecided transactions.
+	// Prefer a merge, because it has the most special cases for undecided transactions.
 	op := operations[slices.Index(namesOf(operations), pick(r.rng, []string{"merge", "merge", "merge", "split", "transfer"}))]
 	r.operate(operation{op.name, func(ctx context.Context, o *operator) error {
 		o.shards = shards
 		return op.run(ctx, o)
 	}}, between(r.rng, time.Millisecond, 20*time.Millisecond), victim)
-	// An anchor forgets a finished transaction after 2 seconds, and a connection times out after 3.
+	// Vary the delay around two timeouts: an anchor forgets a finished transaction after 2 seconds,
+	// and a connection times out after 3 seconds.
 	time.Sleep(between(r.rng, time.Second, 6*time.Second))
 }
 
-// deposeOwner has an owner replaced without its knowledge. Clients write its keys through another
-// member, and then read them through the old owner.
+// deposeOwner replaces a shard's owner without the owner noticing. Clients write the shard's keys
+// through another member, and then read them through the old owner.
 func deposeOwner(r *round) {
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) == 0 {
 		return
 	}
-	// An owner that is not the sequencer can still learn the current revision.
+	// Prefer an owner that is not the sequencer, because it can still get the current revision.
 	shard, sequencer := pick(r.rng, shards), r.sequencer()
 	for tries := 0; tries < 4 && r.member(shard.OwnerMemberName) == sequencer; tries++ {
 		shard = pick(r.rng, shards)
@@ -120,21 +121,21 @@ func deposeOwner(r *round) {
 	f.inject(r, victim, other)
 	end := r.Now() + between(r.rng, time.Second, 3*time.Second)
 	for pause := 40 * time.Millisecond; r.Now() < end; pause = pause * 5 / 4 {
-		// A write that has reached the old owner blocks all reads of its key there.
+		// A write that has reached the old owner blocks all reads of that key on the old owner.
 		key = traffic.Key(pick(r.rng, keys))
 		send(other, write)
 		time.Sleep(pause)
 		send(victim, read)
 	}
-	// A suspended owner wakes up before it hears of its successor.
+	// The suspended owner must resume before it learns of its successor.
 	stallRaft(r, victim, other)
 	victim.Resume()
 	time.Sleep(100 * time.Millisecond)
 }
 
-// loseSuccessor mutes an anchor's owner with a commit in flight, and kills its successor just after
-// the election. The commit is then gone from the raft log, but no other member has claimed the
-// shard. If the old owner is elected again, it proposes the commit again.
+// loseSuccessor drops the outgoing messages of an anchor's owner with a commit in flight, and kills
+// its successor just after the election. The commit is then gone from the Raft log, but no other
+// member has claimed the shard. If the old owner is elected again, it proposes the commit again.
 func loseSuccessor(r *round) {
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) < 2 {

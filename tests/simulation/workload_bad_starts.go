@@ -42,7 +42,7 @@ func startBadly(r *round) {
 		}
 		r.Note("FAULT %s starts with a bad %s", m.Name, bad.pattern)
 		r.changeFiles(m, paths, func(path string) error {
-			original, _ := os.ReadFile(path) // a directory is only moved
+			original, _ := os.ReadFile(path) // fails for a directory, which is only moved
 			err := os.Rename(path, path+".original")
 			if err == nil && bad.edit != nil {
 				err = os.WriteFile(path, []byte(bad.edit(string(original))), 0o600)
@@ -62,7 +62,7 @@ func startBadly(r *round) {
 
 	r.Note("FAULT a cleanup job deletes the *.log files of %s", m.Name)
 	r.expectExit(m, "saved from memory", func() {
-		_ = m.eachFile(append(m.glob("/data/raft/log/*.log"), m.glob("/wal/log/*.log")...), os.Remove) // Pebble may have been faster
+		_ = m.eachFile(append(m.glob("/data/raft/log/*.log"), m.glob("/wal/log/*.log")...), os.Remove) // Pebble may have deleted the file already
 	})
 	r.checkService()
 	r.Counts["bad starts"]++
