@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/result"
 )
 
-// limit is a size threshold or queue limit of kvd that seeds shrink, so that little data reaches
-// the code for much data. kvd must be correct with every value from least to most.
+// limit is a size threshold or queue limit in kvd that some seeds reduce, so that small tests reach
+// the code paths for large data. kvd must be correct with every value from least to most.
 type limit struct {
 	// dir is the package. The constants in names, separated by spaces, get the same value.
 	dir, names string
-	// kind is the type that all their uses have, unless a name has the form "name:type".
+	// kind is the Go type of every use of the constants. A name of the form "name:type" overrides
+	// it.
 	kind        string
 	least, most float64
 }
@@ -118,7 +119,8 @@ func overrideLimits(root string, o *overlay.Overlay) error {
 	return nil
 }
 
-// smallLimits in the flag -only asks for shrunken limits, which such a run otherwise does not have.
+// smallLimits is the name in the -only flag that enables reduced limits. By default, -only disables
+// them.
 const smallLimits = "small-limits"
 
 // planEnvironment returns the variables that select a seed's plan and limits. A quarter of the

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// The gate runs the seeds from 1 to gateSeeds, and the first repeatedSeeds of them twice.
+	// CI runs seeds 1 to gateSeeds. It runs the first repeatedSeeds of them twice, to check
+	// determinism.
 	gateSeeds     = 24
 	repeatedSeeds = 4
 )

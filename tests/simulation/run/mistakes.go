@@ -35,16 +35,16 @@ var (
 	missedLine = regexp.MustCompile(`(?m)^Missed: (.+)$`)
 )
 
-// mistake is a known bug.
+// mistake is a known bug that a patch reintroduces, to check that the simulator finds it.
 type mistake struct {
 	name string
-	// expect matches the failure that the bug must cause.
+	// expect matches the failure message that the bug must cause.
 	expect *regexp.Regexp
-	// only names the scenario in which to search, if that is not the ordinary mix.
+	// only names the scenario that finds the bug. It is empty for the default mix of faults.
 	only string
-	// missed says why the simulator is known not to find it. It then runs only on request.
+	// missed explains why the simulator cannot find the bug. Such a mistake runs only on request.
 	missed string
-	// broken says why its patch cannot be used.
+	// broken explains why the patch does not apply.
 	broken error
 }
 

@@ -10,7 +10,7 @@ import (
 
 var scenarioLine = regexp.MustCompile(`(?m)^scenario: (\S+)$`)
 
-// gateScenarios runs each directed scenario of the gate once.
+// gateScenarios runs each scenario that is part of CI once.
 func (s simulator) gateScenarios() error {
 	out, err := exec.Command(s.binary, "-test.run=^TestScenarioNames$").CombinedOutput()
 	names := scenarioLine.FindAllSubmatch(out, -1)
