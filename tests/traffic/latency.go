@@ -43,8 +43,9 @@ func (s *Strike) Over(after time.Duration) {
 	s.over = s.company.now() + after
 }
 
-// checkedFrom returns the time from which a request's latency counts. That is its start, from,
-// unless an unplanned fault that began before the request's end, to, lasts longer.
+// checkedFrom returns the time from which the latency of a request that ran between from and to is
+// measured. That is from, or the end of an unplanned fault that overlaps the request if that is
+// later.
 func (c *Company) checkedFrom(from, to time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -69,9 +69,9 @@ func TestLatencyCheck(t *testing.T) {
 	}
 }
 
-// TestControlSumsDelaysInAnInterval checks that only the part of the control's delay between two
-// times is counted.
-func TestControlSumsDelaysInAnInterval(t *testing.T) {
+// TestControlProbeSumsDelaysInAnInterval checks that only the part of the control's delay between
+// two times is counted.
+func TestControlProbeSumsDelaysInAnInterval(t *testing.T) {
 	c := &control{}
 	c.mu.beats = []beat{{end: 10, late: 0}, {end: 30, late: 10}, {end: 50, late: 5}}
 	for _, want := range []struct{ from, to, late time.Duration }{{0, 100, 15}, {0, 20, 0}, {0, 25, 5}, {25, 47, 7}, {30, 45, 0}, {60, 70, 0}} {

@@ -49,8 +49,8 @@ func (w *Watchers) Position() int64 {
 	return least
 }
 
-// Come keeps opening random watches until stop is closed. It closes one whenever 20 are open, and
-// leaves the last ones open.
+// Come repeatedly opens random watches until stop is closed. It closes one whenever 20 are open,
+// and leaves the last ones open.
 func (w *Watchers) Come(ctx context.Context, stop <-chan struct{}, rng *rand.Rand) {
 	pace := time.NewTicker(150 * time.Millisecond)
 	defer pace.Stop()
@@ -98,7 +98,7 @@ func (w *Watchers) random(rng *rand.Rand, seen int64) history.WatchRequest {
 		req.End = Key(min(Keys, from+1+rng.IntN(15)))
 	}
 	switch rng.IntN(5) {
-	case 0: // from now on
+	case 0: // start at the current revision
 	case 1:
 		req.Revision = seen + 1 + rng.Int64N(30) // from a future revision
 	default:

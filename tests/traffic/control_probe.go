@@ -33,10 +33,10 @@ type control struct {
 	}
 }
 
-// beat is one probe: when it ended, and how late it was.
+// beat is the result of one probe: its end time and its delay.
 type beat struct{ end, late time.Duration }
 
-// control starts probing by syncing a file in dir, until ctx ends.
+// control starts a probe that repeatedly syncs a file in dir, until ctx ends.
 func (t *Traffic) control(ctx context.Context, dir string) (*control, error) {
 	file, err := os.Create(filepath.Join(dir, "control"))
 	if err != nil {

@@ -54,7 +54,7 @@ func Accompany(ctx context.Context, dir string, conns []*clientv3.Client, seed u
 	return c, nil
 }
 
-// Rest stops the clients. The watches continue.
+// Rest stops the clients' requests. The watches keep running.
 func (c *Company) Rest() {
 	close(c.done)
 	c.working.Wait()
