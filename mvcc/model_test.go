@@ -28,11 +28,11 @@ var modelKeys = func() (keys [][]byte) {
 
 // machine applies the same random operations to a store and to its reference model.
 type machine struct {
-	t        *rapid.T
-	fs       *vfs.MemFS
-	engine   *Engine
-	store    *Store
-	twin *twin
+	t      *rapid.T
+	fs     *vfs.MemFS
+	engine *Engine
+	store  *Store
+	twin   *twin
 	// history holds the model's state after each batch since the last durable flush. A crash may
 	// revert the store to any of them.
 	history []*twin
@@ -43,7 +43,7 @@ type machine struct {
 }
 
 type heldSnapshot struct {
-	sn       *Snapshot
+	sn   *Snapshot
 	twin *twin
 }
 
