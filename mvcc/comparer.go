@@ -66,8 +66,8 @@ func compareSuffixes(a, b []byte) int {
 	return bytes.Compare(b, a)
 }
 
-// abbreviate returns the first eight bytes of the prefix as a number. The first byte is the same
-// for nearly all rows of a store, but the next seven differ.
+// abbreviate returns the first bytes of the prefix as a number. The first byte
+// is the same for nearly all rows of a store, but the seven after it are not.
 func abbreviate(row []byte) uint64 {
 	p := row[:Split(row)]
 	if len(p) >= 8 {
@@ -83,7 +83,8 @@ func abbreviate(row []byte) uint64 {
 	return v
 }
 
-// keyOf returns a row's prefix without its terminator. ok is false if the row has no terminator.
+// keyOf returns a row's prefix without its terminator; ok is false where the
+// row has none.
 func keyOf(row []byte) (key []byte, ok bool) {
 	n := Split(row)
 	if n == 0 || row[n-1] != terminator {
@@ -104,7 +105,7 @@ func separator(dst, a, b []byte) []byte {
 	if bytes.Equal(dst[n:], aKey) {
 		return append(dst[:n], a...)
 	}
-	// The shortened key is larger than a's key, so its bare prefix sorts after every version of a.
+	// A larger key: its bare prefix sorts after every version of a's.
 	return append(dst, terminator)
 }
 

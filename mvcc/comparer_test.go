@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// rowLaws checks that the comparer meets Pebble's requirements for any three byte strings.
+// rowLaws checks, for any three byte strings, what pebble expects of a comparer.
 func rowLaws(t require.TestingT, a, b, c []byte) {
 	cmp := Comparer.Compare
 	require.Equal(t, cmp(a, b), -cmp(b, a))
@@ -76,7 +76,8 @@ func FuzzComparer(f *testing.F) {
 	})
 }
 
-// TestSeeksInTables checks that seeks in table blocks match seeks in a sorted slice.
+// TestSeeksInTables compares seeks in blocks of the key schema with a sorted
+// slice.
 func TestSeeksInTables(t *testing.T) {
 	rng := testRand(1)
 	s := openStore(t, newTestEngine(t), "db")

@@ -40,7 +40,7 @@ func want(t *testing.T, r kvdpb.PlacementResult_Rejection, res *kvdpb.PlacementR
 	return res
 }
 
-// servingState returns the state of a cluster whose member 1 owns the placement group.
+// servingState is the state of a cluster whose member 1 owns the group.
 func servingState(t *testing.T, members int, splitKeys ...string) *clusterstate.State {
 	t.Helper()
 	s := clusterstate.NewState()
@@ -284,7 +284,7 @@ func TestSplitsMatchModel(t *testing.T) {
 	})
 }
 
-func TestCorruptSnapshotIsRejected(t *testing.T) {
+func TestSnapshotRefusesGarbage(t *testing.T) {
 	m := NewMachine(newMemStorage().open, func(*clusterstate.View) {})
 	_, err := m.Open(nil)
 	require.NoError(t, err)

@@ -168,7 +168,7 @@ func explained(err error) bool {
 	return true
 }
 
-// rawCodec is a gRPC codec that passes bytes through unchanged.
+// rawCodec carries bytes as they are.
 type rawCodec struct{}
 
 func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
@@ -184,8 +184,8 @@ func (rawCodec) Name() string { return "proto" }
 
 var _ encoding.CodecV2 = rawCodec{}
 
-// fill sets about half of a message's fields to random values. Some are small, so that they form
-// valid requests, and some are extreme.
+// fill gives random values to about half of a message's fields: small ones that make sense
+// together, and extreme ones.
 func fill(m protoreflect.Message, rng *rand.Rand, depth int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

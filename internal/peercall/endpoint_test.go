@@ -50,7 +50,7 @@ func pair(t *testing.T) (one, two *Endpoint, impl *echo, cut func(error)) {
 	return one, two, impl, func(err error) { broken = err }
 }
 
-func TestCallsReturnResponsesAndErrors(t *testing.T) {
+func TestCalls(t *testing.T) {
 	one, _, impl, cut := pair(t)
 	close(impl.hold)
 	ctx := context.Background()
@@ -136,7 +136,7 @@ func TestFrameLayout(t *testing.T) {
 	require.Equal(t, "\xf1\xac\x02\x0aunlucky", <-sent)
 }
 
-func TestPreferFallsBackToGRPC(t *testing.T) {
+func TestPrefer(t *testing.T) {
 	one, _, impl, _ := pair(t)
 	close(impl.hold)
 	fallback := New(func(uint64, []byte) error { return errors.New("sent over gRPC") })
