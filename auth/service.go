@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/noquorum"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -39,7 +40,7 @@ const (
 type Placement interface {
 	// Auth is the state as this member has applied it.
 	Auth() *authstate.State
-	// Current asks the sequencer, whose stamp has the current auth version.
+	// Current queries the sequencer. The returned stamp has the current auth version.
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier returns once every change that had finished is applied here.
 	Barrier(ctx context.Context) error
@@ -101,7 +102,7 @@ type Service struct {
 		sync.Mutex
 		// changed is closed and replaced when there may be newer rules.
 		changed chan struct{}
-		// on is whether auth was on at the last call of Changed.
+		// on records whether authentication was enabled at the last call of Changed.
 		on bool
 	}
 
@@ -155,7 +156,8 @@ func (s *Service) Rules() *Rules {
 		return r
 	}
 	next := NewRules(state)
-	// A slower goroutine must not put back older rules, which would then be rebuilt.
+	// Use compare-and-swap, so that a slower goroutine cannot restore older rules, which would have
+	// to be rebuilt.
 	s.known.CompareAndSwap(r, next)
 	return next
 }
@@ -200,7 +202,8 @@ func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx con
 
 func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
 	until := s.cfg.Now().Add(s.cfg.RequestTimeout)
-	for wait := recheckFirst; ; wait = min(2*wait, recheckMax) {
+	delay := backoff.New(recheckFirst, recheckMax)
+	for {
 		changed := s.News()
 		rules := s.Rules()
 		user, err := s.permit(ctx, rules, check)
@@ -226,7 +229,7 @@ func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx 
 		if s.cfg.Now().After(until) {
 			return rpctypes.ErrGRPCTimeout
 		}
-		if err := s.await(ctx, changed, wait); err != nil {
+		if err := s.await(ctx, changed, delay.Next()); err != nil {
 			return err
 		}
 	}

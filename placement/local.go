@@ -52,7 +52,7 @@ func (l *local) sequencer() (member, epoch uint64) {
 	return own.Member, own.Epoch
 }
 
-// Serving reports whether this member is the sequencer and serves.
+// Serving reports whether this member is the serving sequencer.
 func (l *local) Serving() bool {
 	own := l.View().Ownership
 	return l.owns(own) && own.Serving
@@ -87,7 +87,7 @@ func (l *local) Barrier(ctx context.Context) error {
 // retry calls try with exponential backoff until try reports done. If ctx ends first, retry returns
 // the context's error joined with the last error from try.
 func (l *local) retry(ctx context.Context, try func(context.Context) (done bool, err error)) error {
-	delay := newBackoff(sequencer.Soon, sequencer.Later)
+	delay := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer delay.stop()
 	for {
 		changed := l.Changed()

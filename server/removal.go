@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/joining"
@@ -24,9 +25,9 @@ const (
 
 // awaitRemoval asks the peers whether this member's removal is complete, once it is leaving and has
 // no shards left. Raft does not always deliver the final entry to the removed member, whose clients
-// would then wait in vain.
+// would then hang.
 func (m *Member) awaitRemoval(ctx context.Context) {
-	id, wait := m.host.Identity, minRemovalRetry
+	id, probes := m.host.Identity, 0
 	for {
 		changed := m.cluster.Placement.Changed()
 		v := m.cluster.Placement.View()
@@ -39,9 +40,9 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 					m.cluster.Membership.MarkRemoved()
 					return
 				}
-				wait = min(2*wait, maxRemovalRetry)
+				probes++
 			}
-			again = time.After(wait)
+			again = time.After(backoff.Delay(minRemovalRetry, maxRemovalRetry, probes))
 		}
 		select {
 		case <-again:
@@ -63,7 +64,7 @@ func (m *Member) hasShards() (has bool) {
 }
 
 // disconnectRemoved closes the connections to removed members after disconnectDelay. A member that
-// has not noticed its removal then reconnects and is told.
+// has not noticed its removal then reconnects and learns of it.
 func (m *Member) disconnectRemoved(ctx context.Context) {
 	var pending sync.WaitGroup
 	defer pending.Wait()

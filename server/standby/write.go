@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -119,7 +120,7 @@ func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, erro
 	return &feed{s: s, session: m.Session, reached: now.Reached, upto: m.After}, nil
 }
 
-// take adds a message to the next round.
+// take adds a message's contents to the next round.
 func (r *feed) take(m *kvdpb.StandbyWrite) error {
 	if m.Session != r.session {
 		return status.Error(codes.InvalidArgument, "kvd: one call belongs to one session")
@@ -153,7 +154,7 @@ func (r *feed) take(m *kvdpb.StandbyWrite) error {
 }
 
 // compact repeats a compaction of the source. The source's compaction revision is sent
-// periodically, so one that is skipped or fails is made up for later.
+// periodically, so a skipped or failed compaction is retried later.
 func (r *feed) compact(ctx context.Context, revision int64) {
 	if revision == 0 || revision > r.reached {
 		return
@@ -233,7 +234,8 @@ func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 
 // retry retries an idempotent step of a session until it succeeds or fails permanently.
 func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
-	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
+	delay := backoff.New(retryFirst, retryMax)
+	for {
 		if err := s.checkSession(ctx, session); err != nil {
 			return err
 		}
@@ -254,12 +256,7 @@ func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context
 		case err != nil && !isTemporary(err):
 			return err
 		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-		}
+		delay.Wait(ctx)
 	}
 }
 

@@ -12,10 +12,10 @@ import (
 	"github.com/kvd-io/kvd/server/compactor"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/server/integrity"
+	"github.com/kvd-io/kvd/server/internal/backups"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/features/backups"
-	"github.com/kvd-io/kvd/server/internal/features/health"
-	"github.com/kvd-io/kvd/server/internal/features/storage"
+	"github.com/kvd-io/kvd/server/internal/health"
+	"github.com/kvd-io/kvd/server/internal/storage"
 	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/limits"
 	"github.com/kvd-io/kvd/server/space"
@@ -24,7 +24,7 @@ import (
 // ClientGrace is how long running requests may continue once the member is stopping.
 const ClientGrace = time.Second
 
-// Hosted is what only the host cluster has. It is zero for a tenant.
+// Hosted holds the components that only the host cluster has. It is zero for a tenant.
 type Hosted struct {
 	Tenants *tenants.Tenants
 	// TLS configures the client port. It may be nil.

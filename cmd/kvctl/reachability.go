@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+)
+
+// offline lists the etcdctl commands that need no connection.
+var offline = map[string]bool{"completion": true, "help": true, "options": true, "version": true}
+
+// guard makes an etcdctl command and its subcommands check first that an endpoint is reachable.
+// Otherwise they retry until their timeout, and report only that.
+func guard(cmd *cobra.Command, global *command.GlobalFlags) {
+	for _, child := range cmd.Commands() {
+		guard(child, global)
+	}
+	if cmd.Run == nil {
+		return
+	}
+	run := cmd.Run
+	cmd.Run = nil
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := prepare(cmd, global); err != nil {
+			return err
+		}
+		if err := prepareForEtcdctl(cmd, global); err != nil {
+			return err
+		}
+		run(cmd, args)
+		return nil
+	}
+}
+
+// clientDebug is the environment variable that sets the log level of etcd's client.
+const clientDebug = "ETCD_CLIENT_DEBUG"
+
+// prepareForEtcdctl prepares for an etcdctl command, which exits the process on failure. It prints
+// the members' advice immediately, and silences the client's log line for each retry.
+func prepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
+	serverAdvice.printImmediately(cmd.ErrOrStderr())
+	if _, wanted := os.LookupEnv(clientDebug); wanted || global.Debug {
+		return nil
+	}
+	return os.Setenv(clientDebug, "error")
+}
+
+// prepare reads the environment, and fails if no endpoint is reachable.
+func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
+	cmd.SilenceUsage = true // later errors are not usage errors
+	if err := readEnvironment(cmd, global, nil); err != nil {
+		return err
+	}
+	config, err := clientConfig(global)
+	if err != nil {
+		return err
+	}
+	pinFlags(cmd) // etcdctl reads the environment again
+	if relayed(global) {
+		return nil // the relay has already reached the tenant
+	}
+	return reach(cmd.Context(), *config, reachTimeout(global))
+}
+
+// reachTimeout is how long an endpoint may take to accept a connection.
+func reachTimeout(global *command.GlobalFlags) time.Duration {
+	return max(global.DialTimeout, global.CommandTimeOut)
+}
+
+// reach returns as soon as one endpoint is reachable, or explains the failure of each. It sends no
+// request and avoids gRPC, because etcdctl's commands must set up gRPC's log before its first use.
+func reach(ctx context.Context, config clientv3.Config, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel() // stops the remaining attempts
+	type outcome struct {
+		endpoint int
+		err      error
+	}
+	outcomes := make(chan outcome, len(config.Endpoints))
+	for i, endpoint := range config.Endpoints {
+		go func() { outcomes <- outcome{i, tryEndpoint(ctx, endpoint, config.TLS)} }()
+	}
+	causes := make([]string, len(config.Endpoints))
+	for range causes {
+		one := <-outcomes
+		if one.err == nil {
+			return nil
+		}
+		causes[one.endpoint] = fmt.Sprintf("%s: %s", showKey([]byte(config.Endpoints[one.endpoint])), one.err)
+	}
+	text := "cannot connect to any endpoint:\n  " + strings.Join(causes, "\n  ")
+	if len(causes) == 1 {
+		text = "cannot connect to " + causes[0]
+	}
+	return &codedError{cobrautl.ExitBadConnection, errors.New(text)}
+}
+
+// reachEach tries each endpoint and returns the errors.
+func reachEach(ctx context.Context, config clientv3.Config, limit time.Duration) []error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	causes := make([]error, len(config.Endpoints))
+	var wait sync.WaitGroup
+	for i, endpoint := range config.Endpoints {
+		wait.Go(func() { causes[i] = tryEndpoint(ctx, endpoint, config.TLS) })
+	}
+	wait.Wait()
+	return causes
+}

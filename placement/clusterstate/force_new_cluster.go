@@ -1,0 +1,141 @@
+package clusterstate
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// forcedWindows is the multiple of the unused revision window that a forced new cluster skips. The
+// lost sequencer may have extended the window once more than this log shows, by at most four times
+// its size, and its revisions must not be reused. Like the limits in bounds.go, it is part of the
+// log's meaning.
+const forcedWindows = 4
+
+// forceNewCluster removes all members but one, whose replicas become the only replicas of their
+// shards.
+func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
+	me := s.Members[c.GetMember()]
+	switch {
+	case me == nil:
+		return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x does not exist", c.GetMember())
+	case c.GetRevision() < 0 || c.GetRevision() > math.MaxInt64/4 || s.WindowEnd > math.MaxInt64/4:
+		return Reject(kvdpb.PlacementResult_INVALID, "revision %d, window end %d", c.GetRevision(), s.WindowEnd)
+	case c.GetCompactRevision() < 0 || c.GetCompactRevision() > max(c.GetRevision(), s.compactRevision):
+		return Reject(kvdpb.PlacementResult_INVALID, "compaction revision %d of revision %d", c.GetCompactRevision(), c.GetRevision())
+	}
+	if c.GetEmptyShard() && (s.Level < version.Level5 || len(s.Shards) != 1) {
+		return Reject(kvdpb.PlacementResult_INVALID, "an empty shard requires level %d and exactly one shard", version.Level5)
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.Shards)) {
+		if c.GetEmptyShard() {
+			s.setShard(emptyOn(s.Shards[id], me.Id))
+		} else if replicaOn(s.Shards[id], me.Id) == nil {
+			return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x has no replica of shard %d", me.Id, id)
+		}
+	}
+	if len(s.Members) > 1 {
+		s.forgetBackup()
+	}
+	s.forgetOthers(me)
+	for _, d := range s.Shards {
+		s.setShard(Alone(d, me.Id))
+	}
+	// Handle the children last, because their parents are final only now. No two children have the
+	// same parent, so the order does not matter.
+	for _, d := range s.Shards {
+		s.activateChild(d)
+	}
+	s.abortCopies()
+	newest := max(c.GetRevision(), s.compactRevision, FirstRevision)
+	if s.standby == nil {
+		unused := max(s.WindowEnd-newest, forcedWindow)
+		s.WindowEnd = max(s.WindowEnd, newest+1) + forcedWindows*unused
+	} else {
+		next := proto.CloneOf(s.standby)
+		next.Incomplete = true
+		s.setStandby(next)
+	}
+	s.compactRevision = max(s.compactRevision, c.GetCompactRevision())
+	if s.Level >= version.Level3 {
+		s.raiseFloor(c.GetCompactRevision())
+	}
+	s.released = nil
+	s.Changed()
+	return s.memberList()
+}
+
+// emptyOn returns a descriptor whose Raft group restarts without data, with one new replica.
+func emptyOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
+	only := &kvdpb.Replica{Member: member, Replica: nextReplica(d)}
+	return &kvdpb.Descriptor{
+		Shard: d.Shard, Start: d.Start, End: d.End, Generation: d.Generation, Config: d.Config + 1,
+		Replicas: []*kvdpb.Replica{only}, Initial: []*kvdpb.Replica{proto.CloneOf(only)},
+	}
+}
+
+// abortCopies aborts the merges in which the left shard has or may get a copy of the right shard.
+// The copy may hold writes that the right shard's only surviving replica never received.
+func (s *State) abortCopies() {
+	for _, id := range slices.Sorted(maps.Keys(s.Shards)) {
+		if m := s.Shards[id].Merge; m.GetLeft() == id && m.GetPhase() == kvdpb.Merge_COPYING {
+			next := proto.CloneOf(m)
+			next.Phase, next.Reason = kvdpb.Merge_ABORTING, "the cluster went on with one member"
+			s.setMerge(next, nil)
+		}
+	}
+}
+
+// forgetOthers permanently removes all members except me, and makes me a voter.
+func (s *State) forgetOthers(me *kvdpb.Member) {
+	// Record the next replica ID first, so that the removed members' IDs are never reused.
+	s.Elastic.NextReplica = s.takeReplicaID()
+	for id := range s.Members {
+		if id != me.Id {
+			delete(s.Members, id)
+			s.dirty.members[id] = struct{}{}
+			s.Elastic.removed[id] = struct{}{}
+		}
+	}
+	for id := range s.Elastic.departing {
+		s.Elastic.removed[id] = struct{}{}
+	}
+	clear(s.Elastic.departing)
+	only := proto.CloneOf(me)
+	only.Learner, only.Votes = false, true
+	s.setMember(only)
+	s.Alarms = slices.DeleteFunc(slices.Clone(s.Alarms), func(a *kvdpb.Alarm) bool {
+		_, gone := s.Elastic.removed[a.Member]
+		return gone
+	})
+}
+
+func replicaOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Replica {
+	i := slices.IndexFunc(d.GetReplicas(), func(r *kvdpb.Replica) bool { return r.Member == member })
+	if i < 0 {
+		return nil
+	}
+	return d.Replicas[i]
+}
+
+// Alone returns a copy of d whose only replica is the one on member. Any replica change in progress
+// is discarded.
+func Alone(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
+	next := cloneForReplicaChange(d)
+	next.NextReplica = nextReplica(d)
+	mine := &kvdpb.Replica{Member: member, Replica: replicaOn(d, member).Replica}
+	began := slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == mine.Replica })
+	next.Replicas, next.Initial = []*kvdpb.Replica{mine}, nil
+	if began {
+		// If the replica has not started yet, it will bootstrap the raft group alone.
+		next.Initial = []*kvdpb.Replica{proto.CloneOf(mine)}
+	}
+	next.Seeded = slices.DeleteFunc(slices.Clone(d.Seeded), func(m uint64) bool { return m != member })
+	next.PreferredOwner, next.PreferredAutomatically = 0, false
+	return next
+}

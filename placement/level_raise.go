@@ -1,0 +1,220 @@
+package placement
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// The cluster's level rises automatically. The sequencer's member takes three steps:
+//
+//  1. It asks every member which levels its build supports. If a member does not support the next
+//     level, does not respond or was never started, or if the setting raise-level is off, nothing
+//     changes and every member can still be downgraded.
+//  2. It has every member mark its data directory with the level. Builds that do not support the
+//     level refuse that directory, so no member can be downgraded below what it reported.
+//  3. It proposes the level for exactly the members that it asked. Apply rejects the command if the
+//     membership has changed.
+//
+// A member that joins later learns the level before it writes anything, and is rejected if it does
+// not support it. So no member is ever below the cluster's level.
+
+// raiseEvery is how often the sequencer's member checks whether the level can rise. The first
+// checks come sooner, starting after raiseFirst, because the members of a new cluster wait for
+// them.
+const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
+
+const raiseOff = "the setting raise-level is off"
+
+// raiser raises the cluster's level as described above, and responds to level requests for this
+// member.
+type raiser struct {
+	*local
+	updates *updater
+}
+
+// MemberLevel is a member's report of its version and levels.
+type MemberLevel struct {
+	Member *kvdpb.Member
+	// Version is empty if the member did not respond or runs the first release.
+	Version string
+	// Newest is the highest level that the member supports. Stamped is the level that its data
+	// directory is marked with.
+	Newest, Stamped version.Level
+	// Err is set if the member did not respond.
+	Err error
+}
+
+// Levels describes the cluster's compatibility level and whether it can be raised.
+type Levels struct {
+	Level   version.Level
+	Members []MemberLevel
+	// Next is the level that the cluster can rise to, and is Level if there is none.
+	Next version.Level
+	// HeldBack is the reason why the level cannot be raised. It is empty if nothing blocks a raise,
+	// or if none is needed.
+	HeldBack string
+}
+
+// Levels asks every member which levels it supports.
+func (n *Node) Levels(ctx context.Context) Levels { return n.raiser.levels(ctx, n.View()) }
+
+func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
+	l := Levels{Level: v.Level(), Members: r.askLevels(ctx, v, version.Level0)}
+	l.Next, l.HeldBack = nextLevel(v, r.cfg.RaiseTo, l.Members)
+	return l
+}
+
+// nextLevel returns the highest level, up to limit, that all members support. If a raise is
+// blocked, it returns the current level and the reason.
+func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel) (next version.Level, heldBack string) {
+	if limit <= v.Level() {
+		return v.Level(), ""
+	}
+	if !clusterstate.RaisesLevel(v.Settings) {
+		return v.Level(), raiseOff
+	}
+	next = limit
+	for i := range members {
+		m := &members[i]
+		name := m.Member.Name
+		if name == "" {
+			name = fmt.Sprintf("%x", m.Member.Id)
+		}
+		switch {
+		case m.Member.Name == "":
+			return v.Level(), fmt.Sprintf("member %s was never started", name)
+		case m.Err != nil:
+			return v.Level(), fmt.Sprintf("member %s does not answer", name)
+		case m.Newest <= v.Level():
+			return v.Level(), fmt.Sprintf("member %s runs an older kvd", name)
+		}
+		next = min(next, m.Newest)
+	}
+	return next, ""
+}
+
+// askLevels queries all members in parallel. If stamp is above level 0, each member also marks its
+// data directory with that level.
+func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
+	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
+	defer cancel()
+	ids := v.Everybody()
+	answers := make([]MemberLevel, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		a := &answers[i]
+		a.Member = v.Peer(id)
+		wg.Go(func() {
+			report, err := r.askLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
+			a.Version, a.Err = report.GetVersion(), err
+			a.Newest, a.Stamped = version.Level(report.GetNewest()), version.Level(report.GetStamped())
+		})
+	}
+	wg.Wait()
+	return answers
+}
+
+// askLevel queries one member. The first release lacks this RPC, and is at level 0.
+func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
+	if m.Id == r.cfg.Member {
+		return r.reportLevel(req)
+	}
+	conn, err := r.cfg.Conn(m.Id)
+	if err != nil {
+		return nil, err
+	}
+	report, err := kvdpb.NewPlacementClient(conn).Level(ctx, req)
+	if status.Code(err) == codes.Unimplemented && req.Stamp == 0 {
+		return &kvdpb.LevelReport{}, nil
+	}
+	return report, err
+}
+
+// reportLevel returns this member's levels, after marking its data directory if the request asks
+// for that.
+func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
+	if stamp := version.Level(req.GetStamp()); stamp > version.Level0 {
+		switch {
+		case stamp > version.Newest:
+			return nil, status.Errorf(codes.InvalidArgument, "kvd: this member does not support level %d, only levels up to %d",
+				stamp, version.Newest)
+		case !clusterstate.RaisesLevel(r.View().Settings):
+			return nil, status.Error(codes.FailedPrecondition, "kvd: "+raiseOff)
+		}
+		if err := r.cfg.Stamp(stamp); err != nil {
+			return nil, status.Errorf(codes.Internal, "kvd: mark the data directory: %v", err)
+		}
+	}
+	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(r.cfg.Stamped())}, nil
+}
+
+// run raises the cluster's level when it can, while this member is the sequencer.
+func (r *raiser) run() {
+	again := newRetryTimer(raiseFirst, raiseEvery)
+	defer again.stop()
+	held := ""
+	// Wake when the level has risen or may rise. With raise-level off, ask once, to log the reason.
+	due := func(v *clusterstate.View) bool {
+		if !r.Serving() {
+			held = ""
+		}
+		return v.Level() >= r.cfg.RaiseTo || r.Serving() && (held != raiseOff || clusterstate.RaisesLevel(v.Settings))
+	}
+	for attempt := 1; ; attempt++ {
+		select {
+		case <-r.ctx.Done():
+			return
+		case <-again.after():
+		}
+		if r.await(r.ctx, due) != nil || r.View().Level() >= r.cfg.RaiseTo {
+			return
+		}
+		why, err := r.raise(r.ctx)
+		if backoff.Delay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
+			continue // members that are still starting are not worth a log message
+		}
+		if err != nil {
+			r.log.Info("placement: failed to raise the cluster's level; retrying", zap.Error(err))
+		}
+		if why != held && why != "" {
+			r.log.Info("placement: the cluster's level cannot be raised",
+				zap.Uint32("cluster-level", uint32(r.View().Level())), zap.String("reason", why))
+		}
+		held = why
+	}
+}
+
+// raise makes one attempt to raise the cluster's level. If the raise is blocked, it returns the
+// reason.
+func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
+	v := r.View()
+	l := r.levels(ctx, v)
+	if l.Next <= l.Level {
+		return l.HeldBack, nil
+	}
+	for _, m := range r.askLevels(ctx, v, l.Next) {
+		if m.Err != nil {
+			return "", fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
+		}
+	}
+	res, _, err := r.updates.updateHere(ctx, clusterstate.Command(&kvdpb.RaiseLevel{Level: uint32(l.Next), Members: v.Everybody()}))
+	if err == nil && res.GetRejection() != kvdpb.PlacementResult_NONE {
+		err = &RejectedError{res.GetRejection(), res.GetReason()}
+	}
+	if err != nil {
+		return "", fmt.Errorf("raise the cluster's level to %d: %w", l.Next, err)
+	}
+	r.log.Info("placement: the cluster's level has risen", zap.Uint32("cluster-level", uint32(l.Next)))
+	return "", nil
+}

@@ -1,0 +1,89 @@
+package config
+
+import (
+	"fmt"
+	"os"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// The first release read text in a configuration file by YAML's rules: the token 0123 became 83,
+// the name 007 became 7, and yes became true. Text is now read as written, but a member that was
+// created with the old interpretation must still find its directory and its cluster.
+
+// formerly returns the value that the first release parsed from node. text is the value as it is
+// parsed now.
+func formerly(node *yaml.Node, text string) string {
+	if node.Kind != yaml.ScalarNode || node.Style != 0 || node.ShortTag() == "!!binary" {
+		return text
+	}
+	if word := normalizeBool(node.Value); word == "true" || word == "false" {
+		return word
+	}
+	if number, err := scalar(node, kindNumber); err == nil {
+		return number
+	}
+	return text
+}
+
+// readFormerly records that the first release parsed a flag's value differently, if stored data
+// depends on that flag.
+func (c *Config) readFormerly(flag, former string) {
+	switch flag {
+	case "name", "data-dir", "wal-dir", "initial-cluster-token":
+		if c.former == nil {
+			c.former = make(map[string]string)
+		}
+		c.former[flag] = former
+	}
+}
+
+// ignoredFormerly records that earlier releases ignored a directory setting because of the
+// separators in its key. A member that such a release created has its data in the default location.
+func (c *Config) ignoredFormerly(flag string) {
+	if flag == "data-dir" || flag == "wal-dir" {
+		c.formerlyIgnored = append(c.formerlyIgnored, flag)
+	}
+}
+
+// keepDirectories keeps using the directories that an earlier release created from its different
+// interpretation of the file, if they exist and the configured directories do not.
+func (c *Config) keepDirectories() {
+	formerData := c.former["data-dir"]
+	if name := c.former["name"]; name != "" && !c.Explicit("data-dir") {
+		formerData = name + dataDirSuffix
+	}
+	if slices.Contains(c.formerlyIgnored, "data-dir") {
+		formerData = c.Name + dataDirSuffix
+	}
+	if slices.Contains(c.formerlyIgnored, "wal-dir") && !isDirectory(c.WALDir) && (isDirectory(c.DataDir) || isDirectory(formerData)) {
+		c.warn("wal-dir", fmt.Sprintf("the raft log stays in the data directory: earlier releases of kvd ignored this key "+
+			"because it is not spelled wal-dir, and %q does not exist yet", c.WALDir))
+		c.WALDir = ""
+	}
+	for _, dir := range []struct {
+		flag, former string
+		path         *string
+	}{{"data-dir", formerData, &c.DataDir}, {"wal-dir", c.former["wal-dir"], &c.WALDir}} {
+		if dir.former == "" || isDirectory(*dir.path) || !isDirectory(dir.former) {
+			continue
+		}
+		c.warn(dir.flag, fmt.Sprintf("the member keeps using %q instead of %q, because an earlier release of kvd read the "+
+			"configuration file that way and created that directory. Write %[3]s: "+
+			"%[1]q in the file, or rename the directory while the member is stopped",
+			dir.former, *dir.path, dir.flag))
+		*dir.path = dir.former
+	}
+	if former, ok := c.former["initial-cluster-token"]; ok {
+		c.warn("initial-cluster-token", fmt.Sprintf("the value is read as %q, but the first release of kvd read it as %q. "+
+			"To make all members agree, write it with quotes: %[2]q for a cluster that was created with that release, "+
+			"%[1]q for any other",
+			c.InitialClusterToken, former))
+	}
+}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}

@@ -1,0 +1,148 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/archiver"
+	"github.com/kvd-io/kvd/version"
+)
+
+func (b *Backups) openArchiver() {
+	var included *archiver.Included
+	var awaitBase func(context.Context) (func(), error)
+	if b.c.Tenant != nil {
+		awaitBase = b.c.Host.Snapshots.Acquire
+		included = &archiver.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded}
+	}
+	b.Archiver = archiver.New(archiver.Config{
+		Member: b.c.Identity.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,
+		Sequencer: b.c.Placement.SequencerMember, Alive: b.c.Alive, Conn: b.c.Conn,
+		Current: func(ctx context.Context) (int64, error) {
+			g, err := b.c.Placement.Current(ctx)
+			return g.First, err
+		},
+		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
+		Watch: archiver.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
+		Moments: b.momentsOf, Newest: b.newestMoment,
+		Leases: func(ctx context.Context) ([]lease.Info, error) {
+			all, _, err := b.c.Leases.List(ctx)
+			return all, err
+		},
+		Configuration: b.backupConfiguration(), Included: included, Open: b.openArchive, Logger: b.c.Log.Named("archiver"),
+	})
+	b.c.BeforeForget(b.archiveHistory)
+	b.c.OnLeasesChanged(b.Archiver.LeasesChanged)
+	kvdpb.RegisterArchiversServer(b.c.Mesh.Registrar(), peerServer{Backups: b})
+}
+
+// claimBackup implements archiver.Config.Claim.
+func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	if b.c.Placement.View().Level() < version.Level5 {
+		return nil, nil
+	}
+	res, err := b.c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Id: id, Lines: lines}))
+	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
+}
+
+// archiveHistory waits until the continuous backup has stored the history below a revision. It runs
+// before a physical compaction discards that history, which would leave a gap in the backup.
+func (b *Backups) archiveHistory(ctx context.Context, revision int64) error {
+	v := b.c.Placement.View()
+	if stored, held := v.BackupStored(); held && stored < revision && v.HistoryFloor() < revision {
+		wait, cancel := context.WithTimeout(ctx, b.c.Config.RequestTimeout())
+		defer cancel()
+		if err := b.Archiver.AwaitStored(wait, revision); err != nil {
+			return status.Errorf(codes.FailedPrecondition, "kvd: revision %d is compacted, but its history was not discarded: %v "+
+				"and would have a gap. Repeat the command when `kvctl backup status` shows no problem, or stop the backup first", revision, err)
+		}
+	}
+	return nil
+}
+
+// momentsOf returns the recorded times of a range of revisions.
+func (b *Backups) momentsOf(first, last int64) (some []archive.Moment) {
+	for at := range b.c.Placement.View().Times().All() {
+		if at.Revision >= first && at.Revision <= last {
+			some = append(some, momentOf(at))
+		}
+	}
+	return some
+}
+
+func (b *Backups) newestMoment() archive.Moment {
+	newest, _ := b.c.Placement.View().Times().Newest()
+	return momentOf(newest)
+}
+
+func momentOf(m clusterstate.Moment) archive.Moment {
+	return archive.Moment{Revision: m.Revision, Time: time.UnixMilli(m.UnixMillis)}
+}
+
+func (b *Backups) saveBase(ctx context.Context) (*archiver.Snapshot, error) {
+	f, err := b.Saver.Save(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &archiver.Snapshot{
+		Revision: f.Revision, Size: f.Size, Alone: f.Alone, Close: f.Close,
+		WriteTo: func(ctx context.Context, w io.Writer) error { return f.WriteTo(ctx, w) },
+	}, nil
+}
+
+// stateHash returns the hash of the keys at a revision, which is 0 for an empty store.
+func (b *Backups) stateHash(ctx context.Context, revision int64) (uint32, error) {
+	h, err := b.c.Router.HashKV(ctx, revision)
+	if h.Sum == router.EmptySum {
+		return 0, err
+	}
+	return h.Sum, err
+}
+
+// openArchive opens the backup target. It rejects a target inside the data directory, which would
+// be lost together with the data.
+func (b *Backups) openArchive(ctx context.Context, t target.Target) (store.Store, error) {
+	if t.Directory != "" {
+		data, err := filepath.Abs(b.c.Config.DataDir)
+		if err != nil {
+			return nil, err
+		}
+		if strings.HasPrefix(t.Directory+"/", data+"/") {
+			return nil, fmt.Errorf("the backup target %s is inside this member's data directory", t.Directory)
+		}
+		if archive.IsTenantTarget(t.String()) {
+			// Do not use MkdirAll: the host cluster's target directory must already exist.
+			for _, dir := range []string{filepath.Dir(t.Directory), t.Directory} {
+				if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+					return nil, err
+				}
+				if err := durable.SyncDir(filepath.Dir(dir)); err != nil {
+					return nil, err
+				}
+			}
+		}
+	}
+	return store.Open(ctx, t)
+}
+
+// oldestKept returns the first revision whose changes the replicas still have.
+func (b *Backups) oldestKept() int64 { return b.c.Placement.View().HistoryFloor() }

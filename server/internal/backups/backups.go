@@ -1,0 +1,80 @@
+package backups
+
+import (
+	"context"
+	"path/filepath"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/server/archiver"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Backups saves snapshots and writes the continuous backup.
+type Backups struct {
+	Saver      *backup.Saver
+	Archiver   *archiver.Archiver
+	c          *cluster.Cluster
+	quorumLost atomic.Bool
+}
+
+// Open creates the backup components. It must be called before the cluster starts.
+func Open(c *cluster.Cluster) (*Backups, error) {
+	b := &Backups{c: c}
+	from := source{Node: c.Placement, Member: c, c: c}
+	saver, err := backup.New(backup.Config{
+		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
+		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
+		Alone:  b.alone, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	saver.Register(c.Mesh.Registrar())
+	b.Saver = saver
+	if b.openArchiver(); c.Tenant == nil {
+		c.Host.FlushBackup = admin{Backups: b}.flushForTenant
+	}
+	return b, nil
+}
+
+// alone reports whether a snapshot has to be made from this member's replicas alone.
+func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0 }
+
+// Feature returns the API and the background work of the continuous backup.
+func (b *Backups) Feature() feature.Feature {
+	f := backupadmin.New(admin{Backups: b})
+	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
+	return f
+}
+
+// source implements backup.Cluster and backup.Replicas.
+type source struct {
+	*placement.Node
+	crossshard.Member
+	c *cluster.Cluster
+}
+
+// Replica hides the replicas that have diverged, so that their data cannot get into a snapshot.
+func (s source) Replica(id uint64) (*shard.Replica, bool) {
+	if s.c.Fenced(id) {
+		return nil, false
+	}
+	return s.c.Manager.Replica(id)
+}
+
+func (s source) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
+	s.c.Router.Resolve(ctx, rev, shards, answer)
+}
+
+func (s source) Conn(member uint64) (grpc.ClientConnInterface, error) { return s.c.Conn(member) }

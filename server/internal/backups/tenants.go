@@ -1,0 +1,155 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// A backup includes the tenants if the host cluster's setting backup-tenants is on. The host
+// cluster's backup then lists the tenants, and each tenant writes its part below the host
+// cluster's target, with the same keys and retention period. That does not affect a backup that the
+// tenant has itself.
+
+// backupConfiguration implements archiver.Config.Configuration.
+func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
+	var mu sync.Mutex
+	var seen *clusterstate.View
+	var config *kvdpb.ArchiveConfig
+	return func() *kvdpb.ArchiveConfig {
+		mu.Lock()
+		defer mu.Unlock()
+		v := b.c.Placement.View()
+		if seen == nil || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) ||
+			!slices.Equal(v.Tenants(), seen.Tenants()) {
+			if next := b.configurationOf(v); !proto.Equal(next, config) {
+				config = next
+			}
+		}
+		seen = v
+		return config
+	}
+}
+
+func (b *Backups) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
+	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}, Limits: v.Limits()}
+	for _, s := range clusterstate.Settings(v.Settings) {
+		if s.Set {
+			config.Settings[s.Name] = s.Value
+		}
+	}
+	holders := map[uint32]*kvdpb.Tenant{}
+	for _, t := range v.Tenants() {
+		if holders[t.Port] = t; t.State == kvdpb.Tenant_SERVING {
+			config.Tenants = append(config.Tenants, &kvdpb.ArchiveTenant{
+				Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
+				Port: uint32(b.c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
+			})
+		}
+	}
+	for position := uint32(1); v.LastTenant() > 0 && position <= uint32(b.c.Config.Tenants.Ports()); position++ {
+		if t := holders[position]; t == nil && v.TenantPortWasUsed(position) || t != nil && t.State != kvdpb.Tenant_SERVING {
+			config.RetiredPorts = append(config.RetiredPorts, position)
+		}
+	}
+	return config
+}
+
+// includedSettings implements archiver.Included.Settings.
+func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
+	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
+}
+
+// tenantBackupSettings returns the settings for a tenant's part of the host cluster's backup. They
+// keep the encryption keys after the target is removed, so that the last changes can be stored.
+func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
+	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays}
+	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
+		return settings
+	}
+	if where, err := target.Parse(host.GetBackupTarget()); err == nil {
+		settings.BackupTarget = new(archive.TenantTarget(where, t.Name, t.ClusterId).String())
+	}
+	return settings
+}
+
+// Enabled reports whether the tenant has its own backup or is part of its host cluster's.
+func (b *Backups) Enabled() bool {
+	return b.c.Placement.View().Settings.GetBackupTarget() != "" || b.includedSettings().GetBackupTarget() != ""
+}
+
+// updateIncluded notes the progress of the tenant's part of its host cluster's backup.
+func (b *Backups) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	if level := b.c.Placement.View().Level(); level < version.Level5 {
+		return nil, fmt.Errorf("the tenant is still at level %d, and needs level %d", level, version.Level5)
+	}
+	res, err := b.c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Included: progress}))
+	return res.GetBackup().GetIncluded(), err
+}
+
+// noteIncluded implements archiver.Included.Note.
+func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
+	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
+	return noted.GetStoring(), err
+}
+
+// claimIncluded implements archiver.Included.Claim. The id is always that of the host cluster.
+func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	b.awaitInclusion(ctx)
+	id := b.c.HostCluster.View().BackupID()
+	if id == 0 {
+		return nil, errors.New("the host cluster's backup has not started yet")
+	}
+	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Lines: lines})
+	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
+}
+
+// inclusionTimeout limits the wait in awaitInclusion.
+const inclusionTimeout = 10 * time.Second
+
+// awaitInclusion waits for the host cluster's backup id and the tenant's level. A new backup or
+// tenant lacks them for a moment, which must not be reported as a failure.
+func (b *Backups) awaitInclusion(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, inclusionTimeout)
+	defer cancel()
+	for ctx.Err() == nil && b.includedSettings().GetBackupTarget() != "" {
+		host, own := b.c.HostCluster.Changed(), b.c.Placement.Changed()
+		if b.c.HostCluster.View().BackupID() != 0 && b.c.Placement.View().Level() >= version.Level5 {
+			return
+		}
+		select {
+		case <-host:
+		case <-own:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Report tells the host cluster whether this member writes a backup of the tenant, and reports that
+// backup's problems.
+func (b *Backups) Report(report *kvdpb.SeatReport, brief bool) {
+	first := b.Archiver.Describe()
+	if !brief {
+		report.Backup = first
+	}
+	for r := first; r != nil && report.BackupProblem == ""; r = r.AlsoIncluded {
+		report.BackupWriting, report.BackupProblem = report.BackupWriting || r.Writing, r.Problem
+		if behind := time.Duration(r.BehindSeconds) * time.Second; behind >= time.Minute {
+			report.BackupProblem = fmt.Sprintf("nothing was stored for %s", behind)
+			if r.Error != "" {
+				report.BackupProblem += ": " + r.Error
+			}
+		}
+	}
+}

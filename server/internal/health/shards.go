@@ -1,0 +1,58 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// healthRetry is the pause before a health check queries shards without an owner again.
+const healthRetry = 100 * time.Millisecond
+
+// CheckShards checks that every shard has a serving owner that this member can reach. A check costs
+// one message per member regardless of the number of shards, and concurrent checks share it.
+func (h *Health) CheckShards(ctx context.Context) error {
+	select {
+	case result := <-h.shardCheck.DoChan("", func() (any, error) { return nil, h.awaitShards() }):
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// awaitShards waits for as long as a failover takes, as a read of the shard would.
+func (h *Health) awaitShards() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*h.c.Config.ElectionTimeout+time.Second)
+	defer cancel()
+	var verdict error
+	for {
+		infos, _, err := h.settledShards(ctx)
+		if verdict != nil && ctx.Err() != nil {
+			return verdict // the last survey was cut short
+		}
+		if verdict = err; err == nil {
+			verdict = unserved(infos, h.c.Alive)
+		}
+		if verdict == nil || !pause.For(ctx, healthRetry) {
+			return verdict
+		}
+	}
+}
+
+// unserved returns an error if a shard has no serving owner that is connected to this member.
+func unserved(infos []router.ShardInfo, alive func(member uint64) bool) error {
+	total := len(infos)
+	infos = slices.DeleteFunc(infos, func(i router.ShardInfo) bool {
+		return shard.Phase(i.Status.GetPhase()).Serves() && alive(i.Status.OwnerMember)
+	})
+	if len(infos) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%d of %d shards (for example, shard %d) have no serving owner that this member can reach; run `kvctl status`",
+		len(infos), total, infos[0].Descriptor.Shard)
+}

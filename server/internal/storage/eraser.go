@@ -1,0 +1,111 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/pause"
+)
+
+// After a failed attempt, the eraser waits firstEraseRetry, and twice as long each further time.
+// The retries span about an hour.
+const (
+	firstEraseRetry = time.Second
+	maxEraseRetries = 12
+)
+
+// A client waits at most obstacleTimeout for retries, the first of them after firstObstacleRetry.
+const (
+	obstacleTimeout    = 10 * time.Second
+	firstObstacleRetry = 100 * time.Millisecond
+)
+
+// responseMargin is how long before the client's deadline the eraser stops waiting.
+const responseMargin = 2 * time.Second
+
+var (
+	// errUnavailable marks a failure that is not worth retrying while the client waits.
+	errUnavailable  = errors.New("unavailable")
+	errStillErasing = errors.New("erasing takes longer than --command-timeout, and continues in the background")
+)
+
+// eraser repeats an attempt to erase discarded history in the background until it succeeds.
+type eraser struct {
+	*job
+	attempt func(context.Context) error
+	log     *zap.Logger
+	// failures counts the failed attempts since the last defragmentation.
+	failures atomic.Int64
+	// outcome is the result of the last attempt.
+	outcome atomic.Pointer[error]
+	// retry is the timer for the next attempt, or nil. Only the job's goroutine uses it.
+	retry *time.Timer
+}
+
+func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
+	e := &eraser{attempt: attempt, log: log}
+	e.job = newJob(e.try)
+	return e
+}
+
+// start begins erasing, and returns nil once an attempt has succeeded. After a temporary obstacle
+// such as a split, it retries briefly and then returns the error. It returns errStillErasing
+// shortly before the client's deadline, because routine defragmentation must not fail when the
+// store is large or another member hangs. In any case the work continues in the background.
+func (e *eraser) start(ctx context.Context) error {
+	retryFor := obstacleTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		half := time.Until(deadline) / 2
+		retryFor = min(retryFor, half)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, deadline.Add(-min(half, responseMargin)), errStillErasing)
+		defer cancel()
+	}
+	began, delays := time.Now(), backoff.New(firstObstacleRetry, obstacleTimeout)
+	for {
+		e.failures.Store(0)
+		done, _ := e.request()
+		e.await(ctx, done)
+		if err := cmp.Or(context.Cause(ctx), e.ctx.Err()); err != nil {
+			return err
+		}
+		err, delay := *e.outcome.Load(), delays.Next()
+		if err == nil || errors.Is(err, errUnavailable) || time.Since(began)+delay > retryFor || !pause.For(ctx, delay) {
+			return err
+		}
+	}
+}
+
+func (e *eraser) try(ctx context.Context) {
+	e.cancelRetry()
+	err := e.attempt(ctx)
+	e.outcome.Store(&err)
+	if err == nil {
+		return
+	}
+	failures := e.failures.Add(1)
+	if failures > maxEraseRetries || ctx.Err() != nil {
+		e.log.Warn("could not erase discarded history; to erase a secret, fix the cause and run defrag again", zap.Error(err))
+		return
+	}
+	delay := backoff.Delay(firstEraseRetry, time.Hour, int(failures)-1)
+	e.log.Info("could not erase discarded history yet; will retry", zap.Duration("delay", delay), zap.Error(err))
+	e.retry = time.AfterFunc(delay, func() { e.request() })
+}
+
+func (e *eraser) cancelRetry() {
+	if e.retry != nil {
+		e.retry.Stop()
+	}
+}
+
+func (e *eraser) close() {
+	e.job.close()
+	e.cancelRetry()
+}

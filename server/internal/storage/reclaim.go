@@ -1,0 +1,91 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/erasuretrailer"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/mvcc"
+)
+
+const (
+	// floorTimeout limits the wait for a new history floor to reach this member's replicas. That
+	// needs quorum, and defragmentation must also work without quorum.
+	floorTimeout = 2 * time.Second
+	floorPoll    = 10 * time.Millisecond
+	// guardTimeout bounds how long the quota check, and with it a write, waits for disk space to be
+	// reclaimed. The work continues in the background.
+	guardTimeout = 2 * time.Second
+)
+
+// Defragment serves etcd's Defragment, the only call after which the reported database size
+// decreases. It returns when discarded history is erased. If erasing cannot finish before the
+// client's deadline, it succeeds as etcd would, and reports the reason in a trailer.
+func (s *Storage) Defragment(ctx context.Context) error {
+	defer s.shown.Store(0)
+	if err := s.freeCompacted(ctx); err != nil {
+		return err
+	}
+	s.erasure.floorKnown.Store(false)
+	obstacle := s.eraser.start(ctx)
+	if obstacle != nil && ctx.Err() == nil {
+		erasuretrailer.Set(ctx, obstacle)
+		return nil
+	}
+	return obstacle
+}
+
+// freeCompacted frees the disk space of everything that was compacted. If the store is close to its
+// quota, that includes history that would otherwise be retained.
+func (s *Storage) freeCompacted(ctx context.Context) error {
+	if err := s.c.Reclaim(ctx); err != nil {
+		return err
+	}
+	wait, cancel := context.WithTimeout(ctx, floorTimeout)
+	defer cancel()
+	s.trimHistory(wait)
+	s.awaitFloor(wait)
+	return s.c.Reclaim(ctx)
+}
+
+// freeDiscarded frees the disk space of discarded history. A compaction through another member may
+// not have reached the local replicas yet.
+func (s *Storage) freeDiscarded(ctx context.Context) error {
+	wait, cancel := context.WithTimeout(ctx, guardTimeout/4)
+	defer cancel()
+	s.awaitFloor(wait)
+	return s.c.Reclaim(ctx)
+}
+
+// awaitFloor waits until the local replicas have applied the history floor, or ctx ends.
+func (s *Storage) awaitFloor(ctx context.Context) {
+	for floor := s.c.Placement.View().HistoryFloor(); ctx.Err() == nil && !s.compactedTo(floor); {
+		pause.For(ctx, floorPoll)
+	}
+}
+
+// withGuardTimeout wraps free with guardTimeout for use by the quota check, which cannot wait long.
+func (s *Storage) withGuardTimeout(free func(context.Context) error) func() {
+	return func() {
+		ctx, cancel := context.WithTimeout(context.Background(), guardTimeout)
+		defer cancel()
+		if err := free(ctx); err != nil && ctx.Err() == nil {
+			s.c.Log.Warn("could not reclaim disk space", zap.Error(err))
+		}
+	}
+}
+
+// shrink makes the store as small as it can be: it also flushes the memtables, which compresses
+// their rows.
+func (s *Storage) shrink(ctx context.Context) error {
+	for _, store := range s.c.Stores() {
+		if err := store.Flush(); err != nil && !errors.Is(err, mvcc.ErrClosed) {
+			s.c.Log.Warn("could not flush a memtable", zap.Error(err))
+		}
+	}
+	return s.freeCompacted(ctx)
+}

@@ -1,0 +1,257 @@
+package safety
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// maxMembers limits the members in a request, and maxGroups the groups listed in a response.
+	maxMembers = 1000
+	maxGroups  = 100
+)
+
+// SafeToStop reports whether members are safe to stop or to lose permanently.
+func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) {
+	if n := len(req.Members); n == 0 || n > maxMembers {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request names %d members; specify 1 to %d", n, maxMembers)
+	}
+	// Reject an unknown name before the slow check.
+	if _, err := find(s.cfg.Placement.View(), req.Members); err != nil {
+		if s.cfg.Placement.Barrier(ctx) != nil {
+			return nil, err
+		}
+	}
+	p := s.Look(ctx)
+	if err := ctx.Err(); err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+	ids, err := find(p.View, req.Members)
+	if err != nil {
+		return nil, err
+	}
+	gone := Of(ids...)
+	c := Judge(p.Groups, gone)
+	least, costs := Current, c.Stalled
+	if req.ForGood {
+		least, costs = Behind, c.Lost
+	}
+	resp := &kvdpb.SafeToStopResponse{Safe: len(costs) == 0, MemberIds: ids, GroupCount: uint32(len(costs)), Majority: p.majority()}
+	for _, g := range costs[:min(len(costs), maxGroups)] {
+		if g.Tenant == "" {
+			resp.Groups = append(resp.Groups, g.ID)
+		}
+	}
+	who := p.names(ids)
+	if resp.Safe {
+		resp.Why = fmt.Sprintf("%s may stop now: every shard keeps its quorum", who)
+		if req.ForGood {
+			resp.Why = fmt.Sprintf("%s may be lost for good: every shard keeps its quorum", who)
+		}
+		return resp, nil
+	}
+	resp.Hopeless = !slices.ContainsFunc(costs, func(g *Group) bool { return p.mayRecover(g, gone, least) })
+	if req.ForGood {
+		resp.Why = fmt.Sprintf("%s would lose the majority of replicas for good with %s", groups(costs), who)
+	} else {
+		verb := "is"
+		if len(ids) > 1 {
+			verb = "are"
+		}
+		resp.Why = fmt.Sprintf("%s could take no writes while %s %s away", groups(costs), who, verb)
+	}
+	resp.Why += ": " + p.because(costs[0], gone, least)
+	return resp, nil
+}
+
+// find finds members by ID or, if no ID matches, by name.
+func find(v *clusterstate.View, texts []string) ([]uint64, error) {
+	var ids []uint64
+	for _, text := range texts {
+		id, notID := strconv.ParseUint(text, 16, 64)
+		if notID != nil || v.Peer(id) == nil {
+			var called []uint64
+			for _, m := range slices.Concat(v.Members, v.Departing) {
+				if text != "" && m.Name == text {
+					called = append(called, m.Id)
+				}
+			}
+			switch len(called) {
+			case 0:
+				return nil, status.Errorf(codes.InvalidArgument, "kvd: there is no member %q; the members are %s", text, describeMembers(v))
+			case 1:
+				id = called[0]
+			default:
+				return nil, status.Errorf(codes.InvalidArgument,
+					"kvd: %d members are named %q, so specify the member ID; the members are %s", len(called), text, describeMembers(v))
+			}
+		}
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
+
+func describeMembers(v *clusterstate.View) string {
+	const most = 12
+	var texts []string
+	for i, m := range v.Members {
+		if i == most {
+			texts = append(texts, fmt.Sprintf("and %d more", len(v.Members)-most))
+			break
+		}
+		texts = append(texts, fmt.Sprintf("%s (%x)", cmp.Or(m.Name, "unstarted member"), m.Id))
+	}
+	return strings.Join(texts, ", ")
+}
+
+// majority reports whether more than half of the placement group's voters run.
+func (p *Picture) majority() bool {
+	g := p.group(placement.Shard)
+	return g != nil && g.holds(Behind, nil)
+}
+
+func (p *Picture) group(id uint64) *Group {
+	for i := range p.Groups {
+		if p.Groups[i].ID == id && p.Groups[i].Tenant == "" {
+			return &p.Groups[i]
+		}
+	}
+	return nil
+}
+
+// mayRecover reports whether a group may become able to spare the members without an operator: a
+// replica is being added, is returning or is catching up.
+func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
+	staying := 0
+	for _, v := range g.Voters {
+		if !gone[v.Member] {
+			if v.Standing < least {
+				return true
+			}
+			staying++
+		}
+	}
+	// The remaining voters are all healthy, so only replicas that are yet to be added can help.
+	return g.Wanted > len(g.Voters) && staying+g.Wanted-len(g.Voters) > g.Wanted/2
+}
+
+// Name returns a member's name or, if it has none, its ID in hexadecimal like etcdctl.
+func Name(v *clusterstate.View, member uint64) string {
+	if m := v.Peer(member); m != nil && m.Name != "" {
+		return m.Name
+	}
+	return fmt.Sprintf("%x", member)
+}
+
+func (p *Picture) names(ids []uint64) string {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = Name(p.View, id)
+	}
+	return enumerate(texts)
+}
+
+func enumerate(texts []string) string {
+	if len(texts) < 2 {
+		return strings.Join(texts, "")
+	}
+	return strings.Join(texts[:len(texts)-1], ", ") + " and " + texts[len(texts)-1]
+}
+
+// groups summarizes raft groups for a message, naming the first few shards and tenants.
+func groups(all []*Group) string {
+	var shards, tenants, texts []string
+	for _, g := range all {
+		switch {
+		case g.Tenant != "":
+			tenants = append(tenants, g.Tenant)
+		case g.ID == placement.Shard:
+			texts = append(texts, "the placement group")
+		default:
+			shards = append(shards, fmt.Sprint(g.ID))
+		}
+	}
+	// The groups of a tenant are adjacent, so Compact removes all duplicate names.
+	return strings.Join(slices.Concat(texts, counted("shard", shards), counted("tenant", slices.Compact(tenants))), " and ")
+}
+
+// counted returns one phrase such as "5 shards (1, 2, 3, …)", or nil if names is empty.
+func counted(kind string, names []string) []string {
+	const most = 3
+	switch n := len(names); {
+	case n == 0:
+		return nil
+	case n == 1:
+		return []string{kind + " " + names[0]}
+	case n > most:
+		return []string{fmt.Sprintf("%d %ss (%s, …)", n, kind, strings.Join(names[:most], ", "))}
+	}
+	return []string{fmt.Sprintf("%d %ss (%s)", len(names), kind, strings.Join(names, ", "))}
+}
+
+// because explains why a group would lose quorum without the members in gone.
+func (p *Picture) because(g *Group, gone Members, least Standing) string {
+	var down, silent, unsound, behind, relayed, good []string
+	for _, v := range g.Voters {
+		name := Name(p.View, v.Member)
+		switch {
+		case gone[v.Member]:
+		case v.Standing >= least:
+			good = append(good, name)
+		case v.relayed:
+			relayed = append(relayed, name)
+		case v.Standing == Behind:
+			behind = append(behind, name)
+		case p.answers[v.Member] != nil:
+			unsound = append(unsound, name)
+		case p.connected[v.Member]:
+			silent = append(silent, name)
+		default:
+			down = append(down, name)
+		}
+	}
+	var texts []string
+	say := func(names []string, one, many string) {
+		if len(names) > 0 {
+			slices.Sort(names)
+			verb := one
+			if len(names) > 1 {
+				verb = many
+			}
+			texts = append(texts, enumerate(names)+" "+verb)
+		}
+	}
+	say(down, "is down", "are down")
+	say(silent, "does not answer", "do not answer")
+	say(unsound, "has no whole replica", "have no whole replicas")
+	say(relayed, "has a broken link to another voter", "have broken links to other voters")
+	say(behind, "has not caught up", "have not caught up")
+	if len(texts) > 0 {
+		return enumerate(texts)
+	}
+	slices.Sort(good)
+	text := "no other replica would remain"
+	if len(good) > 0 {
+		text = "only the replicas on " + enumerate(good) + " would remain"
+	}
+	if len(good) == 1 {
+		text = "only the replica on " + good[0] + " would remain"
+	}
+	if n := g.Wanted - len(g.Voters); n > 0 {
+		text += fmt.Sprintf(", and %d more to come", n)
+	}
+	return text
+}

@@ -1,0 +1,94 @@
+package traffic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/history"
+)
+
+// Company is the background load during cluster operations: recorded clients, watches, and a
+// control probe that measures the machine's own delays.
+type Company struct {
+	*Traffic
+	Watchers *Watchers
+
+	control *control
+	done    chan struct{}
+	working sync.WaitGroup
+	cancel  context.CancelFunc
+
+	mu struct {
+		sync.Mutex
+		strikes []*Strike
+	}
+}
+
+// Accompany starts a client on each connection, which sends one request per pace, and watches all
+// keys on the first two connections. The seed determines the requests. dir must be on the members'
+// disk.
+func Accompany(ctx context.Context, dir string, conns []*clientv3.Client, seed uint64, pace time.Duration) (*Company, error) {
+	t := New()
+	c := &Company{Traffic: t, done: make(chan struct{})}
+	ctx, c.cancel = context.WithCancel(ctx)
+	var err error
+	if c.control, err = t.control(ctx, dir); err != nil {
+		c.cancel()
+		return nil, err
+	}
+	var names []string
+	for i, conn := range conns {
+		names = append(names, fmt.Sprint("anybody", i))
+		one := t.Client(i, names[i], conn, rand.New(rand.NewPCG(seed, uint64(10+i))))
+		c.working.Go(func() { one.Work(c.done, pace) })
+	}
+	watching := min(2, len(conns))
+	c.Watchers = t.Watch(ctx, Begin, End, conns[:watching], names[:watching])
+	c.working.Go(func() { c.Watchers.Come(ctx, c.done, rand.New(rand.NewPCG(seed, 2))) })
+	return c, nil
+}
+
+// Rest stops the clients' requests. The watches keep running.
+func (c *Company) Rest() {
+	close(c.done)
+	c.working.Wait()
+}
+
+// Verdict summarizes a run and its longest wait.
+type Verdict struct {
+	history.Report
+	Watches int
+	// Seen is the longest request latency outside of a fault, and Late is the control probe's delay
+	// during that request. Longest is the longest latency after subtracting the machine's delays.
+	Seen, Late, Longest time.Duration
+	// Slowest describes the request whose latency is Seen.
+	Slowest string
+}
+
+func (v Verdict) String() string {
+	return fmt.Sprintf("%d operations (%d refused, %d unknown), %d revisions, %d watches; the longest wait was "+
+		"%v (%s), while the control was %v late; without the machine's share it was %v",
+		v.Operations, v.Refused, v.Unknown, v.Revisions, v.Watches, v.Seen.Round(time.Millisecond),
+		v.Slowest, v.Late.Round(time.Millisecond), v.Longest.Round(time.Millisecond))
+}
+
+// Judge checks the history, the watches and the latencies. Call it after Rest. For complete, see
+// Watchers.Judge.
+func (c *Company) Judge(complete bool) (v Verdict, err error) {
+	waited := c.checkLatencies(&v)
+	var told error
+	v.Report, v.Watches, told = c.Watchers.Judge(complete)
+	return v, errors.Join(c.control.err(), waited, told)
+}
+
+// Close stops the watches and the control.
+func (c *Company) Close() {
+	c.Watchers.Close()
+	c.cancel()
+}

@@ -1,0 +1,84 @@
+package traffic
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// probeInterval is the interval between the control's probes.
+	probeInterval = 10 * time.Millisecond
+	// normalProbeTime is how long waking up and syncing take on a healthy machine.
+	normalProbeTime = 10 * time.Millisecond
+	// delayFactor is how many times a machine delay that one probe sees can affect one write. The
+	// client, the receiving member, the owner and a follower are scheduled in turn, and two of them
+	// sync.
+	delayFactor = 3
+)
+
+// control measures the scheduling and disk delays of the machine, which are not the store's fault.
+type control struct {
+	t    *Traffic
+	file *os.File
+
+	mu struct {
+		sync.Mutex
+		beats []beat
+		err   error
+	}
+}
+
+// beat is the result of one probe: its end time and its delay.
+type beat struct{ end, late time.Duration }
+
+// control starts a probe that repeatedly syncs a file in dir, until ctx ends.
+func (t *Traffic) control(ctx context.Context, dir string) (*control, error) {
+	file, err := os.Create(filepath.Join(dir, "control"))
+	if err != nil {
+		return nil, err
+	}
+	c := &control{t: t, file: file}
+	go c.run(ctx)
+	return c, nil
+}
+
+func (c *control) run(ctx context.Context) {
+	defer c.file.Close()
+	for ctx.Err() == nil {
+		began := c.t.now()
+		time.Sleep(probeInterval) // oversleeping shows the scheduling delay
+		_, err := c.file.WriteAt([]byte("beat"), 0)
+		err = errors.Join(err, c.file.Sync())
+		end := c.t.now()
+		c.mu.Lock()
+		c.mu.beats = append(c.mu.beats, beat{end, max(end-began-probeInterval-normalProbeTime, 0)})
+		c.mu.err = errors.Join(c.mu.err, err)
+		c.mu.Unlock()
+	}
+}
+
+// late returns the total delay of the probes between two times.
+func (c *control) late(from, to time.Duration) (sum time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	first, _ := slices.BinarySearchFunc(c.mu.beats, from, func(b beat, at time.Duration) int { return int(b.end - at) })
+	for _, b := range c.mu.beats[first:] {
+		if b.end-b.late >= to {
+			break
+		}
+		sum += min(b.end, to) - max(b.end-b.late, from)
+	}
+	return sum
+}
+
+// err returns the control's write errors.
+func (c *control) err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.err
+}
