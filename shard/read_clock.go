@@ -13,14 +13,20 @@ import (
 
 // readings gets current revisions for a tenure's reads. With a local sequencer, that is a function
 // call. Otherwise waiting reads share one request, and reads that arrive during it share the next,
-// because a response is valid only for reads that arrived before it was requested.
+// because a response is valid only for reads that arrived before it was requested. If the sequencer
+// is far away, the next request does not wait for the response to the previous one.
 type readings struct {
 	t *tenure
 
 	mu struct {
 		sync.Mutex
 		waiting []reading
-		running bool
+		// running counts the goroutines in run. armed is set while a timer runs for overlap.
+		running int
+		armed   bool
+		// sent is when the newest request began, and latency how long the last successful one took.
+		sent    time.Time
+		latency time.Duration
 	}
 }
 
@@ -34,6 +40,10 @@ const (
 	// on a slow disk. After a timeout, canceled reads are dropped and the request is retried.
 	readingTimeout = 3 * time.Second
 	readingRetry   = 10 * time.Millisecond
+	// Requests that take at least minOverlapLatency overlap. Up to maxReadings of them are spread
+	// evenly over a round trip.
+	minOverlapLatency = time.Millisecond
+	maxReadings       = 8
 )
 
 // get calls done with the current revision, asked for after this call began.
@@ -50,11 +60,32 @@ func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 		return
 	}
 	q.mu.waiting = append(q.mu.waiting, reading{ctx: ctx, done: done})
-	start := !q.mu.running
-	q.mu.running = true
+	q.startLocked()
 	q.mu.Unlock()
-	if start {
-		go q.run()
+}
+
+// startLocked starts a request for the waiting reads if one is due, or sets a timer.
+func (q *readings) startLocked() {
+	if q.mu.running > 0 {
+		if q.mu.armed || q.mu.running == maxReadings || q.mu.latency < minOverlapLatency {
+			return
+		}
+		if wait := max(q.mu.latency/maxReadings, minOverlapLatency/2) - q.t.cfg.now().Sub(q.mu.sent); wait > 0 {
+			q.mu.armed = true
+			time.AfterFunc(wait, q.overlap)
+			return
+		}
+	}
+	q.mu.running++
+	q.mu.sent = q.t.cfg.now()
+	go q.run()
+}
+
+func (q *readings) overlap() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.armed = false; len(q.mu.waiting) > 0 {
+		q.startLocked()
 	}
 }
 
@@ -64,15 +95,21 @@ func (q *readings) run() {
 		q.mu.Lock()
 		waiting := q.mu.waiting
 		q.mu.waiting = nil
-		q.mu.running = len(waiting) > 0
-		q.mu.Unlock()
 		if len(waiting) == 0 {
+			q.mu.running--
+			q.mu.Unlock()
 			return
 		}
+		sent := q.t.cfg.now()
+		q.mu.sent = sent
+		q.mu.Unlock()
 		ctx, cancel := context.WithTimeout(q.t.ctx, q.t.cfg.scaled(readingTimeout))
 		g, err := q.t.cfg.Sequencer.Current(ctx)
 		cancel()
 		if err == nil {
+			q.mu.Lock()
+			q.mu.latency = q.t.cfg.now().Sub(sent)
+			q.mu.Unlock()
 			q.t.readLease.observe(g.Stamp)
 			for _, w := range waiting {
 				w.done(g, nil)

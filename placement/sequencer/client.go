@@ -34,7 +34,8 @@ const (
 
 // Client is one member's connection to the sequencer. It has at most one message in flight per
 // lane, and batches the requests that arrive meanwhile into the next. An idle client sends
-// immediately.
+// immediately. Requests for the current revision bypass the lanes while a remote sequencer responds
+// normally (see readings).
 //
 // Rules:
 //
@@ -45,8 +46,8 @@ const (
 //     gets a new number each time, for all callers that are waiting by then.
 //  3. A response counts only if it has the number of the message in flight. Late responses are
 //     dropped, because their callers have been served.
-//  4. Allocate and Current share the main lane in order of arrival: a caller's
-//     answer is as if each caller had been served alone, in that order.
+//  4. The main lane serves its callers in order of arrival: a caller's response is as if each
+//     caller had been served alone, in that order.
 //  5. A message carries one auth version. If it is outdated, the sequencer assigns nothing. Callers
 //     of Allocate then get ownership.ErrOldAuth, while callers of Current succeed.
 type Client struct {
@@ -69,10 +70,13 @@ type Client struct {
 	// Waiting counts the unanswered callers on the main lane, so that the local fast path does not
 	// overtake them.
 	Waiting atomic.Int64
+	// clock replaces time.Now in tests.
+	clock func() time.Time
 
 	mu struct {
 		sync.Mutex
-		lanes [lanes]laneState
+		lanes    [lanes]laneState
+		readings readings
 		// hint is the sequencer that another member named when it redirected a request.
 		hint struct{ member, epoch uint64 }
 	}
@@ -88,6 +92,8 @@ type laneState struct {
 	target, epoch uint64
 	// tries counts the failed sends of the message.
 	tries int
+	// resent is set once the message has been sent again.
+	resent bool
 	// awaitingResponse is set while the message is believed to be on its way to a serving
 	// sequencer.
 	awaitingResponse bool
@@ -126,7 +132,7 @@ type outcome struct {
 // Request asks the sequencer for n revisions, or for the current revision if n is zero. The result
 // always comes from a message that was sent after the call began.
 func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (ownership.Grant, error) {
-	w, err := c.enqueue(l, n, auth)
+	w, err := c.admit(l, n, auth)
 	if err != nil {
 		return ownership.Grant{}, err
 	}
@@ -142,6 +148,16 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	}
 }
 
+// admit adds a caller to the readings if it can, and otherwise to its lane.
+func (c *Client) admit(l Lane, n int64, auth uint64) (*waiter, error) {
+	if l == MainLane && n == 0 {
+		if w := c.enqueueReading(); w != nil {
+			return w, nil
+		}
+	}
+	return c.enqueue(l, n, auth)
+}
+
 // enqueue puts a caller into the queue, and sends a message if none is in progress.
 func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 	if n < 0 || n > MaxAllocate {
@@ -153,11 +169,7 @@ func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 		c.mu.Unlock()
 		return nil, ErrBusy
 	}
-	w, _ := c.waiters.Get().(*waiter)
-	if w == nil {
-		w = &waiter{done: make(chan outcome, 1)}
-	}
-	w.n, w.offset, w.auth = n, 0, auth
+	w := c.newWaiter(n, auth)
 	ls.queue = append(ls.queue, w)
 	c.countLocked(l, 1)
 	ready := c.nextLocked(l)
@@ -166,6 +178,15 @@ func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 		c.drive(l)
 	}
 	return w, nil
+}
+
+func (c *Client) newWaiter(n int64, auth uint64) *waiter {
+	w, _ := c.waiters.Get().(*waiter)
+	if w == nil {
+		w = &waiter{done: make(chan outcome, 1)}
+	}
+	w.n, w.offset, w.auth = n, 0, auth
+	return w
 }
 
 // countLocked updates Waiting. Callers that have a response but have not run yet do not count, or
@@ -218,7 +239,7 @@ func (c *Client) nextLocked(l Lane) bool {
 	clear(ls.queue[rest:])
 	ls.queue = ls.queue[:rest]
 	ls.busy = true
-	ls.tries = 0
+	ls.tries, ls.resent = 0, false
 	ls.ask = Ask{lane: l, Incarnation: c.Incarnation, Number: ls.ask.Number + 1, Count: count, auth: auth}
 	c.Stats.Messages.Add(1)
 	return true
@@ -344,6 +365,7 @@ func (c *Client) prepareResendLocked(l Lane) bool {
 		return false
 	}
 	c.Stats.Resent.Add(1)
+	ls.resent = true
 	if l == ProbeLane {
 		// A probe is not tied to its callers, so those that are waiting by now join it under a new
 		// number.
@@ -358,6 +380,7 @@ func (c *Client) prepareResendLocked(l Lane) bool {
 // Kick resends waiting messages after the sequencer has changed.
 func (c *Client) Kick() {
 	target, epoch := c.target()
+	defer c.stopReadingsIf(func(m, e uint64) bool { return m != target || e != epoch })
 	for l := range lanes {
 		c.mu.Lock()
 		ls := &c.mu.lanes[l]
@@ -375,6 +398,7 @@ func (c *Client) Kick() {
 
 // PeerDown resends the messages that were in flight to a member whose connection was lost.
 func (c *Client) PeerDown(member uint64) {
+	defer c.stopReadingsIf(func(m, _ uint64) bool { return m == member })
 	for l := range lanes {
 		c.mu.Lock()
 		ready := false
@@ -390,6 +414,10 @@ func (c *Client) PeerDown(member uint64) {
 
 // Answer processes an asynchronous response.
 func (c *Client) Answer(a *Answer) {
+	if a.number > firstReading {
+		c.answerReading(a)
+		return
+	}
 	_, epoch := c.target()
 	if c.answerFrom(a, epoch) {
 		c.drive(a.lane)
@@ -426,23 +454,12 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	}
 	ls.busy = false
 	c.countLocked(a.lane, -len(ls.inFlight))
+	if a.lane == MainLane {
+		c.allowReadingsLocked()
+	}
 	for i, w := range ls.inFlight {
-		o := outcome{grant: ownership.Grant{First: a.first + w.offset, Stamp: a.stamp}}
-		if a.verdict == refused {
-			// The whole batch got no revisions, so the caller's offset does not apply.
-			o.grant.First = a.first
-		}
-		if w.n == 0 {
-			o.grant.First--
-		}
-		switch {
-		case a.verdict == notServing:
-			o = outcome{err: &ownership.ErrNotServing{SeqEpoch: a.stamp.SeqEpoch}}
-		case a.verdict == refused && w.n > 0:
-			o = outcome{err: ownership.ErrOldAuth}
-		}
 		// This never blocks: the channel has a buffer of one, and each waiter gets one outcome.
-		w.done <- o
+		w.done <- a.outcomeFor(w)
 		ls.inFlight[i] = nil
 	}
 	ready := c.nextLocked(a.lane)
@@ -450,11 +467,30 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	return ready
 }
 
+// outcomeFor returns the result of one of the callers that a response serves.
+func (a *Answer) outcomeFor(w *waiter) outcome {
+	g := ownership.Grant{First: a.first + w.offset, Stamp: a.stamp}
+	switch {
+	case a.verdict == notServing:
+		return outcome{err: &ownership.ErrNotServing{SeqEpoch: a.stamp.SeqEpoch}}
+	case a.verdict == refused && w.n > 0:
+		return outcome{err: ownership.ErrOldAuth}
+	case a.verdict == refused:
+		// The whole batch got no revisions, so the caller's offset does not apply.
+		g.First = a.first
+	}
+	if w.n == 0 {
+		g.First--
+	}
+	return outcome{grant: g}
+}
+
 // Close makes all waiting callers return ErrClosed, and stops the retry timers.
 func (c *Client) Close() {
 	close(c.Closed)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.mu.readings.stopTimer()
 	for l := range lanes {
 		if t := c.mu.lanes[l].timer; t != nil {
 			t.Stop()

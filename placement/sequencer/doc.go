@@ -2,7 +2,8 @@
 // group, the client that every member uses to reach it, and the frames between the two.
 //
 // The sequencer picks the next revision from memory. The client batches the requests of a member's
-// callers and sends one message at a time. Neither knows about raft: package placement tells the
+// callers. It has one request for revisions in flight at a time, while requests for the current
+// revision may overlap (readings.go). Neither knows about raft: package placement tells the
 // sequencer what was applied and proposes the revision windows that it requests. [SequencerCore]
 // runs the same logic on a clock that the caller controls.
 //

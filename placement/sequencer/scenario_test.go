@@ -99,7 +99,8 @@ func (m *scenarioMember) restart(quorum bool) {
 	}
 	m.client = &Client{
 		Me: m.id, Incarnation: incarnation, Stats: &m.stats, Closed: make(chan struct{}),
-		NewTimer: func(func()) timer { return noopTimer{} },
+		NewTimer: func(func()) timer { return noopTimer{} }, RetryAfter: 500 * time.Millisecond,
+		clock: func() time.Time { return time.Unix(0, 0).Add(m.clock) },
 		Post: func(to uint64, a Ask) (Answer, bool, error) {
 			if to == m.id {
 				out, now := m.seq.Take(to, a)
@@ -189,7 +190,7 @@ func (s *scenario) frameString(f scenarioFrame, to uint64) string {
 	case FrameAsk:
 		a, err := DecodeAsk(f.frame)
 		require.NoError(s.t, err)
-		out := fmt.Sprintf("%d->%d ask lane=%d number=%d count=%d", f.from, to, a.lane, a.Number, a.Count)
+		out := fmt.Sprintf("%d->%d ask lane=%d number=%d count=%d", f.from, to, a.lane, a.Number%firstReading, a.Count)
 		if a.auth != 0 {
 			out += fmt.Sprintf(" auth=%d", a.auth)
 		}
@@ -198,7 +199,7 @@ func (s *scenario) frameString(f scenarioFrame, to uint64) string {
 		a, err := DecodeAnswer(f.frame)
 		require.NoError(s.t, err)
 		what := [...]string{"answered", "not serving", "not the sequencer", "refused"}[a.verdict]
-		out := fmt.Sprintf("%d->%d %s lane=%d number=%d epoch=%d", f.from, to, what, a.lane, a.number, a.stamp.SeqEpoch)
+		out := fmt.Sprintf("%d->%d %s lane=%d number=%d epoch=%d", f.from, to, what, a.lane, a.number%firstReading, a.stamp.SeqEpoch)
 		if a.verdict == answered {
 			out += fmt.Sprintf(" first=%d", a.first)
 		}
@@ -308,7 +309,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 				o.clock += time.Duration(ms) * time.Millisecond
 			}
 		}
-	case "allocate", "current", "probe":
+	case "allocate", "current", "reading", "probe":
 		var name string
 		n, l := int64(0), MainLane
 		d.ScanArgs(s.t, "name", &name)
@@ -323,7 +324,12 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		if d.HasArg("exempt") {
 			auth = ownership.AuthExempt
 		}
-		w, err := m.client.enqueue(l, n, auth)
+		// "current" always uses the main lane.
+		enqueue := m.client.enqueue
+		if d.Cmd == "reading" {
+			enqueue = m.client.admit
+		}
+		w, err := enqueue(l, n, auth)
 		if err != nil {
 			s.say("%v", err)
 			break
@@ -394,6 +400,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		for l := range lanes {
 			m.client.resend(l)
 		}
+		m.client.advanceReadings()
 	case "renew-begin":
 		var ok bool
 		if m.renewal, ok = m.seq.RenewBegin(); !ok {

@@ -399,11 +399,11 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	return out, true
 }
 
-// parkLocked queues a request until it can be answered. It keeps one request per member and lane,
+// parkLocked queues a request until it can be answered. It keeps one request per member and slot,
 // which bounds the queue.
 func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	s.mu.arrivals++
-	i := slices.IndexFunc(s.mu.parked, func(p parked) bool { return p.from == from && p.ask.lane == a.lane })
+	i := slices.IndexFunc(s.mu.parked, func(p parked) bool { return p.from == from && p.ask.slot() == a.slot() })
 	switch {
 	case i < 0:
 		s.Stats.Parked.Add(1)
