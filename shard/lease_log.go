@@ -68,12 +68,9 @@ type leaseCommand struct {
 	done chan struct{}
 }
 
-// A command leads only if it and the pending ones are few and small, because each batch of writes
-// repeats them.
-const (
-	maxLeadingCommands = 4
-	maxLeadingBytes    = 16 << 10
-)
+// A command leads only if it and the pending ones are small, because each batch of writes repeats
+// them. The lessor limits their number.
+const maxLeadingBytes = 16 << 10
 
 // Scan implements lessor.Records.
 func (s *leaseRecords) Scan(each func(record []byte) error) error {
@@ -148,8 +145,7 @@ func (s *leaseRecords) canLeadLocked() bool {
 		size += len(p.encoded)
 	}
 	_, ordered := s.t.cfg.Raft.(orderedRaft)
-	return ordered && len(s.mu.pending) <= maxLeadingCommands && size <= maxLeadingBytes &&
-		s.t.Serveable([]keyspace.Span{keyspace.Leases()}) == nil
+	return ordered && size <= maxLeadingBytes && s.t.Serveable([]keyspace.Span{keyspace.Leases()}) == nil
 }
 
 // propose proposes one copy of a command, and returns a function that waits for its outcome.
