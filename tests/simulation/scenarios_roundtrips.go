@@ -91,16 +91,11 @@ func timedRevocation(key string) preparation {
 	}
 }
 
-// countRoundTrips delays all links, and checks how many round trips each operation takes.
-func countRoundTrips(s *spread) {
+// delayLinks gives all links the latency roundTrip, and returns the member that owns all shards.
+// The caller must call stopWorking.
+func (s *spread) delayLinks() (owner *member) {
 	s.awaitService(s.members)
-	var owner *member
-	s.eventually("the sequencer owns all shards", func(context.Context) error {
-		if owner = s.sequencer(); owner == nil || owner != s.owner(firstShardKey) || owner != s.owner(secondShardKey) {
-			return errors.New("another member does")
-		}
-		return nil
-	})
+	owner = s.awaitSoleOwner()
 	far := whole.Link{Delay: roundTrip / 2}
 	for _, m := range s.members {
 		s.setLinks(m, s.others(m), far, far)
@@ -108,10 +103,31 @@ func countRoundTrips(s *spread) {
 	// An idle sequencer lets its lease expire, and its next request then takes another round trip.
 	s.working.Go(func() {
 		for !s.stopped() {
-			s.must("a read", func(ctx context.Context) error { _, err := owner.cli.Get(ctx, "k00/other"); return err })
+			s.get(owner, "k00/other")
 			time.Sleep(roundTrip / 2)
 		}
 	})
+	return owner
+}
+
+func (s *spread) stopWorking() {
+	close(s.stop)
+	s.working.Wait()
+}
+
+func (s *spread) get(via *member, key string, options ...clientv3.OpOption) *clientv3.GetResponse {
+	return s.do(via, clientv3.OpGet(key, options...)).Get()
+}
+
+func (s *spread) do(via *member, op clientv3.Op) (resp clientv3.OpResponse) {
+	s.must("a request", func(ctx context.Context) (err error) { resp, err = via.cli.Do(ctx, op); return err })
+	return resp
+}
+
+// countRoundTrips delays all links, and checks how many round trips each operation takes.
+func countRoundTrips(s *spread) {
+	owner := s.delayLinks()
+	defer s.stopWorking()
 	for _, o := range timedOperations {
 		for hops, via := range []*member{owner, s.others(owner)[0]} {
 			fastest := s.timeFastest(o, via)
@@ -121,8 +137,6 @@ func countRoundTrips(s *spread) {
 			}
 		}
 	}
-	close(s.stop)
-	s.working.Wait()
 }
 
 func (s *spread) timeFastest(o timedOperation, via *member) time.Duration {

@@ -1,0 +1,127 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+// The scenarios in this file count the round trips of requests from concurrent clients. Their
+// delays are far above the random ones of the simulated network and disks.
+
+// concurrentLoad is an operation that 20 clients repeat through one member.
+type concurrentLoad struct {
+	name string
+	via  *member
+	// Each client has its own key, which begins with one of prefixes.
+	prefixes  []string
+	operation func(key string) preparation
+}
+
+func timedPut(key string) preparation { return timedOp(clientv3.OpPut(key, "v")) }
+
+// checkMedian fails if the median latency is above limit times unit.
+func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64) {
+	var took []time.Duration
+	var clients sync.WaitGroup
+	for client := range 20 {
+		rng := rand.New(rand.NewPCG(s.seed, uint64(client)))
+		prepare := l.operation(fmt.Sprint(l.prefixes[client%len(l.prefixes)], "/", client))
+		clients.Go(func() {
+			for n := range 16 {
+				s.must(l.name, func(ctx context.Context) error {
+					timed, err := prepare(ctx, l.via.cli)
+					if err != nil {
+						return err
+					}
+					time.Sleep(time.Duration(rng.Int64N(int64(unit))))
+					began := s.Now()
+					// The first requests let the owner measure its round trips.
+					if err = timed(); n >= 8 {
+						took = append(took, s.Now()-began)
+					}
+					return err
+				})
+			}
+		})
+	}
+	clients.Wait()
+	slices.Sort(took)
+	got := float64(took[len(took)/2]) / float64(unit)
+	if s.Note("concurrent %s take %.2f times %v", l.name, got, unit); got > limit {
+		s.Fail("concurrent %s take %.2f times %v, and the limit is %.2f", l.name, got, unit, limit)
+	}
+}
+
+// countConcurrentPuts checks that a put does not wait for the commits of other clients.
+func countConcurrentPuts(s *spread) {
+	const roundTrip, syncTime = 200 * time.Millisecond, 60 * time.Millisecond
+	leader := s.restartWithSlowDisks(0)
+	far := whole.Link{Delay: roundTrip / 2}
+	for _, m := range s.members {
+		s.setLinks(m, s.others(m), far, far)
+	}
+	s.checkMedian(concurrentLoad{"puts", leader, s.keys, timedPut}, roundTrip, 1.25)
+	leader = s.restartWithSlowDisks(syncTime)
+	s.checkMedian(concurrentLoad{"puts with slow syncs", leader, s.keys, timedPut}, roundTrip+syncTime, 1.4)
+}
+
+// countConcurrentRevocations checks that a revocation does not wait for those of other clients.
+func countConcurrentRevocations(s *spread) {
+	owner := s.delayLinks()
+	defer s.stopWorking()
+	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 1.4)
+	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 2.5)
+}
+
+// countAtRemoteOwner checks an owner that is far from the sequencer. Reads wait for no other
+// request, and still cover the writes of other owners. A put waits for at most one earlier request.
+func countAtRemoteOwner(s *spread) {
+	s.awaitService(s.members)
+	near, remote := s.members[0], s.members[1]
+	ownedBy := func(m *member) []string {
+		return slices.DeleteFunc(slices.Clone(s.keys), func(key string) bool { return s.owner(key) != m })
+	}
+	nearKey, remoteKeys := ownedBy(near)[0], ownedBy(remote)
+	far := whole.Link{Delay: roundTrip / 2}
+	s.setLinks(remote, s.others(remote), far, far)
+	defer s.stopWorking()
+	var acknowledged int64
+	s.working.Go(func() {
+		for !s.stopped() {
+			acknowledged = s.do(near, clientv3.OpPut(nearKey, "v")).Put().Header.Revision
+			time.Sleep(roundTrip / 4)
+		}
+	})
+	get := func(key string) preparation {
+		return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+			return func() error {
+				least := acknowledged
+				got, err := cli.Get(ctx, key)
+				if err == nil && got.Header.Revision < least {
+					s.Fail("a read returns revision %d after a write has returned %d", got.Header.Revision, least)
+				}
+				return err
+			}, nil
+		}
+	}
+	reads, puts := concurrentLoad{"reads", remote, remoteKeys, get}, concurrentLoad{"puts", remote, remoteKeys, timedPut}
+	s.checkMedian(reads, roundTrip, 1.3)
+	s.checkMedian(puts, roundTrip, 2.8)
+	puts.name = "puts next to reads"
+	for _, key := range remoteKeys {
+		s.working.Go(func() {
+			for !s.stopped() {
+				s.get(remote, key)
+			}
+		})
+	}
+	s.checkMedian(puts, roundTrip, 2.8)
+}

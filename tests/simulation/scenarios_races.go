@@ -1,0 +1,248 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+// The scenarios in this file slow down the links, so that a request reliably arrives while an
+// earlier one is being committed. The ordinary mix rarely hits these windows.
+
+// stagger starts the calls one after the other with a gap between them, and waits for all.
+func stagger(gap time.Duration, calls ...func()) {
+	var running sync.WaitGroup
+	for _, call := range calls {
+		running.Go(call)
+		time.Sleep(gap)
+	}
+	running.Wait()
+}
+
+// racedLease is a lease whose revocation overlaps with another request.
+type racedLease struct {
+	*spread
+	via *member
+	id  clientv3.LeaseID
+}
+
+func (s *spread) grantRaced(via *member) racedLease {
+	// Let the entries of the previous race finish.
+	time.Sleep(2 * roundTrip)
+	l := racedLease{spread: s, via: via}
+	s.must("a grant", func(ctx context.Context) error {
+		resp, err := via.cli.Grant(ctx, 3600)
+		if err == nil {
+			l.id = resp.ID
+		}
+		return err
+	})
+	return l
+}
+
+// attach returns a put that may find the lease revoked.
+func (l racedLease) attach(key string) func() {
+	return func() {
+		l.must("a put with a lease", func(ctx context.Context) error {
+			if _, err := l.via.cli.Put(ctx, key, "v", clientv3.WithLease(l.id)); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+				return err
+			}
+			return nil
+		})
+	}
+}
+
+func (l racedLease) revoke() {
+	l.must("a revocation", func(ctx context.Context) error {
+		resp, err := l.via.cli.Revoke(ctx, l.id)
+		if err == nil {
+			l.checkNoKeys(resp.Header.Revision)
+		}
+		return err
+	})
+}
+
+func (l racedLease) checkNoKeys(revision int64) {
+	for _, kv := range l.get(l.via, "k", clientv3.WithPrefix(), clientv3.WithRev(revision)).Kvs {
+		if kv.Lease == int64(l.id) {
+			l.Fail("key %s outlives the revocation of its lease", kv.Key)
+		}
+	}
+}
+
+// raceWithRevocations overlaps revocations with other requests, for keys in the shard of the lease
+// records and in another shard.
+func raceWithRevocations(s *spread) {
+	owner := s.delayLinks()
+	defer s.stopWorking()
+	for _, key := range []string{secondShardKey, firstShardKey} {
+		for _, race := range []func(l racedLease){
+			func(l racedLease) { l.attach(key)(); l.revoke() },
+			func(l racedLease) { stagger(roundTrip/2, l.attach(key), l.revoke) },
+			func(l racedLease) { l.attach(key)(); stagger(roundTrip/2, l.attach(key+"2"), l.revoke) },
+			func(l racedLease) { l.attach(key)(); stagger(roundTrip/2, l.revoke, l.attach(key+"2")) },
+			func(l racedLease) { l.overwriteAndRevoke(key) },
+			func(l racedLease) { l.revokeAndGrantAgain(key) },
+		} {
+			l := s.grantRaced(owner)
+			race(l)
+			l.checkNoKeys(0)
+		}
+	}
+}
+
+func (l racedLease) overwriteAndRevoke(key string) {
+	l.attach(key)()
+	stagger(roundTrip/2, func() { l.do(l.via, clientv3.OpPut(key, "detached")) }, l.revoke)
+	if l.get(l.via, key).Count == 0 {
+		l.Fail("a revocation deletes key %s, which no longer has the lease", key)
+	}
+}
+
+func (l racedLease) revokeAndGrantAgain(key string) {
+	l.attach(key)()
+	l.revoke()
+	l.must("granting the ID of a revoked lease", func(ctx context.Context) error {
+		_, err := pb.NewLeaseClient(l.via.cli.ActiveConnection()).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(l.id), TTL: 3600})
+		return err
+	})
+}
+
+// checkChains sends requests that all wait for one put, and therefore share the next commit. Each
+// must have read the key as it was at the revision in its response.
+func checkChains(s *spread) {
+	const key = "k00/hot"
+	owner := s.delayLinks()
+	defer s.stopWorking()
+	get, put := clientv3.OpGet(key), clientv3.OpPut(key, "v")
+	first := s.do(owner, put).Put().Header.Revision
+	var checks []func()
+	saw := func(kvs []*mvccpb.KeyValue, revision int64) {
+		checks = append(checks, func() {
+			if want := s.get(owner, key, clientv3.WithRev(revision)).Kvs[0]; !proto.Equal(kvs[0], want) {
+				s.Fail("a request has read {%v} at revision %d, but the key was {%v}", kvs[0], revision, want)
+			}
+		})
+	}
+	// putIfBelow reads the key, and writes it if its revision is below a bound.
+	putIfBelow := func(bound int64) func() {
+		return func() {
+			below := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "<", bound)}
+			resp := s.do(owner, clientv3.OpTxn(below, []clientv3.Op{get, put}, []clientv3.Op{get})).Txn()
+			kvs, revision := resp.Responses[0].GetResponseRange().Kvs, resp.Header.Revision
+			if resp.Succeeded != (kvs[0].ModRevision < bound) {
+				s.Fail("the compare %d < %d has the result %v", kvs[0].ModRevision, bound, resp.Succeeded)
+			}
+			if resp.Succeeded {
+				revision--
+			}
+			saw(kvs, revision)
+		}
+	}
+	write := func() { s.do(owner, put) }
+	readDuringChain := func() {
+		time.Sleep(roundTrip)
+		resp := s.get(owner, key)
+		saw(resp.Kvs, resp.Header.Revision)
+	}
+	stagger(roundTrip/20, write, write, putIfBelow(1), write, putIfBelow(1), write, putIfBelow(first+1000), readDuringChain)
+	for _, check := range checks {
+		check()
+	}
+}
+
+// checkEarlyEvents checks a follower between the events of a parallel commit and its decision.
+func checkEarlyEvents(s *spread) {
+	owner := s.delayLinks()
+	defer s.stopWorking()
+	via := s.others(owner)[0]
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	// No watch exists yet, so a later watch must read this event from the store.
+	first := s.do(via, clientv3.OpPut(firstShardKey, "v")).Put().Header.Revision
+	time.Sleep(3 * roundTrip)
+	live := via.cli.Watch(ctx, firstShardKey, clientv3.WithCreatedNotify())
+	<-live
+	// An idle shard lags behind the revision at which a watch starts, until its owner is asked.
+	s.do(via, clientv3.OpPut(firstShardKey, "v"))
+	s.expectEvents(live, first+1, first+1)
+	for revision := first + 2; revision < first+5; revision++ {
+		time.Sleep(3 * roundTrip)
+		s.working.Go(func() { s.do(owner, putInBothShards) })
+		s.expectEvents(live, revision, revision)
+		late := via.cli.Watch(ctx, firstShardKey, clientv3.WithRev(first))
+		if got := s.get(via, firstShardKey, clientv3.WithSerializable()).Kvs[0].ModRevision; got != revision {
+			s.Fail("a serializable read returns revision %d after the event of revision %d", got, revision)
+		}
+		s.expectEvents(late, first, revision)
+	}
+}
+
+// expectEvents fails unless the next events of a watch have exactly the revisions next to last.
+func (s *spread) expectEvents(w clientv3.WatchChan, next, last int64) {
+	for expired := time.After(recoveryTimeout); next <= last; {
+		select {
+		case resp, open := <-w:
+			if !open || resp.Err() != nil {
+				s.Fail("a watch ended before revision %d: %v", next, resp.Err())
+			}
+			for _, e := range resp.Events {
+				if e.Kv.ModRevision != next {
+					s.Fail("a watch delivers revision %d instead of %d", e.Kv.ModRevision, next)
+				}
+				next++
+			}
+		case <-expired:
+			s.Fail("a watch did not deliver revision %d", next)
+		}
+	}
+}
+
+// bypassAuthAtOutdatedGateway enables authentication while one member gets no Raft messages. That
+// member still forwards anonymous requests, which the owner must reject.
+func bypassAuthAtOutdatedGateway(s *spread) {
+	const key = "k00/hot"
+	s.awaitService(s.members)
+	owner := s.awaitSoleOwner()
+	outdated, other := s.others(owner)[0], s.others(owner)[1]
+	lease := s.grantRaced(outdated)
+	s.must("adding root", func(ctx context.Context) error {
+		_, addUser := owner.cli.UserAdd(ctx, "root", "secret")
+		_, grant := owner.cli.UserGrantRole(ctx, "root", "root")
+		return errors.Join(addUser, grant)
+	})
+	time.Sleep(roundTrip)
+	far := whole.Link{Delay: roundTrip / 2}
+	s.setLinks(other, []*member{owner}, far, far)
+	s.setLinks(outdated, s.others(outdated), whole.Link{}, whole.Link{Cut: true, Only: whole.RaftConns})
+	s.must("enabling authentication", func(ctx context.Context) error { _, err := owner.cli.AuthEnable(ctx); return err })
+	root := s.connect(owner.ClientURL(), s.logIn(owner, "root"))
+	asRoot := func(what string, call func(context.Context) error) func() { return func() { s.must(what, call) } }
+	write := asRoot("a put", func(ctx context.Context) error { _, err := root.Put(ctx, key, "root"); return err })
+	// These requests must fail. What counts is that they have no effect.
+	anonymous := func(call func(context.Context) error) func() { return func() { _ = within(time.Second, call) } }
+	stagger(roundTrip/10, write, write,
+		anonymous(func(ctx context.Context) error { _, err := outdated.cli.Put(ctx, key, "anonymous"); return err }),
+		anonymous(func(ctx context.Context) error { _, err := outdated.cli.Revoke(ctx, lease.id); return err }))
+	s.must("an anonymous request has no effect", func(ctx context.Context) error {
+		got, err := root.Get(ctx, key)
+		if err != nil {
+			return err
+		}
+		if value := string(got.Kvs[0].Value); value != "root" {
+			return fmt.Errorf("the key has the value %q", value)
+		}
+		_, err = root.KeepAliveOnce(ctx, lease.id)
+		return err
+	})
+}

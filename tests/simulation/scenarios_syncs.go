@@ -1,0 +1,107 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+// restartWithSlowDisks restarts all members with a minimum sync time, so that they have never seen
+// a faster sync. It returns the sequencer once that owns all shards.
+func (s *spread) restartWithSlowDisks(sync time.Duration) *member {
+	for _, m := range s.members {
+		m.Kill()
+		m.MinSyncTime = sync
+	}
+	for _, m := range s.members {
+		m.Start()
+	}
+	s.awaitService(s.members)
+	return s.awaitSoleOwner()
+}
+
+// awaitSoleOwner returns the sequencer once it owns all shards.
+func (s *spread) awaitSoleOwner() (leader *member) {
+	s.eventually("the sequencer owns all shards", func(context.Context) error {
+		leader = s.sequencer()
+		if leader == nil || slices.ContainsFunc(s.keys, func(key string) bool { return s.owner(key) != leader }) {
+			return errors.New("another member owns a shard")
+		}
+		return s.idle()
+	})
+	return leader
+}
+
+// powerOffAfterBackgroundSync checks that a write is on the disks of a quorum when it is
+// acknowledged.
+func powerOffAfterBackgroundSync(s *spread) {
+	s.powerOffAfterPut("leader", "yes", true)
+	s.powerOffAfterPut("follower", "yes", false)
+	// The leader writes a large value to its spool first, so the follower's acknowledgement arrives
+	// before the leader has written the entry.
+	large := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
+	s.powerOffAfterPut("large", string(large), true)
+}
+
+// powerOffAfterPut lets only the leader and one follower get a write. One of them has a slow disk,
+// and the other is lost in a blackout.
+func (s *spread) powerOffAfterPut(key, value string, leaderIsSlow bool) {
+	leader := s.restartWithSlowDisks(2 * time.Millisecond)
+	slow, lost, far := leader, s.others(leader)[0], s.others(leader)[1]
+	if !leaderIsSlow {
+		slow, lost = lost, slow
+	}
+	s.must("a first put", func(ctx context.Context) error { return s.putAndGet(ctx, leader, s.keys[0]) })
+	s.setLinks(far, s.others(far), whole.Link{Cut: true}, whole.Link{Cut: true})
+	slow.MinSyncTime = 100 * time.Millisecond
+	s.do(leader, clientv3.OpPut(key, value))
+	s.Note("FAULT blackout, after which %s stays off", lost.Name)
+	for _, m := range s.members {
+		m.PowerOff()
+	}
+	s.setLinks(far, s.others(far), whole.Link{}, whole.Link{})
+	slow.MinSyncTime = 0
+	slow.Start()
+	far.Start()
+	s.eventually("a read", func(ctx context.Context) error {
+		got, err := far.cli.Get(ctx, key, clientv3.WithCountOnly())
+		if err == nil && got.Count == 0 {
+			s.Fail("an acknowledged write is lost: %q", key)
+		}
+		return err
+	})
+	lost.Start()
+	s.awaitService(s.members)
+}
+
+// powerOffSoleVoter checks that a sole voter with a learner syncs an entry before it acknowledges
+// the entry. It writes roles, because the learner has a replica of the placement group.
+func powerOffSoleVoter(s *spread) {
+	voter := s.restartWithSlowDisks(2 * time.Millisecond)
+	s.join(voter)
+	s.awaitReady("after the learner has joined")
+	for _, role := range []string{"first", "acknowledged"} {
+		time.Sleep(time.Second)
+		s.must("adding a role", func(ctx context.Context) error { _, err := voter.cli.RoleAdd(ctx, role); return err })
+		voter.MinSyncTime = 100 * time.Millisecond
+	}
+	s.Note("FAULT power-loss: %s", voter.Name)
+	voter.PowerOff()
+	voter.MinSyncTime = 0
+	voter.Start()
+	s.eventually("a read", func(ctx context.Context) error {
+		_, err := voter.cli.RoleGet(ctx, "acknowledged")
+		if errors.Is(err, rpctypes.ErrRoleNotFound) {
+			s.Fail("an acknowledged write is lost")
+		}
+		return err
+	})
+}
