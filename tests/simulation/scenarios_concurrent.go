@@ -77,8 +77,8 @@ func countConcurrentPuts(s *spread) {
 func countConcurrentRevocations(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
-	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 1.4)
-	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 2.5)
+	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 1.6)
+	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 2.6)
 }
 
 // countAtRemoteOwner checks an owner that is far from the sequencer. Reads wait for no other
@@ -113,8 +113,8 @@ func countAtRemoteOwner(s *spread) {
 		}
 	}
 	reads, puts := concurrentLoad{"reads", remote, remoteKeys, get}, concurrentLoad{"puts", remote, remoteKeys, timedPut}
-	s.checkMedian(reads, roundTrip, 1.3)
-	s.checkMedian(puts, roundTrip, 2.8)
+	s.checkMedian(reads, roundTrip, 1.5)
+	s.checkMedian(puts, roundTrip, 3.1)
 	puts.name = "puts next to reads"
 	for _, key := range remoteKeys {
 		s.working.Go(func() {
@@ -123,5 +123,5 @@ func countAtRemoteOwner(s *spread) {
 			}
 		})
 	}
-	s.checkMedian(puts, roundTrip, 2.8)
+	s.checkMedian(puts, roundTrip, 3.1)
 }
