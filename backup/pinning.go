@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -55,7 +57,7 @@ func (p *pinned) close() {
 // pinAll pins every shard at one revision. The sources live as long as ctx.
 func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
-	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
+	for delays := backoff.New(retryFirst, retryMax); ; {
 		if s.cfg.Alone != nil && s.cfg.Alone() {
 			return s.pinLocalReplicas(ctx)
 		}
@@ -66,16 +68,13 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+		delay := delays.Next()
 		if time.Now().Add(delay).After(deadline) {
 			// Use a code that clients do not retry, because this function already has.
 			return nil, status.Errorf(codes.FailedPrecondition, "kvd: snapshot: could not read all shards at a single revision: %v",
 				err)
 		}
-		t := time.NewTimer(delay)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if !pause.For(ctx, delay) {
 			return nil, ctx.Err()
 		}
 	}

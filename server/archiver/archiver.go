@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -335,7 +335,7 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 
 // write writes until ctx ends, and starts a new session after each failure.
 func (a *Archiver) write(ctx context.Context, j *job) {
-	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
+	for delay := backoff.New(retryFirst, retryMax); ; {
 		began := time.Now()
 		err := a.session(ctx, j)
 		if ctx.Err() != nil {
@@ -344,9 +344,9 @@ func (a *Archiver) write(ctx context.Context, j *job) {
 		a.failed(err)
 		a.log.Warn("the continuous backup is stalled; will retry", zap.String("target", j.where.target), zap.Error(err))
 		if time.Since(began) > retryMax {
-			delay = retryFirst
+			delay.Reset()
 		}
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return
 		}
 	}

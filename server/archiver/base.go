@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/backoff"
 )
 
 // baseEvery is the maximum age of the newest base.
@@ -20,7 +21,7 @@ var errAlone = errors.New("the cluster has no quorum, so the snapshot could be i
 
 // makeBases stores a base once a day, and whenever the end of the log cannot be restored.
 func (w *writer) makeBases(ctx context.Context) error {
-	for retry := retryFirst; ; {
+	for retry := backoff.New(2*retryFirst, maxBaseRetry); ; {
 		var err error
 		if w.baseDue() {
 			err = w.makeBase(ctx)
@@ -30,15 +31,14 @@ func (w *writer) makeBases(ctx context.Context) error {
 		}
 		delay := w.a.pace.survey
 		if err == nil {
-			retry = retryFirst
+			retry.Reset()
 			if bases := w.job.usable().Bases; len(bases) > 0 {
 				delay = min(delay, max(baseEvery-time.Since(bases[len(bases)-1].Time), retryFirst))
 			}
 		} else {
 			w.a.log.Warn("cannot store a snapshot in the continuous backup; will retry", zap.Error(err))
 			err = fmt.Errorf("cannot store a snapshot: %w", err)
-			retry = min(2*retry, maxBaseRetry)
-			delay = retry
+			delay = retry.Next()
 		}
 		w.a.based(err)
 		select {

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -237,7 +237,7 @@ func (w *writer) flush(ctx context.Context) error {
 // put stores a file, retrying with backoff for up to putTimeout.
 func (w *writer) put(ctx context.Context, name string, content []byte) error {
 	began := time.Now()
-	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
+	for delay := backoff.New(retryFirst, retryMax); ; {
 		err := w.store.Put(ctx, name, bytes.NewReader(content), int64(len(content)))
 		if err == nil {
 			return nil
@@ -251,7 +251,7 @@ func (w *writer) put(ctx context.Context, name string, content []byte) error {
 			return err
 		}
 		w.a.log.Info("cannot store a file of the continuous backup; will retry", zap.Error(err))
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return ctx.Err()
 		}
 	}

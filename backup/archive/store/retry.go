@@ -13,7 +13,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 )
 
 const (
@@ -56,18 +56,19 @@ func (exhausted) Transient() bool { return true }
 // retry calls fn until it succeeds, fails for a reason that will not pass, or has used up its
 // attempts.
 func (t timing) retry(ctx context.Context, attempts int, fn func() error) error {
-	for delay, left := t.firstPause, attempts; ; delay = min(2*delay, t.maxPause) {
+	for delay, left := backoff.New(t.firstPause, t.maxPause), attempts; ; {
 		err := fn()
 		if err == nil || ctx.Err() != nil || !transient(err) {
 			return err
 		}
 		if errors.As(err, &progressed{}) {
-			delay, left = t.firstPause, attempts
+			delay.Reset()
+			left = attempts
 		}
 		if left--; left == 0 {
 			return exhausted{err}
 		}
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return errors.Join(ctx.Err(), err)
 		}
 	}

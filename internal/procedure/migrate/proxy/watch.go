@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -69,7 +68,7 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 		requests: make(chan *etcdserverpb.WatchRequest), failed: make(chan error, 1),
 	}
 	go w.receive(ctx)
-	for pause := retry.Shortest; ; pause = min(2*pause, retry.Longest) {
+	for delay := retry.Backoff(); ; {
 		side := p.routing.Load().side
 		before := w.told
 		err := w.follow(ctx, side)
@@ -80,19 +79,15 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case p.moved(side):
-			pause = retry.Shortest
+			delay.Reset()
 			continue
 		case !passing(err):
 			return err
 		}
 		if w.told > before {
-			pause = retry.Shortest
+			delay.Reset()
 		}
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if !delay.Wait(ctx) {
 			return ctx.Err()
 		}
 	}

@@ -75,7 +75,7 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 	defer cancel()
 	f := &following{Source: s, place: assembler{reached: after, limit: partBytes}, fn: fn}
 	learning.Go(func() { f.learnVersions(ctx) })
-	for pause := retry.Shortest; ; pause = min(2*pause, retry.Longest) {
+	for delay := retry.Backoff(); ; {
 		before := f.place.reached
 		err := f.watch(ctx)
 		var callers *callersError
@@ -92,9 +92,9 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 			return err
 		}
 		if f.place.reached > before {
-			pause = retry.Shortest
+			delay.Reset()
 		}
-		if err := s.retrier.Pause(ctx, "following changes", err, pause); err != nil {
+		if err := s.retrier.Pause(ctx, "following changes", err, delay.Next()); err != nil {
 			return err
 		}
 	}

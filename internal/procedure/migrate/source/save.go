@@ -38,13 +38,13 @@ func (e *diskError) Error() string { return "the file for the source's snapshot:
 func (e *diskError) Unwrap() error { return e.err }
 
 func (s *Source) download(ctx context.Context, file *os.File, progress func(done, total int64)) error {
-	for pause := retry.Shortest; ; pause = min(2*pause, retry.Longest) {
+	for delay := retry.Backoff(); ; {
 		err := s.receive(ctx, file, progress)
 		var disk *diskError
 		if err == nil || errors.As(err, &disk) || retry.Permanent(err) {
 			return err
 		}
-		if err := s.retrier.Pause(ctx, "downloading a snapshot", err, pause); err != nil {
+		if err := s.retrier.Pause(ctx, "downloading a snapshot", err, delay.Next()); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -22,12 +23,12 @@ func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err er
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liftTimeout)
 	defer cancel()
 	// No call of this replicator that is still in progress can open the standby after this.
-	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		_, failed := c.enter(ctx, true)
 		if failed == nil {
 			break
 		}
-		if failed = c.judge(ctx, failed, delay); failed == nil {
+		if failed = c.judge(ctx, failed, delay.Next()); failed == nil {
 			continue
 		}
 		now, unknown := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{})

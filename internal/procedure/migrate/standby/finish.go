@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
@@ -14,12 +15,12 @@ import (
 // finish copies the last changes to users and leases, compares the recent changes, and opens the
 // standby no sooner than earliest. It retries after temporary errors.
 func (c *Replicator) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
-	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		err := c.finishOnce(ctx, turn, revision, earliest)
 		if err == nil {
 			return nil
 		}
-		if err = c.judge(ctx, err, delay); err != nil {
+		if err = c.judge(ctx, err, delay.Next()); err != nil {
 			return err
 		}
 	}

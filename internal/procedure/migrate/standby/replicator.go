@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -176,9 +177,9 @@ func (c *Replicator) Run(ctx context.Context) error {
 	}
 	c.source = state.ClusterID
 	var now *kvdpb.StandbyStatus
-	for delay := pauseFirst; now == nil; delay = min(2*delay, pauseMax) {
+	for delay := backoff.New(pauseFirst, pauseMax); now == nil; {
 		now, err = c.enter(ctx, false)
-		if err = c.judge(ctx, err, delay); err != nil {
+		if err = c.judge(ctx, err, delay.Next()); err != nil {
 			return err
 		}
 	}
@@ -193,7 +194,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		if copies {
 			err = c.copy(ctx)
 			if copies = err != nil; !copies {
@@ -213,9 +214,9 @@ func (c *Replicator) Run(ctx context.Context) error {
 			err = c.awaitSpace(ctx)
 		}
 		if err == nil {
-			delay = pauseFirst
+			delay.Reset()
 		}
-		if err = c.judge(ctx, err, delay); err != nil {
+		if err = c.judge(ctx, err, delay.Next()); err != nil {
 			return err
 		}
 	}
@@ -223,7 +224,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 
 // resume prepares to follow with a standby that an earlier run has copied.
 func (c *Replicator) resume(ctx context.Context) error {
-	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		err := c.readUsers(ctx)
 		if err == nil && c.rereadLeases {
 			err = c.copyLeases(ctx)
@@ -231,7 +232,7 @@ func (c *Replicator) resume(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if err = c.judge(ctx, err, delay); err != nil {
+		if err = c.judge(ctx, err, delay.Next()); err != nil {
 			return err
 		}
 	}

@@ -11,16 +11,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-const (
-	// Attempt bounds one request, after which another member may be asked.
-	Attempt = 30 * time.Second
-	// Shortest and Longest bound the delay between attempts, which doubles each time.
-	Shortest = 50 * time.Millisecond
-	Longest  = 2 * time.Second
-)
+// Attempt bounds one request, after which another member may be asked.
+const Attempt = 30 * time.Second
+
+// Backoff returns the delays between the attempts of one request.
+func Backoff() backoff.Backoff { return backoff.New(50*time.Millisecond, 2*time.Second) }
 
 // Retrier retries requests and reports the failures. The zero value reports nothing.
 type Retrier struct {
@@ -34,14 +33,14 @@ type Retrier struct {
 // Do calls try until it succeeds, fails permanently, or ctx ends. what describes the request in
 // errors, such as "reading keys".
 func (p *Retrier) Do(ctx context.Context, what string, try func(context.Context) error) error {
-	for delay := Shortest; ; delay = min(2*delay, Longest) {
+	for delay := Backoff(); ; {
 		attempt, cancel := context.WithTimeout(ctx, Attempt)
 		err := try(attempt)
 		cancel()
 		if err == nil || Permanent(err) {
 			return err
 		}
-		if err := p.Pause(ctx, what, err, delay); err != nil {
+		if err := p.Pause(ctx, what, err, delay.Next()); err != nil {
 			return err
 		}
 	}
