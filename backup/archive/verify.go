@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -94,8 +95,7 @@ func (v *verifier) tolerate(err error) bool {
 		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Line, maxFailures))
 		return false
 	}
-	var outage interface{ Transient() bool }
-	return v.ctx.Err() == nil && !errors.As(err, &outage) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
+	return v.ctx.Err() == nil && !damage.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
 }
 
 // readRemaining checks the log files that the replay has not reached.

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/server/space"
 )
@@ -62,7 +63,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 func (m *move) look(ctx context.Context) (*movePlan, error) {
 	short, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut+preflight.RateSample)
 	defer cancel()
-	p := &movePlan{Source: preflight.Source{Endpoints: m.name()}, Dir: m.dir, cluster: m.cluster}
+	p := &movePlan{Source: preflight.Source{Endpoints: standby.SourceName(m.source)}, Dir: m.dir, cluster: m.cluster}
 	if err := p.Source.Read(short, m.source); err != nil {
 		return nil, fmt.Errorf("source cluster: %w", err)
 	}

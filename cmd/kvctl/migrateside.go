@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -117,15 +116,6 @@ func (m *move) close() {
 			_ = client.Close() // there is nothing to flush
 		}
 	}
-}
-
-// name is the source's name in the standby's error messages.
-func (m *move) name() string { return strings.Join(m.source.Endpoints(), ",") }
-
-// reader returns the reader of the source. If the standby already knows the source's cluster ID, no
-// other cluster is accepted.
-func (m *move) reader() (*source.Source, error) {
-	return source.Open(source.Config{Client: m.source, ClusterID: m.now.GetStandby().GetSource()})
 }
 
 // place returns the host name and process ID of this command.

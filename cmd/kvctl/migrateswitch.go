@@ -71,7 +71,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				"source_renews_leases": turned.SourceRenews, "left_behind": leftBehind})
 			reporter.say("The cluster has taken the source's place after revision %d. "+
 				"Writes were paused for %.1f s.\nPoint clients at the new endpoints. To be able to roll back, run: %s",
-				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", m.name()))
+				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", standby.SourceName(m.source)))
 			for _, item := range leftBehind {
 				reporter.say("Not copied: %s.", oneLine(item))
 			}

@@ -13,21 +13,6 @@ import (
 	"github.com/kvd-io/kvd/internal/damage"
 )
 
-// truncated returns the files whose size no complete file has.
-func truncated(c *archive.Catalog) (names []string) {
-	for _, b := range c.Bases {
-		if damage.Truncated(b.Name(), b.Size) {
-			names = append(names, b.Name())
-		}
-	}
-	for _, l := range c.Logs {
-		if damage.Truncated(l.Name(), l.Size) {
-			names = append(names, l.Name())
-		}
-	}
-	return names
-}
-
 // loadMarkers learns which files earlier writers found to be corrupt. A file whose size has changed
 // since then was replaced.
 func (w *writer) loadMarkers(ctx context.Context) error {

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
@@ -123,8 +124,10 @@ func (w *writer) inspect(before, listed *archive.Catalog) {
 			}
 		}
 	})
-	for _, name := range truncated(listed) {
-		w.foundCorrupt(name, fmt.Errorf("%s%s: %w: it was truncated to %d bytes", w.line.Prefix(), name, archive.ErrDamaged, sizes[name]))
+	for name, size := range sizes {
+		if damage.Truncated(name, size) {
+			w.foundCorrupt(name, fmt.Errorf("%s%s: %w: it was truncated to %d bytes", w.line.Prefix(), name, archive.ErrDamaged, size))
+		}
 	}
 	if len(lost) > 0 {
 		w.a.log.Error("files were removed from the continuous backup", zap.Int("files", len(lost)), zap.String("first", lost[0]))

@@ -50,7 +50,7 @@ type exhausted struct{ error }
 
 func (e exhausted) Unwrap() error { return e.error }
 
-// Transient tells a patient caller that it may try again.
+// Transient marks the error for damage.IsOutage.
 func (exhausted) Transient() bool { return true }
 
 // retry calls fn until it succeeds, fails for a reason that will not pass, or has used up its

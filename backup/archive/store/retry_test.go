@@ -10,6 +10,8 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/damage"
 )
 
 func TestListingAttemptsStartOverAfterProgress(t *testing.T) {
@@ -52,7 +54,7 @@ func TestTransientErrorsAtTheStart(t *testing.T) {
 	m := newMockS3(t)
 	m.fail(slices.Repeat([]string{"503"}, fewAttempts)...)
 	_, err := m.open(t, "")
-	require.ErrorAs(t, err, new(interface{ Transient() bool }))
+	require.True(t, damage.IsOutage(err), err)
 	for code, want := range map[string]bool{"IDPCommunicationError": true, "AccessDenied": false} {
 		var err credentials.ErrorResponse
 		err.STSError.Code = code

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -109,8 +110,7 @@ func (v view) LostState(err error) error {
 func openStore(ctx context.Context, where target.Target, note Printer) (store.Store, error) {
 	for began := time.Now(); ; {
 		files, err := store.Open(ctx, where)
-		var passing interface{ Transient() bool }
-		if !errors.As(err, &passing) || time.Since(began) > openTimeout {
+		if !damage.IsOutage(err) || time.Since(began) > openTimeout {
 			return files, err
 		}
 		if note("The storage is unavailable; retrying: %v", err); !pause.For(ctx, time.Second) {

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,23 +18,24 @@ type markedFile struct {
 	size int64
 }
 
-// markedFiles lists the markers of the cluster and of its tenants.
-func (b *Backup) markedFiles(ctx context.Context) (map[markedFile]bool, error) {
-	marked, prefixes := map[markedFile]bool{}, []string{tenantsDir}
-	for _, c := range b.Lines {
-		prefixes = append(prefixes, c.Line.Prefix()+damage.Dir)
+// markers is a set of marked files.
+type markers map[markedFile]bool
+
+// add ignores a file that is not a marker.
+func (all markers) add(f store.File) error {
+	if timeline, name, found := strings.Cut(f.Name, "/"+damage.Dir); found {
+		if m, ok := damage.Parse(damage.Dir + name); ok {
+			all[markedFile{timeline + "/" + m.File, m.Size}] = true
+		}
 	}
-	for _, prefix := range prefixes {
-		err := b.List(ctx, prefix, func(f store.File) error {
-			if timeline, name, found := strings.Cut(f.Name, "/"+damage.Dir); found {
-				if m, ok := damage.Parse(damage.Dir + name); ok {
-					marked[markedFile{timeline + "/" + m.File, m.Size}] = true
-				}
-			}
-			return nil
-		})
-		// As in Tenants, an unreadable directory may belong to another cluster.
-		if _, foreign := errors.AsType[*store.UnreadableError](err); err != nil && (!foreign || prefix != tenantsDir) {
+	return nil
+}
+
+// markedFiles lists the markers of the cluster itself. Tenants lists those of the tenants.
+func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
+	marked := markers{}
+	for _, c := range b.Lines {
+		if err := b.List(ctx, c.Line.Prefix()+damage.Dir, marked.add); err != nil {
 			return marked, fmt.Errorf("list the files that are known to be corrupt: %w", err)
 		}
 	}
@@ -43,7 +43,7 @@ func (b *Backup) markedFiles(ctx context.Context) (map[markedFile]bool, error) {
 }
 
 // part describes a backup without the files that are known to be corrupt.
-func (b *Backup) part(marked map[markedFile]bool) Part {
+func (b *Backup) part(marked markers) Part {
 	part := Part{URL: b.Where.String(), Periods: []Period{}}
 	own, _ := b.Store.(view)
 	for _, c := range slices.Backward(b.Lines) {

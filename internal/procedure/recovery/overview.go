@@ -67,7 +67,7 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	}
 	restorable := map[tenantID][]Period{}
 	for _, t := range tenants {
-		id, part := tenantID{t.Name, t.ClusterID}, t.part(marked)
+		id, part := tenantID{t.Name, t.ClusterID}, t.part(t.marked)
 		part.Tenant, part.Former = t.Name, !slices.Contains(last.tenants, id)
 		o.Parts = append(o.Parts, part)
 		periods := slices.Clone(part.Periods)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -143,9 +144,8 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 // unrestorable reports whether an error of readTenant is about the backup's content. Otherwise the
 // storage has failed, and another attempt may succeed.
 func (p *tenantPlan) unrestorable(err error) bool {
-	var passing interface{ Transient() bool }
 	unreadable := errors.As(err, &readError{}) || errors.As(err, new(*os.PathError))
-	return p.wanted.Catalog == nil && !unreadable && !errors.As(err, &passing) ||
+	return p.wanted.Catalog == nil && !unreadable && !damage.IsOutage(err) ||
 		errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
 }
 

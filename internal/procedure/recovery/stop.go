@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -30,38 +29,39 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 		return errors.New("this tenant has no backup of its own; it is part of the host cluster's backup. " +
 			"To exclude all tenants, run this for the host cluster: kvctl cluster settings set backup-tenants off")
 	}
-	results := []string{"No backup was running."}
+	summary, missing := "No backup was running.", []error(nil)
 	if s.Target != "" {
-		if results, err = flushAll(ctx, f, s.Tenants); err != nil {
+		if summary, missing, err = flushAll(ctx, f, s.Tenants); err != nil {
 			return err
 		}
 	}
+	// Warn even after a failure: a second attempt may find no backup, and cannot report what is missing.
+	defer func() {
+		for _, warning := range missing {
+			say("Warning: %v.", warning)
+		}
+	}()
 	if err := f.In(ctx, "", func(ctx context.Context, conn provision.Conn) error {
 		_, err := kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: targetSetting, Reset_: true})
 		return err
 	}); err != nil {
-		// A second attempt may find no backup, and then cannot report what is missing.
-		for _, result := range results {
-			if strings.HasPrefix(result, "Warning") {
-				say("%s", result)
-			}
-		}
 		return fmt.Errorf("the backup may have ended, but the cluster did not confirm it: %w\nRun this command again", err)
 	}
 	say("The continuous backup has ended. Stored files are kept.")
-	for _, result := range results {
-		say("%s", result)
+	if summary != "" {
+		say("%s", summary)
 	}
 	return nil
 }
 
-// flushAll describes the result for the cluster, and for each tenant that failed.
-func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (results []string, _ error) {
+// flushAll returns a summary if the cluster's own changes are stored, and an error in missing for the
+// cluster and each tenant whose changes are not.
+func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary string, missing []error, _ error) {
 	var names []string
 	if withTenants {
 		tenants, _, err := f.List(ctx)
 		if err != nil && status.Code(err) != codes.Unimplemented { // a tenant has no tenants
-			return nil, err
+			return "", nil, err
 		}
 		for _, t := range tenants {
 			names = append(names, t.Tenant.Name)
@@ -72,16 +72,16 @@ func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (results
 		return err
 	})
 	if revision, err := flush(ctx, f, ""); err != nil {
-		results = append(results, fmt.Sprintf("Warning: %v.", err))
+		missing = append(missing, err)
 	} else {
-		results = append(results, fmt.Sprintf("It has everything up to revision %d.", revision))
+		summary = fmt.Sprintf("It has everything up to revision %d.", revision)
 	}
 	for _, name := range names {
 		if err := failures[name]; err != nil {
-			results = append(results, fmt.Sprintf("Warning: tenant %s: %v.", name, err))
+			missing = append(missing, fmt.Errorf("tenant %s: %w", name, err))
 		}
 	}
-	return results, ctx.Err()
+	return summary, missing, ctx.Err()
 }
 
 // flush stores the last changes of a tenant, or of the cluster for "".

@@ -22,8 +22,6 @@ const (
 	// can end: an idle cluster stores one file per minute.
 	idleGrace  = 75 * time.Second
 	timeFormat = "2006-01-02 15:04:05 MST"
-	// tenantsDir is the directory of archive.TenantTarget.
-	tenantsDir = "kvd-tenants/"
 )
 
 // Tenant is a tenant's part of its host cluster's backup. A restore or a rename begins another.
@@ -32,6 +30,7 @@ type Tenant struct {
 	Name      string
 	ClusterID uint64
 	host      *Backup
+	marked    markers
 }
 
 // errNotIncluded means that a host cluster's backup has no files of a tenant.
@@ -40,13 +39,14 @@ var errNotIncluded = errors.New("it is not in this backup: its files are missing
 // Tenants lists the present and former tenants with a name, or all for "". They are sorted by
 // name, and then newest first.
 func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err error) {
-	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name}, b.ID(), nil)
+	marked := markers{}
+	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name, marked}, b.ID(), nil)
 	for dir, lines := range dirs {
 		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
 			host, _ := b.Store.(view)
 			place := archive.Place{Store: view{b.Store, dir + "/", host.lostState}, Keys: b.Keys}
 			slices.Reverse(lines)
-			all = append(all, &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id), Lines: lines}, found, id, b})
+			all = append(all, &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id), Lines: lines}, found, id, b, marked})
 		}
 	}
 	slices.SortFunc(all, func(a, b *Tenant) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.begin().Compare(a.begin())) })
@@ -60,15 +60,16 @@ func parseTenantDir(dir string) (name string, id uint64, ok bool) {
 	return dir[:max(i, 0)], id, i > 0 && err == nil
 }
 
-// narrowed lists only the files that continue a prefix with a name.
+// narrowed lists only the files that continue a prefix with a name, and collects their markers.
 type narrowed struct {
 	store.Store
-	name string
+	name   string
+	marked markers
 }
 
 // List implements store.Store.
 func (n narrowed) List(ctx context.Context, prefix string, fn func(store.File) error) error {
-	return n.Store.List(ctx, prefix+n.name, fn)
+	return n.Store.List(ctx, prefix+n.name, func(f store.File) error { return cmp.Or(n.marked.add(f), fn(f)) })
 }
 
 // begin returns the first restorable time, or the end if there is none.

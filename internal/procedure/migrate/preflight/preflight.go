@@ -121,12 +121,12 @@ func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 	if s.Beginning, err = from.Beginning(ctx); err != nil {
 		return err
 	}
-	_, err = from.AuthVersion(ctx)
-	s.OldAuth = errors.Is(err, source.ErrNoAuthRevision)
-	if err != nil && !s.OldAuth {
-		return err
+	auth, err := from.AuthVersion(ctx)
+	s.Auth, s.OldAuth = auth.Enabled, errors.Is(err, source.ErrNoAuthRevision)
+	if s.OldAuth {
+		s.Auth, err = AuthEnabled(ctx, client)
 	}
-	if s.Auth, err = AuthEnabled(ctx, client); err != nil {
+	if err != nil {
 		return err
 	}
 	alarms, err := client.AlarmList(ctx)
