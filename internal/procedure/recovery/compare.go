@@ -5,18 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"maps"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
@@ -34,6 +30,9 @@ type tenantState struct {
 	// provision.RestoreBump. That is no proof: `tenant restore` bumps from the revision that it
 	// replaces, and users change without a revision.
 	restoredAt int64
+	// compacted is set instead if it may have been restored from that state, but has been compacted
+	// since.
+	compacted bool
 }
 
 // compareTenant sets p.bump if the data is to be replaced, and returns the tenant's configuration.
@@ -42,27 +41,70 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 	if err != nil && r.Replace && p.existing.Trouble == "" {
 		s, err = r.queryTenant(ctx, p) // one lost request does not make a healthy tenant unreachable
 	}
-	if err != nil && r.Replace && ctx.Err() == nil {
+	unreachable := err != nil && r.Replace && ctx.Err() == nil
+	if unreachable {
 		p.warn(fmt.Sprintf("the existing tenant did not respond, so check that its own backup, if any, continues: %v", err))
 		s, err = r.lastKnownState(ctx, p)
 	}
 	if err != nil {
 		return nil, err
 	}
-	switch restored := p.existing.Tenant.Restored; {
-	case s.restoredAt > 0 && !p.named && (!r.Replace || s.revision == s.restoredAt):
-	case r.Replace || !restored && s.revision <= 1:
+	replace := unreachable || r.Replace && (p.named || s.revision != s.restoredAt) || !p.existing.Tenant.Restored && s.revision <= 1
+	if !replace {
+		p.changed, err = r.findChange(ctx, p, s)
+		replace = r.Replace && (p.changed != "" || errors.Is(err, errOtherData))
+	}
+	if replace {
 		// Clients that have seen later revisions have to list their keys again.
 		ahead := max(s.revision-p.wanted.Revision, 0)
 		p.bump = uint64((ahead+provision.RestoreBump/2)/provision.RestoreBump+1) * provision.RestoreBump
-	case p.named && (s.restoredAt > 0 || s.revision == p.wanted.Revision):
-		err = r.compareContent(ctx, p, s)
-	case restored && !p.named:
-		p.warn("it was restored from another state, or has been compacted since; its data was kept. To replace it, use --only with --replace")
-	default:
-		err = errOtherData
+		p.changed, err = "", nil
+	}
+	// A restored tenant serves clients at once. Their writes must not keep the cluster from getting
+	// its backup back, so they fail only a rebuild of single tenants.
+	if p.changed != "" && !p.named {
+		p.warn(p.changed + "; its data was kept. To go back, use --only with --replace")
 	}
 	return s.config, err
+}
+
+// findChange returns "" if a tenant has the wanted data. If it was restored with that data, the result
+// says what has changed since. For any other tenant, the error is errOtherData.
+func (r *Rebuild) findChange(ctx context.Context, p *tenantPlan, s tenantState) (string, error) {
+	if s.restoredAt == 0 && s.revision != p.wanted.Revision {
+		switch {
+		case p.predecessor != nil:
+			return "its keys have changed since it was restored", nil
+		case s.compacted && !p.named:
+			return "it has been compacted since it was restored, so it was not compared with the backup", nil
+		}
+		return "", errOtherData
+	}
+	var want summary
+	if err := r.withSnapshot(ctx, p, func(path string, _ archive.Restored) error { return want.read(ctx, path) }); err != nil {
+		return "", err
+	}
+	var have summary
+	revision, what := cmp.Or(s.restoredAt, s.revision), ""
+	err := r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) error { return have.query(ctx, conn, revision) })
+	switch {
+	case err != nil:
+		return "", err
+	case cmp.Or(have.keys, router.EmptySum) != cmp.Or(want.keys, router.EmptySum):
+		return "", errOtherData
+	case s.revision > revision:
+		what = "keys"
+	case have.authEnabled != want.authEnabled || max(have.authRevision, 1) != max(want.authRevision, 1):
+		what = "users or roles"
+	case !maps.Equal(have.leases, want.leases):
+		what = "leases"
+	default:
+		return "", nil
+	}
+	if s.restoredAt == 0 && p.predecessor == nil {
+		return "", errOtherData
+	}
+	return "its " + what + " have changed since it was restored", nil
 }
 
 func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState, err error) {
@@ -82,10 +124,19 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 		start := s.revision - ahead%provision.RestoreBump
 		_, gone, err := read(start)
 		_, goneBefore, errBefore := read(start - 1)
-		if !gone && goneBefore {
+		switch err = cmp.Or(err, errBefore); {
+		case err != nil:
+		case !gone && goneBefore:
 			s.restoredAt = start
+		case gone && !p.named && s.revision-start < provision.RestoreBump/2:
+			// No key can have one of the revisions that the restore skipped.
+			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{
+				Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: p.wanted.Revision + 1, MaxModRevision: start, Limit: 1, KeysOnly: true,
+			})
+			s.compacted = len(resp.GetKvs()) == 0
+			return err
 		}
-		return cmp.Or(err, errBefore)
+		return err
 	})
 	if err == nil {
 		s.config, err = readConfig(ctx, r.Fleet, p.record.Name)
@@ -106,68 +157,4 @@ func (r *Rebuild) lastKnownState(ctx context.Context, p *tenantPlan) (tenantStat
 		}
 	}
 	return s, err
-}
-
-// compareContent fails unless the tenant has the keys and users of the backup, or had those keys
-// when it was restored.
-func (r *Rebuild) compareContent(ctx context.Context, p *tenantPlan, s tenantState) error {
-	sum, auth, err := r.summarize(ctx, p.wanted)
-	if err != nil {
-		return err
-	}
-	revision := cmp.Or(s.restoredAt, s.revision)
-	return r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) error {
-		hash, err := etcdserverpb.NewMaintenanceClient(conn).HashKV(ctx, &etcdserverpb.HashKVRequest{Revision: revision})
-		if err != nil {
-			return err
-		}
-		users, err := etcdserverpb.NewAuthClient(conn).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
-		switch {
-		case err != nil:
-			return err
-		case cmp.Or(hash.Hash, router.EmptySum) != cmp.Or(sum, router.EmptySum):
-			return errOtherData
-		case s.revision > revision:
-			p.warn("it was written to after it was restored; use --replace to go back")
-		case users.Enabled != auth.Enabled || max(users.AuthRevision, 1) != max(auth.Revision, 1):
-			return errOtherData
-		}
-		return nil
-	})
-}
-
-// summarize returns the hash of a state's keys, as HashKV computes it, and its users and roles.
-func (r *Rebuild) summarize(ctx context.Context, wanted archive.Wanted) (sum uint32, _ *etcdfile.Auth, _ error) {
-	dir, err := os.MkdirTemp(r.TempDir, "kvctl-")
-	if err != nil {
-		return 0, nil, err
-	}
-	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, "tenant.db")
-	if _, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: path}); err != nil {
-		return 0, nil, err
-	}
-	file, err := etcdfile.Open(path)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer file.Close()
-	contents, err := file.Contents(ctx)
-	if err != nil {
-		return 0, nil, err
-	}
-	sums := etcdfile.NewKeyMap[uint32]()
-	err = file.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		old, _ := sums.Get(kv.Key)
-		own := uint32(0)
-		if !rev.Tombstone && len(kv.Key) > 0 {
-			own = mvcc.StateSum(&mvcc.Version{
-				Key: keyspace.AppendUser(nil, kv.Key), Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version, Lease: kv.Lease,
-			})
-		}
-		sums.Set(kv.Key, own)
-		sum += own - old
-		return nil
-	})
-	return sum, &contents.Auth, err
 }

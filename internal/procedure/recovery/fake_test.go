@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -43,9 +44,12 @@ type fakeCluster struct {
 	limits              map[string]*kvdpb.Limit
 	revision, compacted int64
 	// values are all versions in the snapshot that it was restored from.
-	values   []string
-	sum      uint32
-	authRev  uint64
+	values  []string
+	sum     uint32
+	authRev uint64
+	leases  []*pb.LeaseStatus
+	// modified is the modification revision of its key.
+	modified int64
 	restores int
 	flushed  bool
 }
@@ -163,7 +167,12 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		return &pb.HashKVResponse{Hash: own.sum}, nil
 	case *pb.AuthStatusRequest:
 		return &pb.AuthStatusResponse{AuthRevision: own.authRev}, nil
+	case *pb.LeaseLeasesRequest:
+		return &pb.LeaseLeasesResponse{Leases: own.leases}, nil
 	case *pb.RangeRequest:
+		if req.MinModRevision > 0 && req.MinModRevision <= own.modified && own.modified <= req.MaxModRevision {
+			return &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Key: []byte("k")}}}, nil
+		}
 		if req.Revision != 0 && req.Revision < own.compacted {
 			return nil, rpctypes.ErrGRPCCompacted
 		}
@@ -253,6 +262,7 @@ func (w *world) restore(req *kvdpb.TenantRestoreRequest) error {
 	ctx := context.Background()
 	err = errors.Join(r.VerifySum(ctx), r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		t.values, t.revision = append(t.values, string(kv.Value)), rev.Main+int64(req.BumpRevision)
+		t.modified = rev.Main
 		t.sum = mvcc.StateSum(&mvcc.Version{Key: keyspace.AppendUser(nil, kv.Key), Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version})
 		return nil
 	}))

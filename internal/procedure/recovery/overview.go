@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // Period is a span of time, including both ends.
@@ -125,9 +126,17 @@ func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
 			covered[l] = true
 		}
 		for _, l := range c.Logs {
-			if !covered[l] && ctx.Err() == nil {
-				some, err := b.readCensuses(ctx, c.Line, l)
-				all, failure = append(all, some...), cmp.Or(failure, err)
+			if covered[l] || ctx.Err() != nil {
+				continue
+			}
+			configs, err := b.readConfigs(ctx, c.Line, l)
+			failure = cmp.Or(failure, err)
+			for _, config := range configs {
+				next := census{at: time.UnixMilli(config.AtMs)}
+				for _, t := range config.Tenants {
+					next.tenants = append(next.tenants, tenantID{t.Name, t.ClusterId})
+				}
+				all = append(all, next)
 			}
 		}
 	}
@@ -135,7 +144,8 @@ func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
 	return slices.CompactFunc(all, func(a, b census) bool { return slices.Equal(a.tenants, b.tenants) }), cmp.Or(ctx.Err(), failure)
 }
 
-func (b *Backup) readCensuses(ctx context.Context, line archive.Line, l archive.Log) (all []census, _ error) {
+// readConfigs returns the configurations in a log file.
+func (b *Backup) readConfigs(ctx context.Context, line archive.Line, l archive.Log) (all []*kvdpb.ArchiveConfig, _ error) {
 	name := line.Prefix() + l.Name()
 	content, err := b.Get(ctx, name)
 	if l.Empty() && errors.Is(err, store.ErrMissing) {
@@ -149,11 +159,7 @@ func (b *Backup) readCensuses(ctx context.Context, line archive.Line, l archive.
 	for err == nil {
 		frame, failure := r.Next()
 		if config := frame.GetBlock().GetConfig(); config != nil {
-			c := census{at: time.UnixMilli(config.AtMs)}
-			for _, t := range config.Tenants {
-				c.tenants = append(c.tenants, tenantID{t.Name, t.ClusterId})
-			}
-			all = append(all, c)
+			all = append(all, config)
 		}
 		err = failure
 	}

@@ -38,7 +38,8 @@ type Rebuild struct {
 	from *Backup
 }
 
-// Run returns nil only if the cluster matches the backup, or would in a dry run.
+// Run returns nil only if the cluster matches the backup, or would in a dry run. Without Only, a tenant
+// also matches if its clients have changed it since it was restored; Run then prints a warning.
 func (r *Rebuild) Run(ctx context.Context) error {
 	now, err := stateOf(ctx, r.Fleet, "")
 	if err != nil {
@@ -65,6 +66,11 @@ func (r *Rebuild) Run(ctx context.Context) error {
 		return inService
 	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
 		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
+	}
+	for _, t := range p.tenants {
+		if len(t.warnings) > 0 {
+			r.Say("Tenant %s: %s", t.record.Name, r.describe(t))
+		}
 	}
 	r.Say("Nothing to do: the cluster matches the backup, and has a continuous backup to %s.", now.Target)
 	return nil

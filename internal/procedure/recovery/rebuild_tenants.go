@@ -30,6 +30,10 @@ type tenantPlan struct {
 	named bool
 	// existing is nil if the cluster has no tenant of this name.
 	existing *kvdpb.TenantStatus
+	// predecessor is set if an interrupted rebuild has restored the existing tenant from it.
+	predecessor *Tenant
+	// changed says how the data of the existing tenant has changed since it was restored, or is empty.
+	changed string
 
 	step   *provision.Step
 	wanted archive.Wanted
@@ -111,6 +115,9 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 		p.warn(fmt.Sprintf("its data was not compared with the backup: %v", err))
 		return nil
 	}
+	if config, err = r.completeConfig(ctx, p, config); err != nil {
+		return err
+	}
 	var current *kvdpb.ArchiveConfig
 	if p.existing == nil {
 		p.bump = provision.RestoreBump
@@ -123,8 +130,12 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	}
 	if p.bump > 0 {
 		current = nil
-		p.step.Restore = func(ctx context.Context, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {
-			return r.restore(ctx, p, s)
+		p.step.Restore = func(ctx context.Context, s *kvdpb.TenantSettings) (resp *kvdpb.TenantResponse, err error) {
+			err = r.withSnapshot(ctx, p, func(file string, done archive.Restored) error {
+				resp, err = r.upload(ctx, p, s, file, done)
+				return err
+			})
+			return resp, err
 		}
 	}
 	p.config = missingConfig(current, config)
@@ -144,9 +155,12 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 // unrestorable reports whether an error of readTenant is about the backup's content. Otherwise the
 // storage has failed, and another attempt may succeed.
 func (p *tenantPlan) unrestorable(err error) bool {
-	unreadable := errors.As(err, &readError{}) || errors.As(err, new(*os.PathError))
-	return p.wanted.Catalog == nil && !unreadable && !damage.IsOutage(err) ||
-		errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
+	return p.wanted.Catalog == nil && !storageFailed(err) || errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
+}
+
+// storageFailed reports whether the storage did not return a file.
+func storageFailed(err error) bool {
+	return errors.As(err, &readError{}) || errors.As(err, new(*os.PathError)) || damage.IsOutage(err)
 }
 
 // ownBackup returns the request that starts a tenant's own backup, or nil. current is nil if the
@@ -160,7 +174,7 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 		req.SkipCheck = true
 		return req, nil
 	}
-	newest, err := r.newestConfig(ctx, &p.from.Backup, config)
+	newest, err := r.newestConfig(ctx, &cmp.Or(p.predecessor, p.from).Backup, config)
 	if err != nil {
 		return nil, err
 	}
@@ -216,17 +230,22 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	return config, err
 }
 
-func (r *Rebuild) restore(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {
+// withSnapshot calls use with a temporary snapshot file of a tenant's wanted state.
+func (r *Rebuild) withSnapshot(ctx context.Context, p *tenantPlan, use func(file string, done archive.Restored) error) error {
 	dir, err := os.MkdirTemp(r.TempDir, "kvctl-")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, "tenant.db")
 	done, err := archive.Restore(ctx, archive.Restoring{Wanted: p.wanted, Output: file})
 	if err != nil {
-		return nil, err
+		return err
 	}
+	return use(file, done)
+}
+
+func (r *Rebuild) upload(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSettings, file string, done archive.Restored) (*kvdpb.TenantResponse, error) {
 	p.warn(done.Warnings)
 	// A tenant that had exceeded its quota would be refused, so it gets the quota afterwards.
 	quota := p.record.Limits.GetBytes()
@@ -235,7 +254,7 @@ func (r *Rebuild) restore(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSet
 		s.Bytes = new(uint64(done.Bytes))
 	}
 	req := &kvdpb.TenantRestoreRequest{Name: p.record.Name, Settings: s, Replace: p.existing != nil, BumpRevision: p.bump}
-	resp, err := provision.Upload(ctx, r.Fleet.Admin(), req, file, dir)
+	resp, err := provision.Upload(ctx, r.Fleet.Admin(), req, file, filepath.Dir(file))
 	if p.urls = resp.GetTenant().GetClientUrls(); err != nil || !lifted {
 		return resp, err
 	}
@@ -252,6 +271,9 @@ func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
 		steps, plans[p.step] = append(steps, p.step), p
 	}
 	report := func(step *provision.Step) {
+		if p := plans[step]; step.Error == "" && p.named && p.changed != "" {
+			step.Error = r.describeChanged(p)
+		}
 		if r.Say("Tenant %s: %s", step.Name, r.describe(plans[step])); step.Error != "" {
 			failed++
 		}
@@ -267,6 +289,17 @@ func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
 		return fmt.Errorf("%d of %d tenants failed", failed, len(all))
 	}
 	return nil
+}
+
+// describeChanged explains why a tenant does not match the backup although its step has succeeded.
+func (r *Rebuild) describeChanged(p *tenantPlan) string {
+	settings := "Its settings match the backup"
+	if changes := strings.Join(p.changes(), "; "); changes != "" && r.DryRun {
+		settings = "Its settings would be changed (" + changes + ")"
+	} else if changes != "" {
+		settings = "Its settings now match the backup (" + changes + ")"
+	}
+	return fmt.Sprintf("%s. %s. To keep its present data, do nothing more. To go back to the backup's data, add --replace", p.changed, settings)
 }
 
 func (r *Rebuild) describe(p *tenantPlan) (result string) {

@@ -1,14 +1,17 @@
 package recovery
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -106,20 +109,108 @@ func TestRebuildOfATenantThatHasOnlyABase(t *testing.T) {
 	require.Equal(t, map[string]string{"merge-small": "on"}, w.clusters["idle"].settings)
 }
 
-func TestOnlyComparesKeysAndUsers(t *testing.T) {
-	f, w, only := newFiles(t), newWorld(t), Rebuild{Only: []string{"idle"}}
-	for range 2 {
-		require.NoError(t, w.rebuild(f, only))
+// clientChanges are what clients can do to a restored tenant before a rebuild is repeated.
+var clientChanges = map[string]func(*fakeCluster){
+	"keys":           func(c *fakeCluster) { c.revision++ },
+	"users or roles": func(c *fakeCluster) { c.authRev = 5 },
+	"leases":         func(c *fakeCluster) { c.leases = []*pb.LeaseStatus{{ID: 1}} },
+}
+
+func TestRepeatedRebuildCompletesAChangedTenantAndKeepsItsData(t *testing.T) {
+	f := newFiles(t)
+	for what, change := range clientChanges {
+		for _, r := range []Rebuild{{Only: []string{"idle"}}, {NoBackup: true}} {
+			w := newWorld(t)
+			require.NoError(t, w.rebuild(f, r))
+			w.said = nil
+			require.NoError(t, w.rebuild(f, r))
+			require.Contains(t, w.said, "Tenant idle: already exists, skipped")
+
+			clear(w.clusters["idle"].limits) // as after an interruption
+			change(w.clusters["idle"])
+			for _, r.DryRun = range []bool{true, false} {
+				err := w.rebuild(f, r)
+				require.Equal(t, r.Only != nil, err != nil, "%s: %v", what, err)
+			}
+			require.Contains(t, strings.Join(w.said, "\n"), "its "+what+" have changed since it was restored")
+			w.requireTenant(t, "idle", 2)
+
+			r.Replace = true
+			require.NoError(t, w.rebuild(f, r))
+			require.Equal(t, 2, w.clusters["idle"].restores, what)
+		}
 	}
-	require.Equal(t, "Tenant idle: already exists, skipped", w.said[1])
-	w.clusters["idle"].authRev = 5
-	require.Error(t, w.rebuild(f, only), "a user was added")
-	w.clusters["idle"].revision++
-	require.NoError(t, w.rebuild(f, only), "clients may use a tenant before an interrupted command is repeated")
-	require.Contains(t, w.said[3], "written to after it was restored")
-	w.clusters["idle"].sum++
-	require.Error(t, w.rebuild(f, only), "it was restored from other keys")
+}
+
+func TestRebuildLeavesAnotherTenantWithTheSameNameAlone(t *testing.T) {
+	const start = 3 + provision.RestoreBump // where a rebuild would have left it
+	f := newFiles(t)
+	for name, c := range map[string]fakeCluster{
+		"same revision":               {revision: 3, sum: 1},
+		"other keys":                  {revision: start, compacted: start, sum: 1},
+		"an earlier state":            {revision: start + 5, compacted: start - 1},
+		"an earlier state, replacing": {revision: start + provision.RestoreBump - 1, compacted: start + provision.RestoreBump - 1},
+		"a later state":               {revision: start + 5, compacted: start + 5, modified: 8},
+	} {
+		for _, only := range [][]string{{"idle"}, nil} {
+			w, other := newWorld(t), newCluster("idle")
+			other.revision, other.compacted, other.sum, other.modified = c.revision, c.compacted, c.sum, c.modified
+			other.record.Restored, other.record.ClientCa, w.clusters["idle"] = true, []byte("its own CA"), other
+			require.Error(t, w.rebuild(f, Rebuild{Only: only}), name)
+			require.Contains(t, strings.Join(w.said, "\n"), "Tenant idle: FAILED: it exists, and has other data", name)
+			require.Same(t, other, w.clusters["idle"])
+			require.Equal(t, "its own CA", string(other.record.ClientCa))
+			require.Empty(t, other.limits)
+		}
+	}
+}
+
+// Kubernetes compacts every five minutes.
+func TestRepeatedRebuildCompletesACompactedTenant(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	require.NoError(t, w.rebuild(f, Rebuild{NoBackup: true}))
+	c := w.clusters["idle"]
+	clear(c.limits)
+	c.revision += 9
+	c.compacted, c.modified = c.revision, c.revision
+	require.NoError(t, w.rebuild(f, Rebuild{}))
+	require.Contains(t, strings.Join(w.said, "\n"), "Warning: it has been compacted since it was restored")
 	w.requireTenant(t, "idle", 2)
+}
+
+func TestRepeatedOnlyFindsTheSettingsOfThePredecessor(t *testing.T) {
+	for _, finished := range []bool{false, true} {
+		f, w, only := &files{t: t}, newWorld(t), Rebuild{Only: []string{"a"}}
+		config := func(second int) *kvdpb.ArchiveConfig {
+			return &kvdpb.ArchiveConfig{
+				AtMs: at(second).UnixMilli(), Limits: []*kvdpb.Limit{{Name: "batch"}},
+				Settings: map[string]string{"history-seconds": "60", targetSetting: "file:///own", keysSetting: "key"},
+			}
+		}
+		tenants := func(second int, id uint64) *kvdpb.ArchiveConfig {
+			return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{{Name: "a", ClusterId: id, Limits: tenantspec.DefaultLimits()}}}
+		}
+		f.add("", 0, 300, []string{"host"}, tenants(0, 1), tenants(200, 2))
+		f.add("kvd-tenants/a-0000000000000001/", 0, 100, []string{"old", "a"}, config(0))
+		// The restored tenant is part of the backup already, and has no settings.
+		c := newCluster("a")
+		c.record.Restored, c.record.ClusterId, w.clusters["a"] = true, 2, c
+		c.revision, c.compacted = 3+provision.RestoreBump, 3+provision.RestoreBump
+		recorded := []*kvdpb.ArchiveConfig{{AtMs: at(250).UnixMilli()}}
+		if finished { // it had them, and the operator has removed them
+			recorded = slices.Insert(recorded, 0, config(200))
+		}
+		f.add("kvd-tenants/a-0000000000000002/", 200, 300, []string{"a"}, recorded...)
+		only.Replace = true
+		require.NoError(t, w.rebuild(f, only), w.said)
+		if c = w.clusters["a"]; finished {
+			require.Empty(t, c.settings)
+			require.Empty(t, c.limits)
+		} else {
+			require.Equal(t, config(0).Settings, c.settings)
+			require.Contains(t, c.limits, "batch")
+		}
+	}
 }
 
 func TestReplaceAnUnreachableTenant(t *testing.T) {

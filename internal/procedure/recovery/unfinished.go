@@ -1,0 +1,91 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// A restored tenant starts its part of the backup at once. If the rebuild is interrupted before the
+// tenant has its settings, the newest state in the backup is that of the unfinished tenant. This file
+// lets a repeated rebuild find the settings in the backup of the tenant's predecessor.
+
+// completeConfig returns config with the settings and rate limits that an interrupted rebuild has not
+// applied. It sets p.predecessor if there are any.
+func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
+	if own := p.existing.GetTenant(); !p.named || !r.At.IsZero() || config == nil || !own.GetRestored() || own.ClusterId != p.from.ClusterID {
+		return config, nil
+	}
+	namesakes, err := r.from.Tenants(ctx, p.record.Name)
+	i := slices.IndexFunc(namesakes, func(t *Tenant) bool { return t.is(p.record) }) + 1
+	if err != nil || i == 0 || i == len(namesakes) {
+		return config, err
+	}
+	source := &tenantPlan{record: p.record, existing: p.existing, from: namesakes[i], named: true}
+	if source.wanted, _, err = source.from.Resolve(ctx, archive.Point{}); err != nil {
+		return config, nil // no rebuild can have restored that state
+	}
+	s, err := r.queryTenant(ctx, source)
+	if err != nil && !r.Replace {
+		return nil, err
+	}
+	var old *kvdpb.ArchiveConfig
+	finished := true
+	if err == nil && s.restoredAt > 0 {
+		if old, err = source.from.configAt(ctx, time.Time{}); err == nil {
+			finished, err = p.from.everHad(ctx, old)
+		}
+		if storageFailed(err) {
+			return nil, err
+		}
+	}
+	if err != nil {
+		p.warn(fmt.Sprintf("cannot tell whether its last restore has applied all settings and rate limits: %v", err))
+	}
+	if err != nil || finished {
+		return config, nil
+	}
+	p.predecessor = source.from
+	complete := proto.CloneOf(config)
+	complete.Settings = map[string]string{}
+	maps.Copy(complete.Settings, old.Settings)
+	maps.Copy(complete.Settings, config.Settings)
+	complete.Limits = append(complete.Limits, absentLimits(config, old)...)
+	return complete, nil
+}
+
+// everHad reports whether a backup has recorded a configuration with every setting and rate limit
+// that wanted names. Any that are absent later were removed on purpose.
+func (b *Backup) everHad(ctx context.Context, wanted *kvdpb.ArchiveConfig) (bool, error) {
+	hasAll := func(config *kvdpb.ArchiveConfig) bool {
+		for name := range wanted.Settings {
+			if _, set := config.Settings[name]; !set && (name == targetSetting || !strings.HasPrefix(name, "backup-")) {
+				return false
+			}
+		}
+		return len(absentLimits(config, wanted)) == 0
+	}
+	for _, c := range slices.Backward(b.Lines) {
+		for _, l := range c.Logs {
+			if configs, err := b.readConfigs(ctx, c.Line, l); err != nil || slices.ContainsFunc(configs, hasAll) {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// absentLimits returns the rate limits of wanted whose names config lacks.
+func absentLimits(config, wanted *kvdpb.ArchiveConfig) []*kvdpb.Limit {
+	return slices.DeleteFunc(slices.Clone(wanted.Limits), func(l *kvdpb.Limit) bool {
+		return slices.ContainsFunc(config.Limits, func(have *kvdpb.Limit) bool { return have.Name == l.Name })
+	})
+}
