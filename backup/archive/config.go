@@ -78,8 +78,9 @@ func IsTenantTarget(url string) bool {
 var ErrNoConfig = errors.New("the backup has no record of settings and tenants at that time")
 
 // ReadConfig returns the settings, rate limits and tenants that the cluster had at w.At. For a time
-// before the first record, it returns that record. The result is marked as uncertain if the
-// configuration may have changed unobserved before w.At.
+// before the first record, it returns that record. It does the same between a base and the next
+// record, if the log before the base is corrupt or missing. The result is marked as uncertain if the
+// configuration may have changed unobserved.
 func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err error) {
 	logs := w.Catalog.inOrder()
 	last := slices.IndexFunc(logs, func(l Log) bool { return l.To >= w.Revision && !l.Time.Before(w.At) })
@@ -105,18 +106,38 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 			return nil
 		})
 		found = cmp.Or(inFile, found)
+		return err
+	}
+	tolerate := func(err error) error {
 		if _, bad := errors.AsType[*FileError](err); bad {
 			return w.From.lostState(err)
 		}
 		return err
 	}
-	for i := last; i >= 0 && err == nil && (found == nil || found.AtMs > at); i-- {
-		err = read(logs[i])
+	// The writer stores a record after each base.
+	readLater := func() (err error) {
+		for i := last + 1; i > 0 && i < len(logs) && err == nil && found == nil && logs[i-1].Time.Sub(w.At) < time.Hour; i++ {
+			err = tolerate(read(logs[i]))
+		}
+		return err
 	}
-	// Right after the oldest base, the earlier records have expired. The writer stores one after
-	// each base.
-	for i := last + 1; i > 0 && i < len(logs) && err == nil && found == nil && logs[i-1].Time.Sub(w.At) < time.Hour; i++ {
-		err = read(logs[i])
+	uncertain := false
+	for i := last; i >= 0 && err == nil && (found == nil || found.AtMs > at); i-- {
+		l, later := logs[i], found
+		gap := i < last && l.To+1 < logs[i+1].From && !w.Catalog.complete(l.To, logs[i+1].From-1)
+		err = read(l)
+		if _, bad := errors.AsType[*FileError](err); (bad || gap) && w.Catalog.supersedes(l, w.At) {
+			earlier := found
+			if found, uncertain = later, true; readLater() == nil && found != nil {
+				err = nil
+				break
+			}
+			found = earlier
+		}
+		err = tolerate(err)
+	}
+	if err == nil {
+		err = readLater() // right after the oldest base, the earlier records have expired
 	}
 	switch {
 	case err != nil:
@@ -128,5 +149,14 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		resumed.AtMs, resumed.First = found.AtMs, found.First
 		found.Uncertain = !proto.Equal(resumed, found)
 	}
+	found.Uncertain = found.Uncertain || uncertain
 	return found, nil
+}
+
+// supersedes reports whether a base that was taken by a time makes a log file needless for the keys,
+// users and leases.
+func (c *Catalog) supersedes(l Log, at time.Time) bool {
+	return slices.ContainsFunc(c.Bases, func(b Base) bool {
+		return !b.Time.After(at) && (l.precedes(b) || !l.Empty() && l.To <= b.Revision)
+	})
 }

@@ -252,7 +252,9 @@ type job struct {
 // flushRequest asks for a file that reaches a revision. done is closed once that file is stored.
 type flushRequest struct {
 	revision int64
-	done     chan struct{}
+	// config asks for a record of the configuration, even if it has not changed.
+	config bool
+	done   chan struct{}
 }
 
 // Flush stores everything that has happened so far, if this member writes the backup and the
@@ -275,16 +277,15 @@ func (a *Archiver) flush(ctx context.Context, timeout time.Duration) (stored boo
 	if err != nil {
 		return false
 	}
-	if stored = j.storeLog(ctx, current); !stored && !j.ended() {
+	if stored = j.storeLog(ctx, flushRequest{revision: current}); !stored && !j.ended() {
 		a.log.Warn("could not store the last changes in the continuous backup in time", zap.Int64("revision", current))
 	}
 	return stored
 }
 
-// storeLog has a log file stored that reaches a revision. It returns false if ctx or the job ends
-// first.
-func (j *job) storeLog(ctx context.Context, revision int64) bool {
-	request := flushRequest{revision, make(chan struct{})}
+// storeLog has a log file stored as requested. It returns false if ctx or the job ends first.
+func (j *job) storeLog(ctx context.Context, request flushRequest) bool {
+	request.done = make(chan struct{})
 	for send := j.flushes; ; send = nil {
 		select {
 		case send <- request:

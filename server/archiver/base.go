@@ -68,10 +68,11 @@ func (w *writer) baseDue() bool {
 // makeBase stores a snapshot. The log was started earlier, so it continues from there.
 //
 // A stored base makes its time restorable, but only the log holds the configuration. So the
-// configuration is stored first, and again if it changes while the snapshot is taken.
+// configuration is stored first, and again if it changes while the snapshot is taken. An earlier
+// record is not enough: the base may be the replacement for a corrupt log file.
 func (w *writer) makeBase(ctx context.Context) error {
 	config := w.a.configs.observe(w.a.cfg.Configuration)
-	if !w.job.storeLog(ctx, 0) {
+	if !w.job.storeLog(ctx, flushRequest{config: true}) {
 		return ctx.Err()
 	}
 	if w.a.cfg.AwaitBase != nil {
@@ -94,7 +95,7 @@ func (w *writer) makeBase(ctx context.Context) error {
 	if f.Alone {
 		return errAlone
 	}
-	if w.a.configs.observe(w.a.cfg.Configuration) != config && !w.job.storeLog(ctx, 0) {
+	if w.a.configs.observe(w.a.cfg.Configuration) != config && !w.job.storeLog(ctx, flushRequest{}) {
 		return ctx.Err()
 	}
 	if err := w.checkHistory(); err != nil {

@@ -3,6 +3,7 @@ package archiver
 import (
 	"context"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -72,6 +73,50 @@ func TestConfigurationIsStoredBeforeTheBase(t *testing.T) {
 			require.EqualValues(t, 1, bases.Load())
 		})
 	}
+}
+
+// Every time after a base is listed as restorable, whatever has happened to the log before it.
+func TestConfigurationAfterACorruptLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, s := newFake(t), &storetest.Memory{}
+		cfg, config := f.config(s), withTenants("a")
+		cfg.Configuration = func() *kvdpb.ArchiveConfig { return config }
+		cfg.AwaitBase = func(context.Context) (func(), error) {
+			time.Sleep(time.Second)
+			return func() {}, nil
+		}
+		truncate := func(c *archive.Catalog, l archive.Log) {
+			require.NoError(t, s.Put(t.Context(), c.Line.Prefix()+l.Name(), strings.NewReader("x"), 1))
+		}
+		runWith(t, cfg, func(*Archiver) {
+			time.Sleep(time.Minute)
+			f.write(1)
+			time.Sleep(10 * time.Second)
+			c := catalogs(t, s)[0]
+			truncate(c, c.Logs[slices.IndexFunc(c.Logs, func(l archive.Log) bool { return !l.Empty() })])
+			time.Sleep(3 * time.Minute)
+		})
+		c := catalogs(t, s)[0]
+		require.Len(t, c.Bases, 2)
+		base := c.Bases[1]
+		requireConfig := func(uncertain bool) {
+			wanted, err := archive.Resolve(t.Context(), archive.Place{Store: s}, catalogs(t, s), archive.Point{Time: base.Time})
+			require.NoError(t, err)
+			got, err := archive.ReadConfig(t.Context(), wanted)
+			require.NoError(t, err)
+			require.Equal(t, "a", got.Tenants[0].Name)
+			require.Equal(t, uncertain, got.Uncertain)
+		}
+		requireConfig(false)
+
+		// Without the record before the base, which older releases did not store, the next one is used.
+		for _, l := range c.Logs {
+			if l.Time.Before(base.Time) {
+				truncate(c, l)
+			}
+		}
+		requireConfig(true)
+	})
 }
 
 func TestShortLivedTenantIsRecorded(t *testing.T) {

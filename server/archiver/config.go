@@ -11,7 +11,7 @@ import (
 )
 
 // Bases do not hold the cluster's configuration, so the log repeats it: after configBusy in a file
-// with changes, so that a reader finds it soon, after configIdle in any case, and after each base,
+// with changes, so that a reader finds it soon, after configIdle in any case, and around each base,
 // so that every restorable period starts with a copy.
 const (
 	configBusy = time.Hour

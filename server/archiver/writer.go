@@ -120,6 +120,9 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 			}
 		case r := <-w.job.flushes:
 			requested = append(requested, r)
+			if r.config {
+				w.configured = time.Time{}
+			}
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
