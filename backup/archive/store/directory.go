@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/durable"
@@ -81,8 +80,8 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader, siz
 
 // makeDir makes a directory below the root, which must be there.
 func (d *directory) makeDir(dir string) error {
-	if _, err := os.Stat(dir); err == nil {
-		return nil
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	above := filepath.Dir(dir)
 	if dir == d.root || len(above) < len(d.root) {
@@ -178,9 +177,10 @@ func (d *directory) Remove(_ context.Context, name string) error {
 	if err := os.Remove(path); err != nil {
 		return passed(err)
 	}
-	// Unlike os.Remove, Rmdir leaves symbolic links alone. It fails unless the directory is empty.
+	// Symbolic links stay. os.Remove fails unless the directory is empty.
 	for dir := filepath.Dir(filepath.FromSlash(name)); dir != "."; dir = filepath.Dir(dir) {
-		if syscall.Rmdir(filepath.Join(d.root, dir)) != nil {
+		path := filepath.Join(d.root, dir)
+		if info, err := os.Lstat(path); err != nil || !info.IsDir() || os.Remove(path) != nil {
 			break
 		}
 	}

@@ -40,6 +40,10 @@ func TestDirectory(t *testing.T) {
 	require.ErrorContains(t, s.Put(t.Context(), "a-1/log/1", bytes.NewReader(nil), 0), "no longer exists")
 	require.NoDirExists(t, root)
 	require.Error(t, s.List(t.Context(), "", func(store.File) error { return nil }))
+
+	// Any other error is reported as it is.
+	require.NoError(t, os.Symlink(root, root))
+	require.ErrorContains(t, s.Put(t.Context(), "a-1/log/1", bytes.NewReader(nil), 0), "too many levels of symbolic links")
 }
 
 func TestDirectoryBehindSymlinks(t *testing.T) {
