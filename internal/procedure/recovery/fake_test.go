@@ -74,10 +74,13 @@ type world struct {
 	down string
 	old  bool
 	said []string
+	// level rises with each status request, unless it is held back.
+	level    uint32
+	heldBack string
 }
 
 func newWorld(t *testing.T) *world {
-	return &world{dir: t.TempDir(), clusters: map[string]*fakeCluster{"": newCluster("")}}
+	return &world{dir: t.TempDir(), level: 5, clusters: map[string]*fakeCluster{"": newCluster("")}}
 }
 
 func (w *world) say(format string, args ...any) {
@@ -157,7 +160,11 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		own.limits[req.Name] = &kvdpb.Limit{Name: req.Name, Writes: req.GetWrites()}
 	case *kvdpb.StatusRequest:
 		r := &kvdpb.ArchiverReport{Target: own.settings[targetSetting], Writing: true, Revision: own.revision, BaseRevision: 1}
-		return &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}}, nil
+		if c.heldBack == "" {
+			c.level = min(c.level+1, 5)
+		}
+		members := []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}
+		return &kvdpb.StatusResponse{Members: members, Level: c.level, HeldBack: c.heldBack}, nil
 	case *kvdpb.BackupChangeRequest:
 		return nil, c.changeBackup(own, req)
 	case *kvdpb.BackupFlushRequest:
@@ -216,7 +223,9 @@ func (c fakeConn) serveTenants(req any) (proto.Message, error) {
 	case *kvdpb.TenantChangeRequest:
 		return nil, c.setRecord(c.clusters[req.Name].record, req.Settings)
 	case *kvdpb.TenantRetirePortsRequest:
-		c.retired = req.Positions
+		if c.level >= 5 {
+			c.retired = req.Positions
+		}
 		return nil, nil
 	case *kvdpb.TenantRestoreRequest:
 		return nil, c.restore(req)

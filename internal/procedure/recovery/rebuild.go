@@ -13,8 +13,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Rebuild makes a cluster match a backup: its settings, rate limits and tenants.
@@ -66,6 +68,9 @@ func (r *Rebuild) Run(ctx context.Context) error {
 		return inService
 	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
 		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
+	}
+	if err := r.retire(ctx, p.retired); err != nil { // an earlier run may have been below level 5
+		return err
 	}
 	for _, t := range p.tenants {
 		if len(t.warnings) > 0 {
@@ -130,8 +135,8 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 	return p, r.planTenants(ctx, p.tenants)
 }
 
-const uncertainConfig = "settings or tenants changed at an unknown time near that point, while no member was recording them; " +
-	"those from before the change are used"
+const uncertainConfig = "settings or tenants may have changed near that time, but the backup does not record when; " +
+	"check them, because the nearest record is used"
 
 // newestConfig returns the last configuration in a backup. After an error it returns the given one.
 func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
@@ -188,6 +193,11 @@ func (r *Rebuild) retiredPorts(ctx context.Context, config, newest *kvdpb.Archiv
 }
 
 func (r *Rebuild) apply(ctx context.Context, p *plan) error {
+	if len(p.retired) > 0 && !r.DryRun {
+		if err := r.awaitLevel(ctx); err != nil {
+			return err
+		}
+	}
 	var failures []error
 	if r.DryRun {
 		r.Say("Cluster: %s", cmp.Or(strings.Join(describeConfig(p.config), "; "), "the settings and rate limits match"))
@@ -221,6 +231,31 @@ func (r *Rebuild) apply(ctx context.Context, p *plan) error {
 		r.Say("It is written %s.", encryption)
 	}
 	return nil
+}
+
+// levelTimeout is how long a restored cluster may take to raise its compatibility level.
+const levelTimeout = 20 * time.Second
+
+// awaitLevel waits until the cluster has the level at which it remembers retired ports. Below that
+// level, RetirePorts succeeds without effect.
+func (r *Rebuild) awaitLevel(ctx context.Context) error {
+	for began := time.Now(); ; {
+		var now *kvdpb.StatusResponse
+		err := r.Fleet.In(ctx, "", func(ctx context.Context, conn provision.Conn) (err error) {
+			now, err = kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
+			return err
+		})
+		switch {
+		case err != nil || version.Level(now.Level) >= version.Level5:
+			return err
+		case now.HeldBack != "" || time.Since(began) > levelTimeout:
+			r.Say("Warning: the cluster is at level %d (%s), so the ports of former tenants may be assigned to new ones. "+
+				"Run this command again at level 5.", now.Level, cmp.Or(now.HeldBack, "see kvctl cluster versions"))
+			return nil
+		case !pause.For(ctx, time.Second/4):
+			return ctx.Err()
+		}
+	}
 }
 
 func (r *Rebuild) retire(ctx context.Context, positions []uint32) error {

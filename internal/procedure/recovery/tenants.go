@@ -102,7 +102,8 @@ func recordNamed(config *kvdpb.ArchiveConfig, name string) *kvdpb.ArchiveTenant 
 // cluster's backup covers, it returns the newest state and a warning.
 func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted, warning string, err error) {
 	if late := p.Time.Sub(t.End()); late > 0 && late <= idleGrace && !p.Time.After(t.host.End()) {
-		p.Time, warning = time.Time{}, fmt.Sprintf("its backup ends %s before that time, which is normal for an idle tenant, so this is its last stored state",
+		p.Time, warning = time.Time{}, fmt.Sprintf("its backup ends %s before that time, so this is its last stored state. "+
+			"That is normal for an idle tenant, but if its backup was failing then, later changes are missing",
 			max(late.Round(time.Second), time.Second))
 	}
 	w, err = t.Backup.Resolve(ctx, p)
