@@ -20,6 +20,7 @@ type assert = testify.CollectT
 func TestS3(t *testing.T) {
 	w := startSeaweed(t)
 	t.Run("storage away", func(t *testing.T) { testStorageAway(t, w) })
+	t.Run("guides", func(t *testing.T) { testGuides(t, w) })
 	t.Run("bucket", func(t *testing.T) { testBucket(t, w) })
 }
 

@@ -97,6 +97,10 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 		return nil, err
 	}
 	config, err := archive.ReadConfig(ctx, wanted)
+	if errors.Is(err, archive.ErrNoConfig) {
+		return nil, fmt.Errorf("nothing was changed: %w. Releases below level 5 record none: apply the settings yourself, "+
+			"and run kvctl backup start", err)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -47,7 +47,11 @@ func TestRebuildFromOneBackup(t *testing.T) {
 	}
 	backedUp()
 	h.fails("backup rebuild "+target, "not a newly restored one")
-	require.NoError(t, m.Stop(h.ctx)) // a graceful stop flushes the backup
+	// The flush at shutdown gives up after a few seconds, but these commands wait until everything is stored.
+	for _, of := range []string{"--tenant a ", "--tenant later ", "--tenant own ", ""} {
+		h.run(of + "backup snapshot")
+	}
+	require.NoError(t, m.Stop(h.ctx))
 	require.Contains(t, h.run("backup verify "+target), "Tenant later:")
 
 	h.run("backup restore " + target + " -o " + file)
