@@ -287,7 +287,7 @@ func (r *Rebuild) runOnly(ctx context.Context) error {
 		}
 		p := &tenantPlan{from: t, named: true}
 		if err == nil {
-			p.record, err = t.record(ctx, r.At)
+			p.record, err = r.recordOf(ctx, t)
 		}
 		if err != nil {
 			return fmt.Errorf("nothing was changed: tenant %s: %w", name, err)

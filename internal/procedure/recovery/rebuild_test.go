@@ -190,7 +190,11 @@ func TestRepeatedOnlyFindsTheSettingsOfThePredecessor(t *testing.T) {
 		tenants := func(second int, id uint64) *kvdpb.ArchiveConfig {
 			return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{{Name: "a", ClusterId: id, Limits: tenantspec.DefaultLimits()}}}
 		}
-		f.add("", 0, 300, []string{"host"}, tenants(0, 1), tenants(200, 2))
+		hosts := []*kvdpb.ArchiveConfig{tenants(0, 1)} // it has yet to record the restored tenant
+		if finished {
+			hosts = append(hosts, tenants(200, 2))
+		}
+		f.add("", 0, 300, []string{"host"}, hosts...)
 		f.add("kvd-tenants/a-0000000000000001/", 0, 100, []string{"old", "a"}, config(0))
 		// The restored tenant is part of the backup already, and has no settings.
 		c := newCluster("a")

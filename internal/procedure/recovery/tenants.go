@@ -134,6 +134,8 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 	return all[max(i, 0)], nil
 }
 
+var errNoRecord = errors.New("the host cluster's backup has no record of its port, client CA and limits at that time")
+
 // record returns a tenant's port, client CA and limits at a time, or the last ones for the zero
 // time.
 func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant, error) {
@@ -150,7 +152,7 @@ func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant
 		}
 		since := time.UnixMilli(config.AtMs)
 		if since.After(at) || since.Before(t.begin().Add(-idleGrace)) {
-			return nil, errors.New("the host cluster's backup has no record of its port, client CA and limits at that time")
+			return nil, errNoRecord
 		}
 		at = since.Add(-time.Millisecond)
 	}

@@ -1,7 +1,9 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,6 +19,24 @@ import (
 // A restored tenant starts its part of the backup at once. If the rebuild is interrupted before the
 // tenant has its settings, the newest state in the backup is that of the unfinished tenant. This file
 // lets a repeated rebuild find the settings in the backup of the tenant's predecessor.
+
+// recordOf returns a tenant's port, client CA and limits. The host cluster's backup has them only
+// some seconds after a restore, so until then they are taken from the serving tenant.
+func (r *Rebuild) recordOf(ctx context.Context, t *Tenant) (*kvdpb.ArchiveTenant, error) {
+	record, unread := t.record(ctx, r.At)
+	if !r.At.IsZero() || !errors.Is(unread, errNoRecord) {
+		return record, unread
+	}
+	serving, _, err := r.Fleet.List(ctx)
+	for _, s := range serving {
+		if own := s.Tenant; own.Name == t.Name && own.ClusterId == t.ClusterID {
+			return &kvdpb.ArchiveTenant{
+				Name: own.Name, ClusterId: own.ClusterId, PortPosition: own.Port, Port: s.PortNumber, ClientCa: own.ClientCa, Limits: own.Limits,
+			}, nil
+		}
+	}
+	return nil, cmp.Or(err, unread)
+}
 
 // completeConfig returns config with the settings and rate limits that an interrupted rebuild has not
 // applied. It sets p.predecessor if there are any.
