@@ -1,0 +1,68 @@
+package archive
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
+)
+
+var commandLine = regexp.MustCompile(`(?m)^ *kvctl .*s3://bucket/.*$`)
+
+// testGuides runs every command of the backup guides that names a bucket. tests/firstday runs the
+// others, and those of the guide for tenants.
+func testGuides(t *testing.T, w *seaweed) {
+	endpoint, dir := w.place("").Endpoint, t.TempDir()
+	// A URL without an endpoint means this server too.
+	t.Setenv("AWS_ENDPOINT_URL_S3", endpoint)
+	t.Setenv("AWS_REGION", region)
+	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--unsafe-no-fsync"}})
+	testcluster.AwaitNewestLevel(t, c)
+	kvctl, err := filepath.Abs(testcluster.Kvctl.Path(t))
+	require.NoError(t, err)
+	run := func(command string) string {
+		cmd := exec.CommandContext(testcluster.Context(t), "sh", "-c",
+			`kvctl() { "$0" --endpoints="$endpoints" --command-timeout=30s "$@"; }; `+command, kvctl)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "endpoints="+c.Members[0].ClientURL)
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s: %s", command, out)
+		return string(out)
+	}
+	recipient, revision := writeKey(t, filepath.Join(dir, "key.txt")), 1
+	for _, page := range []string{"backup-s3.md", "backup.md"} {
+		content, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
+		require.NoError(t, err)
+		commands := commandLine.FindAllString(string(content), -1)
+		require.NotEmpty(t, commands, page)
+		for _, command := range commands {
+			run(strings.NewReplacer(
+				"s3://bucket/store", "s3://"+bucketName+"/"+page, "https://s3.example.com", endpoint,
+				"--at 14:05", fmt.Sprint("--rev ", revision),
+			).Replace(regexp.MustCompile(`age1\w+`).ReplaceAllString(command, recipient)))
+			if !strings.Contains(command, "backup start") {
+				continue
+			}
+			revision++
+			run("kvctl put k v && kvctl backup snapshot")
+			require.Contains(t, run("kvctl backup verify --identity key.txt"), "The cluster has the same state", command)
+		}
+	}
+	require.Contains(t, run("kvctl snapshot status store.db -w json"), `"totalKey":1`)
+}
+
+// writeKey does the work of age-keygen, and returns the public key.
+func writeKey(t *testing.T, path string) string {
+	key, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, []byte(key.String()+"\n"), 0o600))
+	return key.Recipient().String()
+}
