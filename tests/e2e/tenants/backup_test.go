@@ -47,7 +47,8 @@ func TestRebuildFromOneBackup(t *testing.T) {
 	}
 	backedUp()
 	h.fails("backup rebuild "+target, "not a newly restored one")
-	// The flush at shutdown gives up after a few seconds, but these commands wait until everything is stored.
+	// The flush at shutdown gives up after a few seconds, but these commands wait until everything
+	// is stored.
 	for _, of := range []string{"--tenant a ", "--tenant later ", "--tenant own ", ""} {
 		h.run(of + "backup snapshot")
 	}
