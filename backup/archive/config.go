@@ -79,8 +79,8 @@ var ErrNoConfig = errors.New("the backup has no record of settings and tenants a
 
 // ReadConfig returns the settings, rate limits and tenants that the cluster had at w.At. For a time
 // before the first record, it returns that record. It does the same between a base and the next
-// record, if the log before the base is corrupt or missing. The result is marked as uncertain if the
-// configuration may have changed unobserved.
+// record, if the log before the base is corrupt or missing. The result is marked as uncertain if
+// the configuration may have changed unobserved.
 func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err error) {
 	logs := w.Catalog.inOrder()
 	last := slices.IndexFunc(logs, func(l Log) bool { return l.To >= w.Revision && !l.Time.Before(w.At) })
@@ -153,8 +153,8 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 	return found, nil
 }
 
-// supersedes reports whether a base that was taken by a time makes a log file needless for the keys,
-// users and leases.
+// supersedes reports whether a base that was taken by a time makes a log file needless for the
+// keys, users and leases.
 func (c *Catalog) supersedes(l Log, at time.Time) bool {
 	return slices.ContainsFunc(c.Bases, func(b Base) bool {
 		return !b.Time.After(at) && (l.precedes(b) || !l.Empty() && l.To <= b.Revision)

@@ -109,7 +109,8 @@ func TestConfigurationAfterACorruptLog(t *testing.T) {
 		}
 		requireConfig(false)
 
-		// Without the record before the base, which older releases did not store, the next one is used.
+		// Without the record before the base, which older releases did not store, the next one is
+		// used.
 		for _, l := range c.Logs {
 			if l.Time.Before(base.Time) {
 				truncate(c, l)

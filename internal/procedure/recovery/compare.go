@@ -68,8 +68,8 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 	return s.config, err
 }
 
-// findChange returns "" if a tenant has the wanted data. If it was restored with that data, the result
-// says what has changed since. For any other tenant, the error is errOtherData.
+// findChange returns "" if a tenant has the wanted data. If it was restored with that data, the
+// result says what has changed since. For any other tenant, the error is errOtherData.
 func (r *Rebuild) findChange(ctx context.Context, p *tenantPlan, s tenantState) (string, error) {
 	if s.restoredAt == 0 && s.revision != p.wanted.Revision {
 		switch {

@@ -40,8 +40,9 @@ type Rebuild struct {
 	from *Backup
 }
 
-// Run returns nil only if the cluster matches the backup, or would in a dry run. Without Only, a tenant
-// also matches if its clients have changed it since it was restored; Run then prints a warning.
+// Run returns nil only if the cluster matches the backup, or would in a dry run. Without Only, a
+// tenant also matches if its clients have changed it since it was restored; Run then prints a
+// warning.
 func (r *Rebuild) Run(ctx context.Context) error {
 	now, err := stateOf(ctx, r.Fleet, "")
 	if err != nil {

@@ -32,7 +32,8 @@ type tenantPlan struct {
 	existing *kvdpb.TenantStatus
 	// predecessor is set if an interrupted rebuild has restored the existing tenant from it.
 	predecessor *Tenant
-	// changed says how the data of the existing tenant has changed since it was restored, or is empty.
+	// changed says how the data of the existing tenant has changed since it was restored, or is
+	// empty.
 	changed string
 
 	step   *provision.Step

@@ -188,7 +188,8 @@ func TestRepeatedOnlyFindsTheSettingsOfThePredecessor(t *testing.T) {
 			}
 		}
 		tenants := func(second int, id uint64) *kvdpb.ArchiveConfig {
-			return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{{Name: "a", ClusterId: id, Limits: tenantspec.DefaultLimits()}}}
+			record := &kvdpb.ArchiveTenant{Name: "a", ClusterId: id, Limits: tenantspec.DefaultLimits()}
+			return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{record}}
 		}
 		hosts := []*kvdpb.ArchiveConfig{tenants(0, 1)} // it has yet to record the restored tenant
 		if finished {

@@ -35,7 +35,8 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 			return err
 		}
 	}
-	// Warn even after a failure: a second attempt may find no backup, and cannot report what is missing.
+	// Warn even after a failure: a second attempt may find no backup, and cannot report what is
+	// missing.
 	defer func() {
 		for _, warning := range missing {
 			say("Warning: %v.", warning)
@@ -54,8 +55,8 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 	return nil
 }
 
-// flushAll returns a summary if the cluster's own changes are stored, and an error in missing for the
-// cluster and each tenant whose changes are not.
+// flushAll returns a summary if the cluster's own changes are stored, and an error in missing for
+// the cluster and each tenant whose changes are not.
 func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary string, missing []error, _ error) {
 	var names []string
 	if withTenants {

@@ -17,8 +17,8 @@ import (
 )
 
 // A restored tenant starts its part of the backup at once. If the rebuild is interrupted before the
-// tenant has its settings, the newest state in the backup is that of the unfinished tenant. This file
-// lets a repeated rebuild find the settings in the backup of the tenant's predecessor.
+// tenant has its settings, the newest state in the backup is that of the unfinished tenant. This
+// file lets a repeated rebuild find the settings in the backup of the tenant's predecessor.
 
 // recordOf returns a tenant's port, client CA and limits. The host cluster's backup has them only
 // some seconds after a restore, so until then they are taken from the serving tenant.
@@ -38,8 +38,8 @@ func (r *Rebuild) recordOf(ctx context.Context, t *Tenant) (*kvdpb.ArchiveTenant
 	return nil, cmp.Or(err, unread)
 }
 
-// completeConfig returns config with the settings and rate limits that an interrupted rebuild has not
-// applied. It sets p.predecessor if there are any.
+// completeConfig returns config with the settings and rate limits that an interrupted rebuild has
+// not applied. It sets p.predecessor if there are any.
 func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
 	if own := p.existing.GetTenant(); !p.named || !r.At.IsZero() || config == nil || !own.GetRestored() || own.ClusterId != p.from.ClusterID {
 		return config, nil

@@ -20,8 +20,8 @@ func Replaced(now *kvdpb.StandbyStatus) *kvdpb.StandbyOrigin {
 // SourceName returns the name under which a standby records its source.
 func SourceName(from *clientv3.Client) string { return strings.Join(from.Endpoints(), ",") }
 
-// OpenSource returns the reader of a source. If the standby, whose status is now, knows its source's
-// cluster ID, the reader accepts no other cluster.
+// OpenSource returns the reader of a source. If the standby, whose status is now, knows its
+// source's cluster ID, the reader accepts no other cluster.
 func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus) (*source.Source, error) {
 	return source.Open(source.Config{Client: from, ClusterID: now.GetStandby().GetSource()})
 }
