@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -252,7 +252,9 @@ type job struct {
 // flushRequest asks for a file that reaches a revision. done is closed once that file is stored.
 type flushRequest struct {
 	revision int64
-	done     chan struct{}
+	// config asks for a record of the configuration, even if it has not changed.
+	config bool
+	done   chan struct{}
 }
 
 // Flush stores everything that has happened so far, if this member writes the backup and the
@@ -275,16 +277,15 @@ func (a *Archiver) flush(ctx context.Context, timeout time.Duration) (stored boo
 	if err != nil {
 		return false
 	}
-	if stored = j.storeLog(ctx, current); !stored && !j.ended() {
+	if stored = j.storeLog(ctx, flushRequest{revision: current}); !stored && !j.ended() {
 		a.log.Warn("could not store the last changes in the continuous backup in time", zap.Int64("revision", current))
 	}
 	return stored
 }
 
-// storeLog has a log file stored that reaches a revision. It returns false if ctx or the job ends
-// first.
-func (j *job) storeLog(ctx context.Context, revision int64) bool {
-	request := flushRequest{revision, make(chan struct{})}
+// storeLog has a log file stored as requested. It returns false if ctx or the job ends first.
+func (j *job) storeLog(ctx context.Context, request flushRequest) bool {
+	request.done = make(chan struct{})
 	for send := j.flushes; ; send = nil {
 		select {
 		case send <- request:
@@ -335,7 +336,7 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 
 // write writes until ctx ends, and starts a new session after each failure.
 func (a *Archiver) write(ctx context.Context, j *job) {
-	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
+	for delay := backoff.New(retryFirst, retryMax); ; {
 		began := time.Now()
 		err := a.session(ctx, j)
 		if ctx.Err() != nil {
@@ -344,9 +345,9 @@ func (a *Archiver) write(ctx context.Context, j *job) {
 		a.failed(err)
 		a.log.Warn("the continuous backup is stalled; will retry", zap.String("target", j.where.target), zap.Error(err))
 		if time.Since(began) > retryMax {
-			delay = retryFirst
+			delay.Reset()
 		}
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return
 		}
 	}

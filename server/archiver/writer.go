@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -120,6 +120,9 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 			}
 		case r := <-w.job.flushes:
 			requested = append(requested, r)
+			if r.config {
+				w.configured = time.Time{}
+			}
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
@@ -237,7 +240,7 @@ func (w *writer) flush(ctx context.Context) error {
 // put stores a file, retrying with backoff for up to putTimeout.
 func (w *writer) put(ctx context.Context, name string, content []byte) error {
 	began := time.Now()
-	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
+	for delay := backoff.New(retryFirst, retryMax); ; {
 		err := w.store.Put(ctx, name, bytes.NewReader(content), int64(len(content)))
 		if err == nil {
 			return nil
@@ -251,7 +254,7 @@ func (w *writer) put(ctx context.Context, name string, content []byte) error {
 			return err
 		}
 		w.a.log.Info("cannot store a file of the continuous backup; will retry", zap.Error(err))
-		if !pause.For(ctx, delay) {
+		if !delay.Wait(ctx) {
 			return ctx.Err()
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -43,9 +44,12 @@ type fakeCluster struct {
 	limits              map[string]*kvdpb.Limit
 	revision, compacted int64
 	// values are all versions in the snapshot that it was restored from.
-	values   []string
-	sum      uint32
-	authRev  uint64
+	values  []string
+	sum     uint32
+	authRev uint64
+	leases  []*pb.LeaseStatus
+	// modified is the modification revision of its key.
+	modified int64
 	restores int
 	flushed  bool
 }
@@ -70,10 +74,13 @@ type world struct {
 	down string
 	old  bool
 	said []string
+	// level rises with each status request, unless it is held back.
+	level    uint32
+	heldBack string
 }
 
 func newWorld(t *testing.T) *world {
-	return &world{dir: t.TempDir(), clusters: map[string]*fakeCluster{"": newCluster("")}}
+	return &world{dir: t.TempDir(), level: 5, clusters: map[string]*fakeCluster{"": newCluster("")}}
 }
 
 func (w *world) say(format string, args ...any) {
@@ -153,7 +160,11 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		own.limits[req.Name] = &kvdpb.Limit{Name: req.Name, Writes: req.GetWrites()}
 	case *kvdpb.StatusRequest:
 		r := &kvdpb.ArchiverReport{Target: own.settings[targetSetting], Writing: true, Revision: own.revision, BaseRevision: 1}
-		return &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}}, nil
+		if c.heldBack == "" {
+			c.level = min(c.level+1, 5)
+		}
+		members := []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}
+		return &kvdpb.StatusResponse{Members: members, Level: c.level, HeldBack: c.heldBack}, nil
 	case *kvdpb.BackupChangeRequest:
 		return nil, c.changeBackup(own, req)
 	case *kvdpb.BackupFlushRequest:
@@ -163,7 +174,12 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		return &pb.HashKVResponse{Hash: own.sum}, nil
 	case *pb.AuthStatusRequest:
 		return &pb.AuthStatusResponse{AuthRevision: own.authRev}, nil
+	case *pb.LeaseLeasesRequest:
+		return &pb.LeaseLeasesResponse{Leases: own.leases}, nil
 	case *pb.RangeRequest:
+		if req.MinModRevision > 0 && req.MinModRevision <= own.modified && own.modified <= req.MaxModRevision {
+			return &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Key: []byte("k")}}}, nil
+		}
 		if req.Revision != 0 && req.Revision < own.compacted {
 			return nil, rpctypes.ErrGRPCCompacted
 		}
@@ -207,7 +223,9 @@ func (c fakeConn) serveTenants(req any) (proto.Message, error) {
 	case *kvdpb.TenantChangeRequest:
 		return nil, c.setRecord(c.clusters[req.Name].record, req.Settings)
 	case *kvdpb.TenantRetirePortsRequest:
-		c.retired = req.Positions
+		if c.level >= 5 {
+			c.retired = req.Positions
+		}
 		return nil, nil
 	case *kvdpb.TenantRestoreRequest:
 		return nil, c.restore(req)
@@ -253,6 +271,7 @@ func (w *world) restore(req *kvdpb.TenantRestoreRequest) error {
 	ctx := context.Background()
 	err = errors.Join(r.VerifySum(ctx), r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		t.values, t.revision = append(t.values, string(kv.Value)), rev.Main+int64(req.BumpRevision)
+		t.modified = rev.Main
 		t.sum = mvcc.StateSum(&mvcc.Version{Key: keyspace.AppendUser(nil, kv.Key), Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version})
 		return nil
 	}))
