@@ -78,6 +78,29 @@ func TestLargeFramesBothWays(t *testing.T) {
 	require.ErrorIs(t, a.Send(1, ChannelRequest, nil), ErrSelf)
 }
 
+// A member that has just restarted can send to a peer before it has applied that peer's addition.
+func TestPeerThatIsListedLateIsAlive(t *testing.T) {
+	n := newTestNet(t)
+	a, b := n.member(1, nil), n.member(2, nil)
+	for _, m := range []*Mesh{a, b} {
+		m.Handle(ChannelRequest, ignore)
+		require.NoError(t, m.Start())
+	}
+	urls := n.addresses(2)
+	n.set(2)
+	require.ErrorIs(t, a.Send(2, ChannelRaft, []byte("x")), ErrNotConnected)
+	eventually(t, "the dial is given up", func() bool {
+		o := a.remote(2).out[ChannelRaft]
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		return !o.mu.running
+	})
+	n.set(2, urls...)
+	connect(t, a, b, ChannelRequest)
+	connect(t, b, a, ChannelRequest)
+	eventually(t, "the peer is alive", func() bool { return a.Alive(2) })
+}
+
 func TestReconnectAfterRestartUnderAnotherAddress(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)

@@ -346,13 +346,15 @@ func (o *outgoing) run() {
 }
 
 // stopIfUnlisted ends the goroutine if the member has no address. The next Send starts it again.
+// The channel then counts as unused. Nothing retries its dial, so a failure would stay on record
+// after the member is listed, and make it look unreachable.
 func (o *outgoing) stopIfUnlisted() bool {
 	if len(o.m.cfg.Addresses(o.r.id)) > 0 {
 		return false
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.mu.running = false
+	o.mu.running, o.mu.failed = false, false
 	return true
 }
 
