@@ -8,9 +8,6 @@ import "time"
 // efficient while a commit mostly costs CPU time. Where it mostly waits for the network or a disk,
 // batches leave at even intervals instead, whether or not they are full.
 //
-// An interval includes the request for revisions. With a remote sequencer, a pipeline would
-// otherwise miss the committer's next round, and wait for that round's request too.
-//
 // Pacing changes only when a batch leaves. Each batch carries its position in the epoch, so batches
 // apply in order or not at all.
 
@@ -39,8 +36,6 @@ type pacer struct {
 	// shortest is the shortest of the samples since latency was last replaced.
 	shortest time.Duration
 	samples  int
-	// gathered is when the newest batch left the queue.
-	gathered time.Time
 	// armed is set while a timer runs for the next batch.
 	armed bool
 }
@@ -84,7 +79,7 @@ func (p *Pipeline) paceDueLocked() bool {
 	if bytes >= l.Depth*l.BatchBytes {
 		return false
 	}
-	wait := interval - p.env.Now().Sub(p.mu.inflight[len(p.mu.inflight)-1].gathered)
+	wait := interval - p.env.Now().Sub(p.mu.inflight[len(p.mu.inflight)-1].launched)
 	if wait > 0 && !c.armed {
 		c.armed = true
 		time.AfterFunc(wait, func() {

@@ -85,9 +85,8 @@ type batch struct {
 	// the first proposal.
 	proposal Proposal
 	proposed time.Time
-	// gathered is when the writes left the queue, and launched when they were put in flight, on
-	// Env.Now. Both are set only for writes.
-	gathered, launched time.Time
+	// launched is when the batch was put in flight, on Env.Now. It is set only for writes.
+	launched time.Time
 	// over means that the batch has applied or was passed to another tenure.
 	over bool
 }

@@ -108,7 +108,7 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 		p.openGateLocked()
 		if len(writes) > 0 {
 			p.mu.ticket++
-			p.mu.asking, p.mu.pacer.gathered = p.mu.ticket, p.env.Now()
+			p.mu.asking = p.mu.ticket
 		}
 	}
 	ticket, decisionDue = p.mu.asking, p.decisionDueLocked()
@@ -166,7 +166,7 @@ func (p *Pipeline) launchLocked(b *batch) {
 			nameWriters(c.Txns, writes)
 		}
 	}
-	b.seq, b.gathered, b.launched = p.mu.nextSeq, p.mu.pacer.gathered, p.env.Now()
+	b.seq, b.launched = p.mu.nextSeq, p.env.Now()
 	b.cmd = c.Encode()
 	b.proposal = nil
 	p.mu.nextSeq++
