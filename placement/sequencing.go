@@ -46,6 +46,7 @@ func newSequencing(l *local) *sequencing {
 		NewTimer:    sequencer.NewTimer,
 		Stats:       &l.stats,
 		Closed:      make(chan struct{}),
+		Quorum:      cfg.ReadMode == ReadQuorum,
 	}
 	return s
 }

@@ -15,7 +15,8 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"watch.Config.AwaitTurn": "the tenants of a host take turns with reading the history of watches",
+	"placement/sequencer.Client.Quorum": "package placement configures the client",
+	"watch.Config.AwaitTurn":            "the tenants of a host take turns with reading the history of watches",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

@@ -70,6 +70,8 @@ type Client struct {
 	// Waiting counts the unanswered callers on the main lane, so that the local fast path does not
 	// overtake them.
 	Waiting atomic.Int64
+	// Quorum is set if reads use a quorum instead of a lease. The client then sends no readings.
+	Quorum bool
 	// clock replaces time.Now in tests.
 	clock func() time.Time
 
@@ -150,7 +152,9 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 
 // admit adds a caller to the readings if it can, and otherwise to its lane.
 func (c *Client) admit(l Lane, n int64, auth uint64) (*waiter, error) {
-	if l == MainLane && n == 0 {
+	if l == ProbeLane {
+		defer c.stopReadings()
+	} else if n == 0 && !c.Quorum {
 		if w := c.enqueueReading(); w != nil {
 			return w, nil
 		}

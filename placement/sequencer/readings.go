@@ -18,7 +18,8 @@ import (
 //  3. Readings go only to the sequencer that answered the last message of the main lane without a
 //     retry.
 //  4. Readings stop while the probe lane is busy. An older sequencer parks only a member's latest
-//     probe, so readings could displace the probe lane's message forever.
+//     probe, so the messages would displace each other. For the same reason, there are no readings
+//     with quorum reads, where every request is parked.
 //
 // Client.mu guards all fields.
 type readings struct {
@@ -80,8 +81,9 @@ func (c *Client) advanceReadings() {
 	now := c.now()
 	c.mu.Lock()
 	r := &c.mu.readings
-	if len(r.inFlight) > 0 && now.Sub(r.inFlight[0].sent) >= c.RetryAfter || len(r.queue) > 0 && c.mu.lanes[ProbeLane].busy {
+	if len(r.inFlight) > 0 && now.Sub(r.inFlight[0].sent) >= c.RetryAfter {
 		c.mu.Unlock()
+		c.Stats.Resent.Add(1)
 		c.stopReadings()
 		return
 	}

@@ -82,7 +82,8 @@ func countConcurrentRevocations(s *spread) {
 }
 
 // countAtRemoteOwner checks an owner that is far from the sequencer. Reads wait for no other
-// request, and still cover the writes of other owners. A put waits for at most one earlier request.
+// request, and still cover the writes of other owners. A put waits for earlier requests for
+// revisions, but not for reads.
 func countAtRemoteOwner(s *spread) {
 	s.awaitService(s.members)
 	near, remote := s.members[0], s.members[1]
@@ -114,7 +115,7 @@ func countAtRemoteOwner(s *spread) {
 	}
 	reads, puts := concurrentLoad{"reads", remote, remoteKeys, get}, concurrentLoad{"puts", remote, remoteKeys, timedPut}
 	s.checkMedian(reads, roundTrip, 1.5)
-	s.checkMedian(puts, roundTrip, 3.1)
+	s.checkMedian(puts, roundTrip, 4.4)
 	puts.name = "puts next to reads"
 	for _, key := range remoteKeys {
 		s.working.Go(func() {
@@ -123,5 +124,5 @@ func countAtRemoteOwner(s *spread) {
 			}
 		})
 	}
-	s.checkMedian(puts, roundTrip, 3.1)
+	s.checkMedian(puts, roundTrip, 4.4)
 }
