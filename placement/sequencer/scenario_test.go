@@ -326,7 +326,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		}
 		// "current" always uses the main lane.
 		enqueue := m.client.enqueue
-		if d.Cmd == "reading" {
+		if d.Cmd == "reading" || l == ProbeLane {
 			enqueue = m.client.admit
 		}
 		w, err := enqueue(l, n, auth)
