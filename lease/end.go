@@ -132,7 +132,7 @@ func (m *Manager) logFailure(id int64, attempt int, elapsed time.Duration, err e
 		zap.Int("pending-leases", pending), zap.Error(err))
 }
 
-// errEnded means that the lease is gone. Its id may belong to a later lease.
+// errEnded means that the lease no longer exists. Its ID may have been reused by a later lease.
 var errEnded = errors.New("the lease has already ended")
 
 // inspect reads a lease's record, also if it is marked. It fails with errEnded if there is none.

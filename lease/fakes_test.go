@@ -61,7 +61,7 @@ func newFake(t interface{ Cleanup(func()) }, cuts ...string) *fakeRouter {
 	return f
 }
 
-// shardEnd is where the shard that holds key ends.
+// shardEnd returns the end key of the shard that contains key.
 func (f *fakeRouter) shardEnd(key []byte) []byte {
 	for _, c := range f.cuts {
 		if bytes.Compare(key, c) < 0 {
@@ -74,7 +74,7 @@ func (f *fakeRouter) shardEnd(key []byte) []byte {
 // cut adds a shard that begins at a lease's record.
 func (f *fakeRouter) cut(id int64) { f.cuts = append(f.cuts, keyspace.Lease(id)) }
 
-// attach puts keys on a lease and registers the shards that hold them.
+// attach attaches keys to a lease, and registers the shards that hold them.
 func (f *fakeRouter) attach(id int64, keys ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -277,7 +277,7 @@ func (f *fakeRouter) waitAtGate(ctx context.Context) {
 	f.withLock(func() { f.working-- })
 }
 
-// Txn deletes what the transaction's compares allow.
+// Txn evaluates the transaction's compares and executes its deletes.
 func (f *fakeRouter) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	f.waitAtGate(ctx)
 	f.mu.Lock()

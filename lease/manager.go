@@ -41,7 +41,7 @@ type Config struct {
 	// Observer is optional. It is called after this member has granted or ended a lease, and must
 	// not block.
 	Observer interface{ LeasesChanged() }
-	// MinTTL is the TTL that shorter leases are raised to. etcd uses 1.5 election timeouts.
+	// MinTTL is the minimum TTL, to which shorter TTLs are raised. etcd uses 1.5 election timeouts.
 	MinTTL time.Duration
 	// RequestTimeout bounds one attempt to end a lease.
 	RequestTimeout time.Duration

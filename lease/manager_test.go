@@ -78,7 +78,7 @@ func TestKeepAliveAndDescribe(t *testing.T) {
 	require.Equal(t, uint64(1), f.m.Stats().Renewed)
 }
 
-func TestListGoesThroughAllShardsAndPages(t *testing.T) {
+func TestListReadsAllShardsAndPages(t *testing.T) {
 	f := newFake(t)
 	f.cut(20)
 	f.cut(40)
@@ -102,7 +102,7 @@ func TestListGoesThroughAllShardsAndPages(t *testing.T) {
 	require.Equal(t, int64(-5), all[30].ID)
 }
 
-func TestKeysGoThroughAllSpansAndPages(t *testing.T) {
+func TestKeysReadsAllSpansAndPages(t *testing.T) {
 	f := newFake(t, "c", "f")
 	_, err := f.m.Grant(t.Context(), 7, 60)
 	require.NoError(t, err)
@@ -117,7 +117,7 @@ func TestKeysGoThroughAllSpansAndPages(t *testing.T) {
 	require.ErrorIs(t, err, rpctypes.ErrGRPCLeaseNotFound)
 }
 
-func TestStats(t *testing.T) {
+func TestStatsHaveHistogramOfGrantedTTLs(t *testing.T) {
 	f := newFake(t)
 	for i, ttl := range []int64{2, 3, 4, 5, MaxTTL} {
 		_, err := f.m.Grant(t.Context(), int64(i+1), ttl)

@@ -17,7 +17,7 @@ func TestRevokeGuessesNonceOfGeneratedID(t *testing.T) {
 		id       int64
 		nonce    uint64
 		repeated bool
-		// steps are the first calls.
+		// steps lists the expected first calls.
 		steps []string
 		err   error
 	}{
