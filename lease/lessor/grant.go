@@ -161,7 +161,8 @@ func (s *Lessor) registerInMemory(l *lease, span keyspace.Span) bool {
 	return true
 }
 
-// use notes that keys may be attached to a lease, and reports whether it was unused until now.
+// use records that keys may be attached to a lease, and reports whether the lease was unused until
+// now.
 func (s *Lessor) use(id int64) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

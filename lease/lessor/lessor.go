@@ -190,7 +190,7 @@ func (s *Lessor) Run() {
 	}
 }
 
-// holdsAny reports whether there is a lease.
+// holdsAny reports whether the lessor has any leases.
 func (s *Lessor) holdsAny() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

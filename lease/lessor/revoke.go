@@ -74,7 +74,8 @@ func (s *Lessor) expiry(l *lease) *leaseChange {
 	}
 }
 
-// handOver has Endings delete the keys of a marked lease, unless it was dropped.
+// handOver passes a marked lease to Endings, which deletes its keys. It does nothing if the lease
+// was dropped.
 func (s *Lessor) handOver(l *lease) {
 	if s.find(l.id) == l {
 		s.env.Endings.Revoke(l.id)
