@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/internal/process"
 )
 
-// counter is a state machine that costs nothing.
+// counter is a minimal state machine, so that benchmarks measure only Raft.
 type counter struct{ memory }
 
 func (c *counter) Open(<-chan struct{}) (uint64, error) { return 0, nil }

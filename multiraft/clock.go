@@ -72,7 +72,7 @@ func (c *clock) run() {
 	}
 }
 
-// due is the work of one phase.
+// due is the work that the clock has to do in one phase of a tick.
 type due struct {
 	// ticks are the replicas that get this tick. workers has a bit for each of their step workers.
 	ticks   []*inside.Replica

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// unsaved is how much of its log a node's replica would read again if it started now.
+// unsaved returns how many bytes of its log a node's replica would read if it restarted now.
 func (n *testNode) unsaved(shard uint64) logstore.Unsaved {
 	return n.host.logs.Load().MostUnsaved(func(s, _ uint64) bool { return s == shard })
 }

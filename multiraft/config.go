@@ -43,14 +43,15 @@ const (
 	defaultElection           = time.Second
 	defaultSnapshotEntries    = 20000
 	defaultCompactionOverhead = 5000
-	// defaultSnapshotBytes takes about half a second to read and skip.
+	// defaultSnapshotBytes is the amount of log that a restart reads and skips in about half a
+	// second.
 	defaultSnapshotBytes = 32 << 20
 
 	addressPrefix = "member-"
 )
 
-// MaxCommand is the largest command that Propose takes, in bytes; well below what a transport batch
-// may carry.
+// MaxCommand is the size limit of a command for Propose, in bytes. It is well below the limit of a
+// transport batch.
 const MaxCommand = 48 << 20
 
 // MaxLogMemtable is the recommended Config.LogMemtableBytes if the disk is large enough.
@@ -74,8 +75,7 @@ type Config struct {
 	Heartbeat, Election time.Duration
 	// PreVote enables raft's pre-vote phase. Fast failover and quiescence require it.
 	PreVote bool
-	// UnsafeNoFsync leaves durability to the operating system: a crash of the machine may lose
-	// acknowledged writes.
+	// UnsafeNoFsync disables syncs. A machine crash may then lose acknowledged writes.
 	UnsafeNoFsync bool
 	// SnapshotEntries is the number of applied entries between log compactions, before per-replica
 	// jitter. CompactionOverhead is the number of older entries kept for lagging followers. The
@@ -96,9 +96,9 @@ type Config struct {
 	OnLeader func(LeaderEvent)
 	// OnReplica is called for replica events, one call at a time and in order. It must not block.
 	OnReplica func(ReplicaEvent)
-	// OnFatal is called, with the error already logged, when a state machine fails. The process
-	// ends afterwards: a replica that cannot apply an entry must not go on. It is also called if
-	// the log lacks acknowledged entries, and must then stop the member.
+	// OnFatal is called when a state machine fails, after the error was logged. The process then
+	// exits, because a replica that cannot apply an entry must not continue. OnFatal is also called
+	// if the log lacks acknowledged entries, and must then stop the member.
 	OnFatal func(error)
 	// FS is the file system of the raft log; the operating system's when nil. Room is called before
 	// each snapshot, and returns when the disk has space for small files.
@@ -111,13 +111,12 @@ type Config struct {
 	// LogMemtableBytes is the size of the raft log's memtable, whose contents are rewritten at the
 	// next start. Zero means MaxLogMemtable.
 	LogMemtableBytes int64
-	// OpenLogTables bounds the tables of the raft log that are kept open; a thousand or so when
-	// zero.
+	// OpenLogTables limits the number of open tables of the raft log. Zero means about a thousand.
 	OpenLogTables int
 	Logger        *zap.Logger
 
-	// stepWorkers is how many goroutines step the raft groups; 0 means as many as the machine can
-	// use.
+	// stepWorkers is the number of goroutines that step the raft groups. 0 selects a number based
+	// on the machine's cores.
 	stepWorkers uint64
 	// idleAfter is filter.Config.IdleAfter; 0 means Election.
 	idleAfter time.Duration
@@ -135,22 +134,23 @@ type LeaderEvent struct {
 	Leader uint64
 }
 
-// ReplicaEventKind says what happened to a local replica.
+// ReplicaEventKind is the type of a ReplicaEvent.
 type ReplicaEventKind uint8
 
 const (
-	// ReplicaReady: the state machine is open and the log replayed as far as it was snapshotted;
-	// requests are served.
+	// ReplicaReady means that the state machine is open and the log's last snapshot is restored, so
+	// the replica serves requests.
 	ReplicaReady ReplicaEventKind = iota + 1
-	// ReplicaRemoved: the replica applied its own removal from the group. It stops by itself.
+	// ReplicaRemoved means that the replica has applied its own removal from the group. It stops
+	// automatically.
 	ReplicaRemoved
-	// ReplicaMembership: the replica applied a change of membership.
+	// ReplicaMembership means that the replica has applied a membership change.
 	ReplicaMembership
-	// ReplicaRestored: the state machine was replaced by a snapshot from another replica.
+	// ReplicaRestored means that the state machine has installed a snapshot from another replica.
 	ReplicaRestored
 )
 
-// ReplicaEvent is something that happened to a local replica.
+// ReplicaEvent reports a change in the life cycle of a local replica.
 type ReplicaEvent struct {
 	Kind           ReplicaEventKind
 	Shard, Replica uint64
@@ -252,7 +252,7 @@ func (c *Config) snapshotEntries(shard, replica uint64) uint64 {
 	return c.SnapshotEntries + mix(shard*31+replica)%(c.SnapshotEntries/4+1)
 }
 
-// mix spreads small numbers over 64 bits.
+// mix hashes a small number to 64 bits.
 func mix(x uint64) uint64 {
 	x ^= x >> 33
 	x *= 0xff51afd7ed558ccd

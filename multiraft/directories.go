@@ -50,7 +50,7 @@ func (c *Config) logs() logstore.Options {
 	return opts
 }
 
-// checkStampExists rejects a used directory that has lost its stamp.
+// checkStampExists rejects a used directory that has lost its raft.json file.
 func (c *Config) checkStampExists() error {
 	path := filepath.Join(c.Dir, stampFile)
 	if _, err := os.Stat(path); c.Used && errors.Is(err, fs.ErrNotExist) {
@@ -144,7 +144,7 @@ func LastWrite(dir, walDir string) (last time.Time) {
 // DiscardWAL removes a Host's write-ahead log from its WALDir, and leaves other files there alone.
 func DiscardWAL(dir string) error { return os.RemoveAll(filepath.Join(dir, entriesElement)) }
 
-// prepareDirs makes the directories and checks that they are this member's.
+// prepareDirs creates the directories, and checks that they belong to this member.
 func (h *Host) prepareDirs() error {
 	if err := h.cfg.checkStampExists(); err != nil {
 		return err

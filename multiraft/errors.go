@@ -19,13 +19,14 @@ var (
 	// ErrNotReady means that the replica cannot serve the request now: it is starting, or there is
 	// no leader.
 	ErrNotReady = errors.New("multiraft: the replica is not ready")
-	// ErrBusy means that a queue is full, or that such a request is under way already.
+	// ErrBusy means that a queue is full, or that a request of the same kind is already in
+	// progress.
 	ErrBusy = errors.New("multiraft: too busy")
-	// ErrTooLarge means that a command is larger than the log takes.
+	// ErrTooLarge means that a command exceeds MaxCommand.
 	ErrTooLarge = errors.New("multiraft: the command is too large")
-	// ErrStopped means that the replica or the host was stopped. In an Outcome the command's fate
-	// is unknown. State machines return it from Open, SaveSnapshot and RecoverFromSnapshot when
-	// their stop channel made them give up.
+	// ErrStopped means that the replica or the host was stopped. In an Outcome, it means that the
+	// command may or may not be applied. State machines return it from Open, SaveSnapshot and
+	// RecoverFromSnapshot if they abort because their stop channel is closed.
 	ErrStopped = errors.New("multiraft: stopped")
 	// ErrTimeout means that the request timed out. It may or may not take effect.
 	ErrTimeout = errors.New("multiraft: timed out")
@@ -34,8 +35,7 @@ var (
 	ErrRejected = errors.New("multiraft: rejected")
 	// ErrAborted means that the request was aborted while in progress. Its outcome is unknown.
 	ErrAborted = errors.New("multiraft: aborted")
-	// ErrExists means that the shard has a replica here already, which runs or is still being
-	// stopped.
+	// ErrExists means that this member already has a running or stopping replica of the shard.
 	ErrExists = errors.New("multiraft: the shard has a replica here already")
 	// ErrLogLost means that the raft log is missing in whole or in part, is older than the applied
 	// state, or belongs to another member. ErrLogCorrupt means that it is corrupt. The member must
@@ -49,7 +49,7 @@ var (
 	// ErrGap means that entries are missing between the state machine's applied index and the start
 	// of the log.
 	ErrGap = errors.New("multiraft: there is a gap between the state machine and the start of the log")
-	// ErrRemoved means that this replica id was removed from the group; it never comes back.
+	// ErrRemoved means that this replica ID was removed from the group. It can never be used again.
 	ErrRemoved = errors.New("multiraft: the replica was removed")
 )
 

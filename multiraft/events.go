@@ -13,7 +13,7 @@ import (
 // goroutine must never block. It keeps one leader event per shard, so the number of replicas bounds
 // the queue. Replica events are rare.
 type dispatcher struct {
-	// update is called at once, before the event is queued.
+	// update is called synchronously, before the event is queued.
 	update    func(LeaderEvent) bool
 	onLeader  func(LeaderEvent)
 	onReplica func(ReplicaEvent)

@@ -40,7 +40,7 @@ type Host struct {
 	compactor *compactor
 	failover  *failover
 	restarts  restartQueue
-	// ctx ends when Close begins. That ends all blocking calls and the goroutines in loops.
+	// ctx is canceled when Close begins, which ends all blocking calls and background loops.
 	ctx    context.Context
 	cancel context.CancelFunc
 	loops  sync.WaitGroup
@@ -173,7 +173,8 @@ func (h *Host) Close() {
 	h.events.close()
 }
 
-// enter keeps nh open until leave. It returns ErrStopped if the host is closing.
+// enter keeps the node host open until leave is called. It returns ErrStopped if the host is
+// closing.
 func (h *Host) enter() error {
 	h.gate.RLock()
 	if h.gate.closed {

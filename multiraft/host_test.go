@@ -32,7 +32,8 @@ func TestProposeReadAndLeaderChange(t *testing.T) {
 	require.Equal(t, Outcome{Kind: Applied, Result: 21, Data: []byte("did result")}, o)
 	want = append(want, "result")
 	for _, n := range c.nodes {
-		// A read index of a follower covers what was applied on the leader before.
+		// After ReadIndex, a follower has applied all entries that the leader had applied before
+		// the call.
 		require.NoError(t, n.host.ReadIndex(c.ctx(), 1))
 		require.Equal(t, want, n.machine(1).commands())
 		if n != leader {
@@ -71,7 +72,7 @@ func TestProposeReadAndLeaderChange(t *testing.T) {
 	}
 }
 
-func TestRestartOfAllFromDisk(t *testing.T) {
+func TestAllMembersRestartFromDisk(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.group(2, 1)
@@ -107,7 +108,7 @@ func TestALaggingReplicaIsSentASnapshot(t *testing.T) {
 	lagging.stop()
 	want := []string{"first"}
 	for i := range 30 {
-		// Enough for several chunks of a snapshot.
+		// Write enough data that the snapshot has several chunks.
 		cmd := fmt.Sprintf("%d %0200000d", i, i)
 		c.propose(1, cmd)
 		want = append(want, cmd)
@@ -200,8 +201,8 @@ func TestAddPromoteAndRemoveReplicas(t *testing.T) {
 	require.ErrorIs(t, err, ErrRemoved)
 	c.propose(1, "second")
 
-	// A member that was promoted can lead after a restart, although it began as non-voting, whether
-	// from its log or from a snapshot.
+	// A promoted replica can lead after a restart, whether it recovers the promotion from its log
+	// or from a snapshot.
 	for round := range 2 {
 		require.NoError(t, joiner.host.RequestSnapshot(c.ctx(), 1, true, 0))
 		joiner.stop()
@@ -232,7 +233,7 @@ func TestReplaceReplicaOnSameMember(t *testing.T) {
 		c.propose(1, fmt.Sprint("replica ", replica))
 		c.converged(1, c.leader(1).machine(1).commands(), moving)
 	}
-	// The same replica may stop and start too.
+	// The same replica can also be stopped and restarted.
 	n := c.nodes[2]
 	id := n.host.replica(1).id
 	for range 3 {
@@ -298,7 +299,8 @@ func TestJoiningReplicaReceivesSeedDataBySnapshot(t *testing.T) {
 }
 
 func TestCampaignElectsFast(t *testing.T) {
-	// With these intervals the first election takes ten to twenty seconds; a campaign must not.
+	// With these timeouts, the first election would take 10 to 20 seconds. A campaign must be
+	// faster.
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 100*time.Millisecond, 10*time.Second })
 	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 	for i, n := range c.nodes {
@@ -345,7 +347,7 @@ func TestCampaignElectsFast(t *testing.T) {
 	})
 }
 
-func TestStoppedHostAndMissingQuorum(t *testing.T) {
+func TestRequestsFailWithoutQuorumOrAfterStop(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.propose(1, "first")

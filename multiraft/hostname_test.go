@@ -36,7 +36,7 @@ func underName(t *testing.T, name string, f func()) bool {
 	return true
 }
 
-// pretend makes a directory look as if it had been used on a host of another name.
+// pretend makes a directory look as if it had been used under a different host name.
 func pretend(t *testing.T, dir, name string) {
 	t.Helper()
 	host, err := os.Hostname()
@@ -46,7 +46,7 @@ func pretend(t *testing.T, dir, name string) {
 	require.NoError(t, inside.AdaptFlag(filepath.Join(dir, inside.FlagFile), name, 1))
 }
 
-func TestRestartUnderAnotherHostNameInAnotherPlace(t *testing.T) {
+func TestRestartWithNewHostNameAndMovedDirectory(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	want := []string{"a", "b", "c"}
@@ -70,7 +70,8 @@ func TestRestartUnderAnotherHostNameInAnotherPlace(t *testing.T) {
 	want = append(want, "d")
 	c.converged(1, want, c.nodes...)
 
-	// A replica that missed everything is fed from a snapshot that was made under the other name.
+	// A replica that has missed all entries catches up from a snapshot that was taken under the old
+	// host name.
 	lagging := c.nodes[0]
 	if c.leader(1) == lagging {
 		lagging = c.nodes[1]

@@ -65,7 +65,7 @@ func (r *raftLogger) Errorf(format string, args ...any) {
 	r.log(level, format, args)
 }
 
-// Panicf ends the process: Dragonboat calls it on its own goroutines when it cannot go on.
+// Panicf exits the process. Dragonboat calls it on its own goroutines after an unrecoverable error.
 func (r *raftLogger) Panicf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
 	r.log(zap.ErrorLevel, "%s", []any{msg})

@@ -153,7 +153,7 @@ func (l *Logs) commandsAfter(shard, replica, after uint64, fn func(cmd []byte) e
 // plainPayload is the byte that Dragonboat puts before a command that is not compressed.
 const plainPayload = 0
 
-// scanBytes is about how much of a log is in memory at once.
+// scanBytes is the approximate number of log bytes that a scan holds in memory.
 const scanBytes = 4 << 20
 
 // scan calls fn with the entries that follow the index after. It fails if the first of them has

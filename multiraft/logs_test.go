@@ -124,12 +124,12 @@ func TestCommandsOfTruncatedLog(t *testing.T) {
 	require.Equal(t, []string{"b"}, read)
 	require.NoError(t, logs.Commands(1, 1, log.Last, add))
 	require.Len(t, read, 1)
-	// A state machine that is older than the snapshot has yet to receive it.
+	// If the state machine is older than the snapshot, it has not installed the snapshot yet.
 	require.ErrorIs(t, logs.Commands(1, 1, applied-1, add), ErrUnrecovered)
 	require.Len(t, read, 1)
 }
 
-func TestLogsOfANewDirectory(t *testing.T) {
+func TestOpenLogsReturnsNilForUnusedDirectory(t *testing.T) {
 	logs, err := OpenLogs(Config{Dir: t.TempDir(), MemberID: 1, DeploymentID: 2})
 	require.NoError(t, err)
 	require.Nil(t, logs)

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Entry is one committed command. Cmd must not be modified; it may be kept. Apply sets Result and
-// Data, which the proposer gets in its Outcome.
+// Entry is one committed command. The state machine may retain Cmd but must not modify it. Apply
+// sets Result and Data, which the proposer gets in its Outcome.
 type Entry struct {
 	Index  uint64
 	Cmd    []byte
@@ -36,16 +36,16 @@ type StateMachine interface {
 	// Apply applies entries in index order. The slice is reused. A call that blocks delays every
 	// shard that shares the worker.
 	Apply(entries []Entry) error
-	// Sync makes everything applied durable. It comes before each snapshot.
+	// Sync makes all applied entries durable. It is called before each snapshot.
 	Sync() error
-	// PrepareSnapshot captures the state of this moment, cheaply; SaveSnapshot is always called
-	// with what it returns.
+	// PrepareSnapshot captures the current state, and must be fast. Its result is always passed to
+	// SaveSnapshot.
 	PrepareSnapshot() (any, error)
 	// SaveSnapshot writes the captured state and releases it. It may return ErrStopped when stop is
-	// closed; an error of w ends the stream only.
+	// closed. An error from w aborts only this snapshot, and is not fatal.
 	SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) error
-	// RecoverFromSnapshot replaces the state. It may return ErrStopped when stop is closed, and
-	// then the old state or none must be found by the next Open, never a mixture.
+	// RecoverFromSnapshot replaces the state. It may return ErrStopped when stop is closed. The
+	// next Open must then find the old state or no state, never a mix of old and new.
 	RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error
 	Close() error
 }

@@ -232,7 +232,7 @@ func (n *testNode) stop() {
 	n.host = nil
 }
 
-// run starts a replica whose number is the member's id unless rc says otherwise.
+// run starts a replica. Its ID is the member's ID unless rc specifies one.
 func (n *testNode) run(rc ReplicaConfig) *memory {
 	n.c.t.Helper()
 	rc.Replica = cmp.Or(rc.Replica, n.id)
@@ -310,8 +310,8 @@ func (c *cluster) ctx() context.Context {
 	return ctx
 }
 
-// lead makes a node's replica the leader. A transfer may fail, for the target is not always ready
-// to campaign.
+// lead makes a node's replica the leader. It retries the transfer, because the target is not always
+// ready to campaign.
 func (c *cluster) lead(shard uint64, n *testNode, replica uint64) {
 	c.t.Helper()
 	eventually(c.t, "leadership moved", func() bool {

@@ -15,7 +15,7 @@ type Membership struct {
 	ConfigChangeID uint64
 	// Voters and NonVoting map replicas to members.
 	Voters, NonVoting map[uint64]uint64
-	// Removed are replicas that can never come back.
+	// Removed holds the IDs of removed replicas, which can never be used again.
 	Removed map[uint64]struct{}
 }
 
@@ -116,23 +116,24 @@ func (h *Host) AddReplica(ctx context.Context, shard, replica, member, configCha
 	})
 }
 
-// AddNonVoting adds a replica that follows the log but does not vote; otherwise like AddReplica.
+// AddNonVoting is like AddReplica, for a replica that receives the log but does not vote.
 func (h *Host) AddNonVoting(ctx context.Context, shard, replica, member, configChangeID uint64) error {
 	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestAddNonVoting(ctx, shard, replica, address(member), configChangeID)
 	})
 }
 
-// RemoveReplica removes a replica for ever; otherwise like AddReplica.
+// RemoveReplica permanently removes a replica. It uses configChangeID and reports errors as
+// AddReplica does.
 func (h *Host) RemoveReplica(ctx context.Context, shard, replica, configChangeID uint64) error {
 	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestDeleteReplica(ctx, shard, replica, configChangeID)
 	})
 }
 
-// RequestSnapshot makes the local replica take a snapshot (for a state machine on disk: sync it)
-// and compact its log, leaving overhead entries if override is set and Config.CompactionOverhead
-// otherwise. ErrRejected means that there was nothing new since the last one.
+// RequestSnapshot makes the local replica take a snapshot, which syncs its state machine, and
+// truncate its log. The log keeps overhead entries if override is set, and otherwise
+// Config.CompactionOverhead. ErrRejected means that nothing has changed since the last snapshot.
 func (h *Host) RequestSnapshot(ctx context.Context, shard uint64, override bool, overhead uint64) error {
 	return h.await(ctx, func(ctx context.Context) error {
 		option := dragonboat.SnapshotOption{OverrideCompactionOverhead: override, CompactionOverhead: overhead}

@@ -15,15 +15,15 @@ import (
 // leader event, which arrives much earlier.
 const proposeTimeout = 30 * time.Second
 
-// OutcomeKind says what became of a proposal.
+// OutcomeKind classifies the result of a proposal.
 type OutcomeKind uint8
 
 const (
-	// Applied: the command was applied by the local state machine.
+	// Applied means that the local state machine has applied the command.
 	Applied OutcomeKind = iota + 1
-	// NotAppended: the command is in no log and never will be.
+	// NotAppended means that the command is in no log and never will be.
 	NotAppended
-	// Unknown: the command may or may not be applied, now or later.
+	// Unknown means that the command may or may not be applied, now or later.
 	Unknown
 )
 
@@ -39,8 +39,8 @@ func (k OutcomeKind) String() string {
 	return fmt.Sprintf("outcome-%d", uint8(k))
 }
 
-// Outcome is what became of a proposal. Result and Data are what Apply set; Err is nil when it was
-// applied.
+// Outcome is the result of a proposal. Result and Data are the values that Apply set. Err is nil if
+// the command was applied.
 type Outcome struct {
 	Kind   OutcomeKind
 	Result uint64

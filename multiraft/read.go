@@ -8,9 +8,9 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// ReadIndex returns nil once the local state machine has applied everything that was committed in
-// the shard when the call began; the leader has then confirmed after that moment that it still
-// leads. ErrNotReady (there is no leader), ErrBusy and ErrTimeout may be tried again.
+// ReadIndex returns nil once the local state machine has applied all entries that were committed
+// when the call began. Success also proves that the leader confirmed its leadership after the call
+// began. ErrNotReady (no leader), ErrBusy and ErrTimeout can be retried.
 //
 // Raft silently drops a round when the leader changes, and never completes a round that was in
 // progress when the last other voter was removed. ReadIndex therefore starts a new round after each

@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// ReplicaConfig says which replica to start and how.
+// ReplicaConfig configures a replica for StartReplica.
 type ReplicaConfig struct {
 	Shard, Replica uint64
 	// Initial maps the group's initial replicas to their members. Each of them must pass the same
@@ -32,13 +32,12 @@ type ReplicaConfig struct {
 	// Join is set when a replica that was added to a running group starts for the first time;
 	// ignored afterwards.
 	Join bool
-	// NonVoting is set, with Join, for a replica that was added as non-voting, even if it was
-	// promoted before its first start. It is remembered: a promoted replica needs no other
+	// NonVoting is set together with Join if the replica was added as non-voting, even if it was
+	// promoted before its first start. The host stores the flag, so a promotion needs no change of
 	// configuration.
 	NonVoting bool
-	// QuickFirstElection makes the replica campaign as soon as it can instead of waiting for an
-	// election timeout, until there is a leader. It is for one replica of a group that has none
-	// yet.
+	// QuickFirstElection makes the replica campaign immediately, without waiting for an election
+	// timeout, until there is a leader. Set it on only one replica of a new group.
 	QuickFirstElection bool
 	// Contains, if not nil, is the applied index that the state machine's Open will return.
 	// StartReplica fails with ErrGap if the log lacks any later entries.
@@ -300,8 +299,8 @@ func (h *Host) awaitWorkers(ctx context.Context, r *replica) error {
 	return nil
 }
 
-// RemoveReplicaData removes the log and snapshots of a replica that was stopped and that is no
-// longer part of its group. That replica id can never be started here again.
+// RemoveReplicaData removes the log and snapshots of a stopped replica that has left its group.
+// That replica ID can never be started here again.
 func (h *Host) RemoveReplicaData(ctx context.Context, shard, replica uint64) error {
 	if r := h.replica(shard); r != nil && r.id == replica {
 		return ErrExists
@@ -363,8 +362,8 @@ func (h *Host) Leader(shard uint64) (replica, term uint64, known bool) {
 	return e.Leader, e.Term, true
 }
 
-// TransferLeader asks the leader to hand over to another replica. There is no guarantee: watch the
-// leader events.
+// TransferLeader requests a leadership transfer to another replica. The transfer may not happen, so
+// callers must watch the leader events.
 func (h *Host) TransferLeader(shard, toReplica uint64) error {
 	if err := h.enter(); err != nil {
 		return err

@@ -51,7 +51,7 @@ func (s *sleepers) awaitFarHeartbeat(r *replica) {
 	eventually(s.t, "the next heartbeat is far", func() bool { return r.host.clock.ticks.Load()-r.quiescence.LastHeard() == 4 })
 }
 
-func TestClientsWakeAGroup(t *testing.T) {
+func TestClientsWakeASleepingGroup(t *testing.T) {
 	s := newSleepers(t)
 	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
 		at := (s.await().id - 1 + away) % 3

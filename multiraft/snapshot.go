@@ -18,14 +18,14 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// Snapshots travel as a client stream of chunks on the bulk connection, acknowledged at the end, so
-// that they cannot delay heartbeats.
+// A snapshot is sent as a gRPC client stream of chunks, and acknowledged at the end. It uses the
+// bulk connection, so that it cannot delay heartbeats.
 
 const (
 	chunkService = "kvd.raft.Snapshots"
 	chunkMethod  = "Install"
-	// chunkTimeout is how long one chunk may take: flow control lets the receiver's disk slow the
-	// stream down, but not stop it.
+	// chunkTimeout limits the time to send one chunk. The receiver's disk may slow the stream down
+	// through flow control, but must not stall it.
 	chunkTimeout = 60 * time.Second
 )
 

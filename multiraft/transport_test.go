@@ -19,7 +19,7 @@ import (
 
 // A lagging follower catches up without further writes, and without waiting for heartbeats, which
 // are 4 seconds apart here.
-func TestALaggingReplicaCatchesUpByItself(t *testing.T) {
+func TestLaggingReplicaCatchesUpWithoutFurtherWrites(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 2*time.Second, 20*time.Second })
 	c.quickGroup(1, c.nodes[0])
 	want := []string{"first"}
@@ -90,7 +90,7 @@ func TestLearnerWaitsForTheSyncOfASoleVoter(t *testing.T) {
 
 // A follower with a blocked state machine stays within the backlog limit and does not slow down the
 // group. It catches up once it is unblocked.
-func TestFullBacklog(t *testing.T) {
+func TestBlockedFollowerStaysWithinBacklogLimit(t *testing.T) {
 	const limit, size = 64 << 10, 20 << 10
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)

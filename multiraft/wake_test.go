@@ -45,7 +45,7 @@ func TestReplicaOpensDespiteBusyApplyWorker(t *testing.T) {
 		return n.host.replica(1).leading.Load()
 	})
 	for i := range uint64(20) {
-		// The same worker takes care of all of these groups.
+		// Choose a shard that has the same apply worker as shard 1.
 		shard := 1 + (i+1)*applyWorkersFor(runtime.GOMAXPROCS(0))
 		p, err := n.host.Propose(1, []byte("x"))
 		require.NoError(t, err)
