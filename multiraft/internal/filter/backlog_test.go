@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestBacklog checks which entries count toward the backlog, and which appends are rejected.
-func TestBacklog(t *testing.T) {
+// TestBacklogLimitsUnappliedEntries checks which entries count toward the backlog, and which
+// appends are rejected.
+func TestBacklogLimitsUnappliedEntries(t *testing.T) {
 	b := Backlog{Limit: 100}
 	var one, other Replica
 	log := func(first uint64, sizes ...int) []raftpb.Entry {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// Config is what the filters need from their host. No function may block.
+// Config holds the filters' dependencies on their host. No function may block.
 type Config struct {
 	// Heartbeat is the configured interval, and Tick the interval at which leaders send heartbeats.
 	// IdleAfter is how long a group's heartbeats must stay the same before some are withheld.

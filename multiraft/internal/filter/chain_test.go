@@ -80,8 +80,8 @@ func TestLostAppendsAreRetriedOnce(t *testing.T) {
 	require.Len(t, h.lost.members, 1, "the other member is still down")
 }
 
-// TestOrder covers the places where the order of the list matters.
-func TestOrder(t *testing.T) {
+// TestFiltersRunInTheRequiredOrder covers the cases in which the order of the filters matters.
+func TestFiltersRunInTheRequiredOrder(t *testing.T) {
 	now := time.Now()
 	ack := raftpb.Message{Type: raftpb.ReplicateResp, ShardID: 7, From: 2, To: 1, Term: 1}
 

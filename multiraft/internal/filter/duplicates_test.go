@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDuplicateAppends(t *testing.T) {
+func TestDuplicateLargeAppendsAreDropped(t *testing.T) {
 	l := newTestHost(t).NewLink()
 	start := time.Now()
 	big := func(shard, to, term, prev uint64) raftpb.Message {
@@ -47,7 +47,7 @@ func TestDuplicateAppends(t *testing.T) {
 	}
 }
 
-func TestDuplicateAcks(t *testing.T) {
+func TestDuplicateAcksAreDropped(t *testing.T) {
 	now := time.Now()
 	l := newTestHost(t).NewLink()
 	sends := func(m raftpb.Message) bool { return len(l.Send(batch(now, m)).Messages) == 1 }

@@ -37,7 +37,7 @@ type preVote struct {
 	at                               time.Time
 }
 
-// recordPreVotes keeps what breakTies needs.
+// recordPreVotes records outgoing pre-vote requests for breakTies.
 func (l *Link) recordPreVotes(b Batch) Batch {
 	sent := &l.chain.preVotes
 	for i := range b.Messages {

@@ -47,7 +47,7 @@ func TestPreVoteTieBreaking(t *testing.T) {
 	}
 }
 
-func TestFailoverVotes(t *testing.T) {
+func TestVoteRequestIsFlaggedOnlyIfLeaderIsUnreachable(t *testing.T) {
 	h := newTestHost(t)
 	h.Receive(batch(time.Now(), raftpb.Message{Type: raftpb.Heartbeat, ShardID: 7, From: leaderID, To: 1}))
 	hint := func() uint64 {

@@ -105,7 +105,8 @@ type receivedHeartbeat struct {
 	to, from, term uint64
 }
 
-// recordHeartbeats keeps what replayHeartbeats needs, only for shards that have a local replica.
+// recordHeartbeats records incoming heartbeats for replayHeartbeats, only for shards that have a
+// local replica.
 func (c *Chain) recordHeartbeats(b Batch) Batch {
 	c.heartbeats.mu.Lock()
 	defer c.heartbeats.mu.Unlock()
