@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOverload(t *testing.T) {
+func TestOverloadNeedsLateWorkerAndManyActiveReplicas(t *testing.T) {
 	const tick = 200 * time.Millisecond
 	var o Overload
 	round := func(now uint64, takes time.Duration, active int) bool {
