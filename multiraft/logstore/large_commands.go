@@ -108,7 +108,7 @@ func (r *replica) cutFiledLocked(b *pebble.Batch, index uint64) error {
 	return nil
 }
 
-// filedBelowLocked is how many filed entries lie below an index.
+// filedBelowLocked returns the number of filed entries below an index.
 func (r *replica) filedBelowLocked(index uint64) int {
 	n := 0
 	for n < len(r.mu.filed) && r.mu.filed[n].index < index {
@@ -263,7 +263,8 @@ func (s *Store) unfile(file *spoolFile) error {
 	return nil
 }
 
-// takeFiled takes the entries whose commands lie in a file off the replica's list.
+// takeFiled removes the entries whose commands are in the given file from the replica's list, and
+// returns them.
 func (r *replica) takeFiled(file *spoolFile) (taken []filed) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -65,7 +65,7 @@ func spooled(t *testing.T, fs vfs.FS) (paths []string) {
 	return paths
 }
 
-// tail is a log from its snapshot on.
+// tail is the part of a log after its snapshot.
 type tail struct {
 	snapshot uint64
 	entries  []raftpb.Entry

@@ -36,7 +36,7 @@ type ledger struct {
 	}
 }
 
-// claim says how much of a file is durable.
+// claim records the synced length of a file.
 type claim struct {
 	manifest bool
 	number   uint64
@@ -104,7 +104,7 @@ func decodeLedger(b []byte) (generation uint64, claims []claim, ok bool) {
 	return binary.BigEndian.Uint64(b[len(ledgerMagic):]), claims, true
 }
 
-// writeLocked writes the claims into the slot that is older.
+// writeLocked writes the claims into the older of the two slots.
 func (l *ledger) writeLocked() error {
 	l.mu.generation++
 	b := append(l.mu.buf[:0], ledgerMagic...)

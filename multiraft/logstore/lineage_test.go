@@ -28,7 +28,7 @@ func encoded(table *lineage.Table) []byte {
 	return b
 }
 
-func TestOneLostWriteIsDetectedAndAPowerLossIsNot(t *testing.T) {
+func TestLineageRejectsRolledBackLogButAcceptsPowerLoss(t *testing.T) {
 	fs, peer := vfs.NewCrashableMem(), newLineage(2)
 	s, table := openWithLineage(t, fs)
 	// The third batch is too large for a memtable.

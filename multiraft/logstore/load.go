@@ -10,7 +10,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// ListNodeInfo implements raftio.ILogDB: the replicas that were ever started here and not removed.
+// ListNodeInfo implements raftio.ILogDB. It returns the replicas that were started here and not
+// removed.
 func (s *Store) ListNodeInfo() ([]raftio.NodeInfo, error) {
 	var all []raftio.NodeInfo
 	err := s.scan([]byte{kindBootstrap}, []byte{kindBootstrap + 1}, func(key, _ []byte) (bool, error) {
@@ -47,7 +48,8 @@ func (s *Store) readSnapshot(id raftio.NodeInfo) (raftpb.Snapshot, error) {
 	return snapshot, err
 }
 
-// ReadRaftState implements raftio.ILogDB: the state and the range of the log from the snapshot on.
+// ReadRaftState implements raftio.ILogDB. It returns the Raft state and the log's index range after
+// the snapshot.
 func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState, error) {
 	id := raftio.NodeInfo{ShardID: shard, ReplicaID: replica}
 	r, err := s.replica(id)
@@ -61,8 +63,8 @@ func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState
 		return raftio.RaftState{}, raftio.ErrNoSavedLog
 	}
 	state := raftio.RaftState{FirstIndex: snapshot,
-		// A snapshot is taken of committed entries only, and may have become durable before the
-		// commit index did.
+		// A snapshot covers only committed entries, and may have reached the disk before the commit
+		// index did.
 		State: raftpb.State{Term: rec.term, Vote: rec.vote, Commit: max(rec.commit, snapshot)}}
 	if rec.last <= snapshot {
 		return state, nil
@@ -78,8 +80,7 @@ func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState
 	return state, nil
 }
 
-// Last returns the index at which a replica's log ends: of its last entry, or of its snapshot if
-// that is later.
+// Last returns the index of a replica's last entry, or of its snapshot if that is later.
 func (s *Store) Last(shard, replica uint64) (uint64, error) {
 	r, err := s.replica(raftio.NodeInfo{ShardID: shard, ReplicaID: replica})
 	if err != nil {

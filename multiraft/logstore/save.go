@@ -59,7 +59,7 @@ func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
 	return err
 }
 
-// write is the work of one call of SaveRaftState.
+// write holds the state of one call of SaveRaftState.
 type write struct {
 	// batch is nil while nothing has to be written.
 	batch *pebble.Batch
@@ -259,7 +259,7 @@ func (s *Store) SaveBootstrapInfo(shard, replica uint64, info raftpb.Bootstrap) 
 	return nil
 }
 
-// RemoveEntriesTo implements raftio.ILogDB. The entry at index itself stays until the next time, so
+// RemoveEntriesTo implements raftio.ILogDB. It keeps the entry at index until the next call, so
 // that the log is never empty.
 func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
 	filed, err := s.removeEntries(raftio.NodeInfo{ShardID: shard, ReplicaID: replica}, index)
@@ -290,7 +290,7 @@ func (s *Store) removeEntries(id raftio.NodeInfo, index uint64) (filed int, err 
 		err = b.DeleteRange(filedKey(id, r.mu.filed[0].index), filedKey(id, index), nil)
 	}
 	if err == nil {
-		// Losing this in a crash only means that the entries are removed later.
+		// No sync is needed. If a crash undoes the deletion, the entries are removed later.
 		err = b.Commit(pebble.NoSync)
 	}
 	if err != nil {
@@ -301,8 +301,8 @@ func (s *Store) removeEntries(id raftio.NodeInfo, index uint64) (filed int, err 
 	return filed, nil
 }
 
-// CompactEntriesTo implements raftio.ILogDB. There is nothing to do: Pebble drops files that a
-// range deletion covers by itself.
+// CompactEntriesTo implements raftio.ILogDB. It does nothing, because Pebble automatically drops
+// the files that a range deletion covers.
 func (s *Store) CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error) {
 	done := make(chan struct{})
 	close(done)
@@ -347,8 +347,8 @@ func (s *Store) removeReplica(id raftio.NodeInfo) error {
 	return nil
 }
 
-// ImportSnapshot implements raftio.ILogDB. Dragonboat's repair tool is its only user; kvd restores
-// by other means.
+// ImportSnapshot implements raftio.ILogDB. Only Dragonboat's repair tool calls it, which kvd does
+// not use.
 func (s *Store) ImportSnapshot(raftpb.Snapshot, uint64) error {
 	return fmt.Errorf("logstore: importing a snapshot is not supported")
 }

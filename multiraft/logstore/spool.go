@@ -60,7 +60,7 @@ type spoolFile struct {
 	number uint64
 	// used is the number of bytes written, or 0 for a spare. The spool's lock guards it.
 	used int64
-	// live is how many bytes of that are still needed.
+	// live is the number of used bytes that are still needed.
 	live atomic.Int64
 	// sealed, under the spool's lock, means that the file must be removed and not reused.
 	sealed bool
