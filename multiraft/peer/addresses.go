@@ -12,7 +12,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// way holds what is known about reaching another member, in addition to the member list.
+// way holds the addresses at which another member may be reachable, in addition to those in the
+// member list.
 //
 // The list cannot locate a member that returns with a new address, and the quorum to update the
 // list may need that member. So each handshake announces the sender's URLs, which are then dialed
@@ -68,8 +69,8 @@ func belowTLS(conn net.Conn) net.Conn {
 	}
 }
 
-// urls returns where a member may be reached, likeliest first; none if it is not in the member
-// list.
+// urls returns the URLs at which to dial a member, the most likely first. It returns none if the
+// member is not in the member list.
 func (m *Mesh) urls(to uint64) []string {
 	listed := m.cfg.Addresses(to)
 	if len(listed) == 0 {
@@ -126,7 +127,7 @@ func (m *Mesh) recordAnnounced(r *remote, h hello, from net.Addr) {
 		if len(best) > 0 {
 			o.prefer(best[0])
 		}
-		// The other side is alive: no need to wait out a backoff before dialling it.
+		// The peer is evidently running, so dial it without waiting for the backoff.
 		o.kickDial()
 	}
 }

@@ -175,7 +175,7 @@ func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	})
 }
 
-func TestTheOrderOfURLs(t *testing.T) {
+func TestMostLikelyURLIsDialedFirst(t *testing.T) {
 	for _, row := range []struct {
 		what         string
 		listed, told []string

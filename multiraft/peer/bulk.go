@@ -30,7 +30,8 @@ const (
 	metaCluster = "kvd-cluster"
 	metaFrom    = "kvd-from"
 	metaTo      = "kvd-to"
-	// metaLevel is the highest level that the caller knows; the first release sends none.
+	// metaLevel is the highest compatibility level that the caller supports. The first release does
+	// not send it.
 	metaLevel = "kvd-level"
 
 	bulkWindow     = 4 << 20
@@ -47,8 +48,8 @@ func MemberFrom(ctx context.Context) (member uint64, ok bool) {
 	return member, ok
 }
 
-// bulk is the gRPC half of the peer port: a server that is handed connections, and one client
-// connection per member.
+// bulk handles the gRPC traffic of the peer port. It has a server, which gets its connections from
+// the peer listener, and one client connection per member.
 type bulk struct {
 	m        *Mesh
 	server   *grpc.Server
@@ -85,8 +86,7 @@ func (b *bulk) start() {
 	b.mu.serving = true
 	b.mu.Unlock()
 	b.m.wg.Go(func() {
-		// Serve returns only when the server is stopped: the listener's Accept fails for no other
-		// reason.
+		// Serve returns only when the server is stopped, because this listener has no other errors.
 		_ = b.server.Serve(b.listener)
 	})
 }
@@ -133,7 +133,7 @@ func (b *bulk) conn(to uint64) (*grpc.ClientConn, error) {
 		metaLevel, strconv.FormatUint(uint64(version.Newest), 10),
 	}
 	c, err := grpc.NewClient("passthrough:///member-"+formatID(to),
-		// The connection is secured by dial itself, with the same configuration as the mesh.
+		// gRPC needs no TLS here, because dial sets it up with the same configuration as the mesh.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return b.m.dialBulk(ctx, to) }),
 		grpc.WithNoProxy(),

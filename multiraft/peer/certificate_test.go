@@ -47,7 +47,7 @@ func TestCertificateOwner(t *testing.T) {
 
 // One member's certificate cannot be used by another member, on the mesh or over gRPC. A
 // certificate that names the hosts of both is accepted.
-func TestCertificateOfAnotherMember(t *testing.T) {
+func TestCertificateOfAnotherMemberIsRejected(t *testing.T) {
 	ca := testcert.NewCA(t, "authority")
 	own, shared := ca.Issue(t, "member", "127.0.0.1").Certificate, ca.Issue(t, "member", "127.0.0.1", "m3.example").Certificate
 	n := newTestNet(t)
@@ -102,7 +102,7 @@ func TestNonMemberGRPCTrafficIsLimited(t *testing.T) {
 	require.Equal(t, codes.Unavailable, status.Code(ask(strings.Repeat("x", 2*maxStrangerBytes))))
 	require.Equal(t, "0 false", status.Convert(ask("x")).Message(), "on another connection")
 
-	// A member's connection has no such bound.
+	// The limit does not apply to a member's connection.
 	a := n.member(1, nil)
 	mine, err := a.Conn(2)
 	require.NoError(t, err)

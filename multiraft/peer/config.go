@@ -23,7 +23,7 @@ type Channel uint8
 const (
 	// ChannelRaft carries raft messages.
 	ChannelRaft Channel = iota
-	// ChannelRequest carries requests, answers and everything else that is small and latency-bound.
+	// ChannelRequest carries requests, responses and all other small, latency-sensitive messages.
 	ChannelRequest
 
 	numChannels
@@ -65,11 +65,10 @@ const (
 )
 
 var (
-	// ErrNotConnected means that there is no connection to the member at this moment; the frame was
-	// not sent. A dial is under way in the background.
+	// ErrNotConnected means that the frame was not sent because there is no connection to the
+	// member. The mesh is dialing it in the background.
 	ErrNotConnected = errors.New("peer: member is not connected")
-	// ErrBacklog means that too much is waiting to be written to the member already; the frame was
-	// not sent.
+	// ErrBacklog means that the frame was not sent because the member's send queue is full.
 	ErrBacklog = errors.New("peer: too much is queued for the member")
 	// ErrFrameTooLarge means that a frame exceeds MaxFrame; it was not sent.
 	ErrFrameTooLarge = errors.New("peer: frame is too large")
@@ -84,8 +83,8 @@ var (
 
 // Config configures a Mesh. It must not be changed after New.
 type Config struct {
-	// ClusterID, MemberID and Incarnation identify this process: the cluster, the member in it, and
-	// the run of it. IDs are never zero.
+	// ClusterID, MemberID and Incarnation identify the cluster, this member and this run of its
+	// process. The IDs are never zero.
 	ClusterID, MemberID, Incarnation uint64
 	// Listeners are open TCP (or unix) listeners on the peer URLs. The mesh owns and closes them.
 	Listeners []net.Listener
@@ -95,11 +94,11 @@ type Config struct {
 	// RelayedTLS is the server configuration for the end-to-end TLS of connections that arrive
 	// through a relay. It is needed if the listeners do TLS themselves; the default is ServerTLS.
 	RelayedTLS *tls.Config
-	// ClientTLS is used to dial https and unixs URLs. Where it names no server, the host of the URL
-	// is verified.
+	// ClientTLS is used to dial https and unixs URLs. If it has no server name, the certificate is
+	// verified against the URL's host.
 	ClientTLS *tls.Config
-	// Addresses returns the current peer URLs of a member, none if unknown. It is asked before each
-	// dial.
+	// Addresses returns a member's current peer URLs, or none if they are unknown. It is called
+	// before each dial.
 	Addresses func(member uint64) []string
 	// Reachable, if not nil, returns the peer URLs that this member announces in its handshakes.
 	Reachable func() []string
@@ -117,23 +116,24 @@ type Config struct {
 	// Open lists the full names of the gRPC methods that a process may call before it is a member
 	// and knows the cluster ID.
 	Open []string
-	// Unknown serves calls of members for which no service is registered; nil refuses them.
+	// Unknown handles members' calls to services that are not registered. If it is nil, such calls
+	// are rejected.
 	Unknown grpc.StreamHandler
 	// Admit decides whether to accept another connection, given how many are open with other
 	// members in both directions. Nil accepts all.
 	Admit func(open int) bool
-	// OnRemoved is called when another member says that this one was removed. It must not block.
+	// OnRemoved is called when a peer reports that this member was removed. It must not block.
 	OnRemoved func(by uint64)
 	// Runs tracks the members' run numbers to detect outdated data directories. It may be nil.
 	Runs *Runs
 	// Lineage is compared with the table of each peer, and is maintained by the Raft log. If it is
 	// nil, only Runs detects outdated data directories.
 	Lineage *lineage.Table
-	// OnOutlived is called, with an error that wraps ErrOutlived, when another member says that
-	// this process works on an older image or a copy of its directory. It must not block.
+	// OnOutlived is called when a peer reports that this process runs on an old image or a copy of
+	// its data directory. The error wraps ErrOutlived. It must not block.
 	OnOutlived func(error)
-	// Heartbeat is the interval of raft's heartbeats; 100 ms when zero. Connections are pinged no
-	// more often than that, and twice a second at least (pingEvery).
+	// Heartbeat is the raft heartbeat interval, 100 ms by default. Connections are pinged at most
+	// that often, but at least twice per second (pingEvery).
 	Heartbeat time.Duration
 	// DeadAfter is how long a connection may make no progress before it is closed. Zero means 3 s
 	// or five heartbeats, whichever is longer.
@@ -179,7 +179,7 @@ type Status struct {
 	// Via is the member that relays an outgoing connection because the direct link is broken; 0 if
 	// all are direct.
 	Via uint64
-	// Since is when Connected last changed; zero if it never was connected.
+	// Since is when Connected last changed, or zero if the peer was never connected.
 	Since time.Time
 	// RTT is a moving average of the ping round trip; zero before the first.
 	RTT time.Duration
@@ -188,12 +188,12 @@ type Status struct {
 	// ReachedAt is the URL that the peer dialed to reach this member. It is empty if the peer is
 	// not connected or its release does not send the URL.
 	ReachedAt string
-	// Err tells why an outgoing connection is down, nil while connected. It is a *RefusedError when
-	// the other side refused.
+	// Err is the reason why an outgoing connection is down, or nil while connected. It is a
+	// *RefusedError if the peer rejected the connection.
 	Err error
-	// Sent and Received count the bytes of frames, Failures the frames that could not be sent and
-	// the connections that were lost or could not be made. Bulk transfers are not in them.
+	// Sent and Received count the bytes of frames. Failures counts unsent frames, lost connections
+	// and failed dials. None of them includes gRPC traffic.
 	Sent, Received, Failures uint64
-	// RTTs are the ping round trips so far.
+	// RTTs is a histogram of all ping round-trip times.
 	RTTs histogram.Snapshot
 }

@@ -201,8 +201,8 @@ func clientTLS(ctx context.Context, conn net.Conn, addr string, cfg *tls.Config)
 	return tc, nil
 }
 
-// parseURL takes http, https, unix and unixs URLs as etcd has them, and bare host:port. withTLS
-// reports whether there are certificates.
+// parseURL accepts etcd's http, https, unix and unixs URLs, and a bare host:port. withTLS reports
+// whether certificates are configured.
 func parseURL(raw string, withTLS bool) (network, addr string, secure bool, err error) {
 	if _, _, err := net.SplitHostPort(raw); err == nil {
 		return "tcp", raw, withTLS, nil

@@ -90,11 +90,11 @@ type reply struct {
 	reason      string
 }
 
-// RefusedError is the answer of a member that does not accept a connection.
+// RefusedError means that a member has rejected a connection.
 type RefusedError struct {
 	// Member is the member that replied. It differs from the dialed member if a peer URL is wrong.
 	Member uint64
-	// Reason is the other side's text.
+	// Reason is the message that the peer sent.
 	Reason string
 
 	status uint8
@@ -110,8 +110,8 @@ func (e *RefusedError) ClusterMismatch() bool { return e.status == statusCluster
 // NotAllowed reports whether the peer does not recognize this process as a cluster member.
 func (e *RefusedError) NotAllowed() bool { return e.status == statusNotAllowed }
 
-// Removed reports whether the other side says that this member was removed from the
-// cluster for ever.
+// Removed reports whether the connection was rejected because this member was removed from the
+// cluster.
 func (e *RefusedError) Removed() bool { return e.status == statusRemoved }
 
 // TooOld reports whether this member was rejected because it does not support the cluster's level.
@@ -193,7 +193,7 @@ func readLevel(b []byte) version.Level {
 	return version.Level(binary.BigEndian.Uint16(b))
 }
 
-// readHello reads what follows the magic.
+// readHello reads the part of a hello that follows the magic bytes.
 func readHello(r io.Reader) (hello, error) {
 	var length [2]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {

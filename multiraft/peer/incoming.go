@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// incomingSlot holds the one connection on which a member sends on a channel: the transport below
-// TLS, whose Close never waits.
+// incomingSlot holds the current connection on which a member sends on a channel. It is the
+// transport below TLS, whose Close never blocks.
 type incomingSlot struct {
 	mu   sync.Mutex
 	conn net.Conn
@@ -107,7 +107,7 @@ func (s *incomingSlot) release() {
 	close(s.done)
 }
 
-// accept takes connections from one listener until it is closed.
+// accept accepts connections from one listener until the listener is closed.
 func (m *Mesh) accept(l net.Listener) {
 	defer m.wg.Done()
 	delay := backoff.New(5*time.Millisecond, time.Second)
@@ -117,7 +117,7 @@ func (m *Mesh) accept(l net.Listener) {
 			if m.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Out of descriptors, most likely: try again, but do not spin.
+			// The likely cause is a lack of file descriptors, so retry after a delay.
 			m.log.Warn("accepting a peer connection failed", zap.Error(err))
 			if !delay.Wait(m.ctx) {
 				return
@@ -143,7 +143,7 @@ func (m *Mesh) accept(l net.Listener) {
 	}
 }
 
-// identify finds out what a new connection is and serves it.
+// identify detects the protocol of a new connection, and serves it.
 func (m *Mesh) identify(raw net.Conn) {
 	defer m.wg.Done()
 	identified := sync.OnceFunc(func() { <-m.unidentified })
@@ -383,14 +383,14 @@ func (p *ponger) arrived() error {
 
 var errStranger = errors.New("peer: too much from a process that is no member")
 
-// watchedReader fails when nothing at all arrives for the limit; the sender pings more often than
-// that. The deadline is moved only now and then, because moving it costs about as much as a small
+// watchedReader fails if no data arrives within its limit, which is longer than the sender's ping
+// interval. It extends the deadline only occasionally, because that costs about as much as a small
 // frame.
 type watchedReader struct {
 	conn  net.Conn
 	limit time.Duration
 	set   int64
-	// counts count the bytes.
+	// counts are the counters to which the received bytes are added.
 	counts []*atomic.Uint64
 	// arrived is called after each successful read.
 	arrived func() error

@@ -24,7 +24,7 @@ const testCluster = 0xc1
 type testNet struct {
 	t  testing.TB
 	mu sync.Mutex
-	// urls is the member table.
+	// urls holds each member's peer URLs.
 	urls map[uint64][]string
 }
 
@@ -44,7 +44,8 @@ func (n *testNet) set(member uint64, urls ...string) {
 	n.urls[member] = urls
 }
 
-// member makes a mesh that listens and is in the member table; adjust may change its configuration.
+// member creates a listening mesh and adds it to the member list. adjust may change its
+// configuration.
 func (n *testNet) member(id uint64, adjust func(*Config)) *Mesh {
 	n.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -78,7 +79,7 @@ func connect(t testing.TB, from, to *Mesh, ch Channel) {
 	require.NoError(t, from.WaitConnected(testContext(t), to.MemberID(), ch))
 }
 
-// eventually polls a condition that another goroutine brings about.
+// eventually polls a condition until it is true.
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)

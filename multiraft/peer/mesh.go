@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// Handler takes one frame. It runs on the connection's reader goroutine; the frame is valid only
-// during the call.
+// Handler processes one frame on the connection's reader goroutine. The frame is valid only during
+// the call.
 type Handler func(from uint64, frame []byte)
 
 // Mesh is one member's end of the connections among members. It is safe for concurrent use.
@@ -51,7 +51,7 @@ type Mesh struct {
 	}
 }
 
-// remote is another member.
+// remote holds the connections and statistics for one other member.
 type remote struct {
 	id  uint64
 	out [numChannels]*outgoing
@@ -71,8 +71,8 @@ const (
 	rttBuckets = 16
 )
 
-// New checks the configuration and makes a mesh that is not yet listening. Services may be
-// registered on Registrar and handlers set until Start.
+// New validates the configuration and returns a mesh that is not listening yet. Register services
+// and set handlers before calling Start.
 func New(cfg Config) (*Mesh, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -105,8 +105,8 @@ func (m *Mesh) Start() error {
 	return nil
 }
 
-// Close ends all connections and waits until no handler runs any more. Frames not yet written are
-// lost.
+// Close closes all connections and waits for running handlers. Frames that have not been written
+// yet are lost.
 func (m *Mesh) Close() {
 	m.mu.Lock()
 	if m.mu.closed {
@@ -172,9 +172,9 @@ func (m *Mesh) notify(list *[]func(member uint64, ch Channel), member uint64, ch
 	}
 }
 
-// Send queues a copy of the frame for a member and returns at once; one writer per connection
-// writes all that is queued in one go. It returns ErrNotConnected, ErrBacklog, ErrFrameTooLarge,
-// ErrSelf or ErrClosed; then the frame was not sent.
+// Send queues a copy of the frame for a member, and does not block. Each connection's writer sends
+// its queued frames together. The errors are ErrNotConnected, ErrBacklog, ErrFrameTooLarge, ErrSelf
+// and ErrClosed, and all mean that the frame was not sent.
 func (m *Mesh) Send(to uint64, ch Channel, frame []byte) error {
 	o, err := m.outgoing(to, ch)
 	if err != nil {
@@ -223,7 +223,7 @@ func (m *Mesh) Lost(member uint64, ch Channel) bool {
 	return !r.out[ch].link().up && !r.in[ch].connected()
 }
 
-// Disconnect closes all connections with a member, for one that is no longer part of the cluster.
+// Disconnect closes all connections with a member that has been removed from the cluster.
 func (m *Mesh) Disconnect(member uint64) {
 	if err := m.cfg.Runs.forget(member); err != nil {
 		m.log.Warn("could not forget a member's runs", zap.Error(err))
@@ -241,7 +241,7 @@ func (m *Mesh) Disconnect(member uint64) {
 	m.bulk.disconnect(member)
 }
 
-// Registrar is where gRPC services among members are registered, before Start.
+// Registrar returns the registry for gRPC services between members. Register them before Start.
 func (m *Mesh) Registrar() grpc.ServiceRegistrar { return m.bulk.server }
 
 // Conn returns the gRPC connection to a member, for bulk traffic. It is shared; callers do not
@@ -331,7 +331,7 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// remote returns the record of a member and makes it if there is none.
+// remote returns a member's record, and creates it if necessary.
 func (m *Mesh) remote(id uint64) *remote {
 	if r := (*m.remotes.Load())[id]; r != nil {
 		return r
@@ -390,7 +390,7 @@ func (m *Mesh) untrack(c net.Conn) {
 	_ = c.Close()
 }
 
-// begin counts a goroutine that Close waits for; false when the mesh is closed.
+// begin registers a goroutine that Close waits for. It returns false if the mesh is closed.
 func (m *Mesh) begin() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -136,7 +136,7 @@ func TestHandshakeRejections(t *testing.T) {
 	}
 }
 
-func TestNotReadyUntilThereIsAHandler(t *testing.T) {
+func TestConnectionsAreRejectedUntilHandlerIsSet(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	require.NoError(t, a.Start())
@@ -225,7 +225,7 @@ func TestStalledPeerIsDisconnectedAndBacklogIsBounded(t *testing.T) {
 			require.ErrorIs(t, err, ErrBacklog)
 		}
 	}
-	// The blocking sender is released by the watchdog, when the kernel's buffers are full too.
+	// Even with full kernel buffers, the watchdog unblocks the sender.
 	err = nil
 	for err == nil {
 		err = a.SendWith(2, ChannelRaft, len(frame), func(b []byte) (int, error) { return len(b), nil })

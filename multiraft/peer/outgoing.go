@@ -25,13 +25,13 @@ const (
 	writeChunk = 256 << 10
 )
 
-// epoch makes monotonic readings small integers.
+// epoch is the origin of the monotonic times that now returns.
 var epoch = time.Now()
 
 func now() int64 { return int64(time.Since(epoch)) }
 
-// outgoing is the sending end of one channel to one member: at most one connection, one goroutine
-// that dials it and writes to it.
+// outgoing is the sending end of one channel to one member. It has at most one connection, and one
+// goroutine that dials and writes.
 //
 // Send appends to mu.pending and wakes the writer if it is idle. The writer swaps that buffer with
 // the one it has just written, so two buffers are enough and a burst becomes one write.
@@ -39,7 +39,7 @@ type outgoing struct {
 	m  *Mesh
 	r  *remote
 	ch Channel
-	// wake tells the writer that there is something pending; kick ends a backoff.
+	// wake signals the writer that frames are pending. kick interrupts a dial backoff.
 	wake, kick chan struct{}
 	// progress is when the peer last accepted or sent data, as returned by now.
 	progress atomic.Int64
@@ -54,7 +54,7 @@ type outgoing struct {
 		// drained is signalled when pending was taken or the connection ended.
 		drained *sync.Cond
 		conn    net.Conn
-		// incarnation is the other end's.
+		// incarnation is the peer's incarnation.
 		incarnation uint64
 		// via is the member that relays conn; 0 if conn is direct or nil.
 		via     uint64
@@ -205,7 +205,7 @@ func (o *outgoing) try(url string) {
 	o.mu.trying = url
 }
 
-// prefer ends a dial that is under way at another URL.
+// prefer cancels a dial in progress, unless it is a dial of the given URL.
 func (o *outgoing) prefer(url string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -311,7 +311,8 @@ func (o *outgoing) breakConn(cause error) {
 	}
 }
 
-// run dials, serves and dials again until the mesh is closed or the member has no address any more.
+// run dials the member and redials after each lost connection, until the mesh is closed or the
+// member has no address.
 func (o *outgoing) run() {
 	defer o.m.wg.Done()
 	delay := backoff.New(minBackoff, maxBackoff)
@@ -356,7 +357,7 @@ func (o *outgoing) stopIfUnlisted() bool {
 	return true
 }
 
-// pause waits for a jittered backoff; false when the mesh is closed.
+// pause waits for a jittered backoff. It returns false if the mesh is closed.
 func (o *outgoing) pause(backoff time.Duration) bool {
 	t := time.NewTimer(backoff/2 + rand.N(backoff/2+1))
 	defer t.Stop()

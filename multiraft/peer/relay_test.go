@@ -46,8 +46,8 @@ func lossyLink(t *testing.T, to string, broken *atomic.Bool) string {
 	return scheme + strings.TrimPrefix(front, "http")
 }
 
-// triangle starts members 1, 2 and 3. Member 1 reaches member 2 through a lossy link only, although
-// it knows the URL at which member 3 does. Frames for member 2 arrive in got.
+// triangle starts members 1, 2 and 3. Member 1 reaches member 2 only through a lossy link, although
+// it also knows the URL that member 3 uses. got receives the frames for member 2.
 func triangle(t *testing.T, adjust func(id uint64, c *Config)) (a, b, relay *Mesh, broken *atomic.Bool, got chan uint64) {
 	n := newTestNet(t)
 	broken, got = new(atomic.Bool), make(chan uint64, 1)

@@ -54,9 +54,9 @@ type Runs struct {
 type storedRuns struct {
 	// Run is the last run number that peers may have seen.
 	Run uint64 `json:"run"`
-	// Outlived says why the directory must not be used any more.
+	// Outlived is the reason why the directory must no longer be used.
 	Outlived string `json:"outlived,omitempty"`
-	// Others are the last incarnations of other members, by their ids, both in hexadecimal.
+	// Others maps the IDs of other members to their last incarnations, both in hexadecimal.
 	Others map[string]string `json:"others,omitempty"`
 	// PeerURLs are the peer URLs that the member was configured with in its last run.
 	PeerURLs []string `json:"peer-urls,omitempty"`

@@ -17,7 +17,7 @@ func run(t *testing.T, dir string, chance uint64) (*Runs, uint64) {
 	return r, r.Incarnation(chance)
 }
 
-func TestRunsOfADirectoryAreCounted(t *testing.T) {
+func TestProcessStartsAreCountedPerDataDirectory(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	_, first := run(t, dir, 1<<62|7)
 	require.Equal(t, uint64(1), runOf(first))

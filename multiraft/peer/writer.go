@@ -72,7 +72,7 @@ func (c *Config) pingEvery() time.Duration {
 	return min(max(c.Heartbeat, c.DeadAfter/6), maxPingInterval)
 }
 
-// write is the writer's loop.
+// write sends the pending frames and pings until the connection ends.
 func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 	ping := time.NewTicker(o.m.cfg.pingEvery())
 	defer ping.Stop()
@@ -93,8 +93,8 @@ func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 			return ErrClosed
 		}
 		for {
-			// Let other senders run first. The first of many wakes the writer, and a write costs
-			// more than a frame.
+			// Yield so that other senders can add their frames. The first sender wakes the writer,
+			// and a write costs more than a frame.
 			runtime.Gosched()
 			o.mu.Lock()
 			buf, o.mu.pending = o.mu.pending, buf[:0]
