@@ -306,7 +306,7 @@ func appendSpan(dst []byte, span keyspace.Span) []byte {
 	return dst
 }
 
-// takeSpan takes a span that is not empty off the front of b.
+// takeSpan decodes a non-empty span from the start of b.
 func takeSpan(b []byte, ok bool) (span keyspace.Span, rest []byte, _ bool) {
 	for _, key := range []*[]byte{&span.Start, &span.End} {
 		var n int64

@@ -19,7 +19,7 @@ import (
 type passes struct {
 	left, right *Store
 	span        keyspace.Span
-	// cut is the number of versions that one batch stages.
+	// cut is the number of versions to stage per batch.
 	cut     int
 	begun   bool
 	through int64
@@ -237,7 +237,7 @@ func stream(t require.TestingT, s *Store) {
 	require.NoError(t, s.ReadSnapshot(&buf, nil))
 }
 
-func TestAbsorbAgainstTwin(t *testing.T) {
+func TestSplitAndMergeMatchUnsplitTwin(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine(t)
 		defer m.close()
@@ -251,7 +251,7 @@ func TestAbsorbAgainstTwin(t *testing.T) {
 	})
 }
 
-func TestAbsorbedLeases(t *testing.T) {
+func TestAbsorbPreservesLeaseIndex(t *testing.T) {
 	e := newTestEngine(t)
 	left, right := openStore(t, e, "left"), openStore(t, e, "right")
 	defer func() { require.NoError(t, left.Close()); require.NoError(t, right.Close()) }()

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// fill writes n keys of 256 bytes.
+// fill writes n keys with values of 256 bytes.
 func fill(t testing.TB, s *Store, n int) {
 	value := make([]byte, 256)
 	rev := s.LastRevision() + 1

@@ -13,9 +13,9 @@ import (
 
 func numberKey(i int) []byte { return key(fmt.Sprintf("%05d", i)) }
 
-// TestCountAgainstTwin creates and deletes runs of keys. It counts spans at the newest
-// and at recent revisions, and compares the results with a slice.
-func TestCountAgainstTwin(t *testing.T) {
+// TestKeyCountsMatchTwinModel creates and deletes runs of keys. It counts spans at the newest and
+// at recent revisions, and compares the results with a slice.
+func TestKeyCountsMatchTwinModel(t *testing.T) {
 	const keys = 8000
 	rapid.Check(t, func(t *rapid.T) {
 		e, err := NewEngine(EngineOptions{CacheBytes: 8 << 20, MemtableBudget: 64 << 20, FS: newMem(), NoBackground: true})

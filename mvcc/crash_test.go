@@ -278,7 +278,7 @@ func TestFailedFlushCallsOnFailure(t *testing.T) {
 }
 
 // Opening or reading a store with corrupt tables returns ErrCorrupt.
-func TestCorruptTable(t *testing.T) {
+func TestCorruptTableReturnsErrCorrupt(t *testing.T) {
 	mem := vfs.NewMem()
 	e := newTestEngineOn(t, mem)
 	s := openStore(t, e, "db")

@@ -8,7 +8,7 @@ import (
 )
 
 // The first byte of a row key gives the kind of row. The rest may hold any bytes and needs no
-// escaping: a zero byte ends the row's prefix, and the last byte of the row key shows whether a
+// escaping: a zero byte ends the row's prefix, and the last byte of the row key indicates whether a
 // revision follows that zero (see Split).
 //
 //	0x00 name 0x00                      a local record
@@ -67,15 +67,14 @@ func decodeVersionKey(row []byte) (key []byte, rev int64, ok bool) {
 	return row[: n-1 : n-1], int64(u), true
 }
 
-// appendLocalKey appends the row key of a local record.
+// appendLocalKey appends the row key of a local record to dst.
 func appendLocalKey(dst, name []byte) []byte {
 	dst = append(dst, localPrefix)
 	dst = append(dst, name...)
 	return append(dst, terminator)
 }
 
-// decodeLocalKey returns the name of the local record that row stands for; it
-// aliases row.
+// decodeLocalKey returns the name of the local record with the given row key. The name aliases row.
 func decodeLocalKey(row []byte) (name []byte, ok bool) {
 	n := len(row)
 	if n < 2 || row[0] != localPrefix || row[n-1] != terminator {

@@ -85,7 +85,7 @@ type Engine struct {
 		closed bool
 		stores map[*Store]struct{}
 		// ahead holds the stores that OpenAhead or Seed opened and that Open has not returned yet,
-		// by directory.
+		// keyed by directory.
 		ahead map[string]*earlyStore
 	}
 	// opening tracks the goroutines of OpenAhead.
@@ -190,7 +190,7 @@ func (e *Engine) OpenStores() int {
 	return len(e.mu.stores)
 }
 
-// stores returns the open stores, in no order.
+// stores returns the open stores, in no particular order.
 func (e *Engine) stores() []*Store {
 	e.mu.Lock()
 	defer e.mu.Unlock()

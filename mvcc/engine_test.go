@@ -105,9 +105,9 @@ func TestCollectKeepsStateAndEventsAtCompactRevision(t *testing.T) {
 	require.Equal(t, "1", string(kv.Value), "a snapshot of before the compaction keeps its history")
 }
 
-// TestMemtableBudget exceeds the budget with writes to several stores. The stores with the largest
-// memtables must be flushed.
-func TestMemtableBudget(t *testing.T) {
+// TestExceedingMemtableBudgetFlushesLargestStores exceeds the budget with writes to several stores.
+// The stores with the largest memtables must be flushed.
+func TestExceedingMemtableBudgetFlushesLargestStores(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem(), MemtableBudget: 1 << 20})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -216,8 +216,8 @@ func (f *fakeDB) Schedule(pebble.CompactionGrantHandle) bool {
 	return true
 }
 
-// TestCompactionSlots has three databases compete for two slots.
-func TestCompactionSlots(t *testing.T) {
+// TestCompactionSlotGoesToMostUrgentDatabase has three databases compete for two slots.
+func TestCompactionSlotGoesToMostUrgentDatabase(t *testing.T) {
 	c := newCompactionSlots(2)
 	defer c.close()
 	started := make(chan float64, 10)

@@ -19,9 +19,9 @@ type VisitEvent func(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) (more 
 // delivers whole revisions, and ends after the one with which keys and values
 // reach maxBytes (0 is no bound).
 //
-// next is the first revision that was not delivered: to+1 at the end, or the
-// snapshot's last revision + 1 where that is smaller. If fn returns false, the
-// scan ends, and next is the revision of the event that it was given.
+// next is the first revision that was not delivered: to+1 at the end, or the snapshot's last
+// revision + 1 if that is smaller. If fn returns false, the scan ends, and next is the revision of
+// the event that it was given.
 //
 // Events returns ErrCompacted if from is below the compaction revision. The events at the
 // compaction revision itself are still available.

@@ -12,8 +12,9 @@ import (
 // treats an empty manifest as a new database. The manifest is therefore checked before Pebble opens
 // it.
 //
-// A manifest is cut into blocks, which hold chunks: checksum (4 bytes), length (2), kind (1),
-// payload. A record is one chunk or, over several blocks, several.
+// A manifest is divided into blocks, which hold chunks. A chunk consists of a checksum (4 bytes), a
+// length (2), a kind (1) and the payload. A record is a single chunk, or one chunk per block if it
+// spans several blocks.
 const (
 	manifestBlock = 32 << 10
 	chunkHeader   = 7

@@ -81,7 +81,7 @@ func (m *machine) close() {
 
 func (m *machine) committed() { m.history = append(m.history, m.twin.clone()) }
 
-// durable records that the current state survives a crash.
+// durable records in the model that the current state would survive a crash.
 func (m *machine) durable() { m.history = []*twin{m.twin.clone()} }
 
 // Apply commits a batch with several revisions.
@@ -354,7 +354,7 @@ func (m *machine) CheckGarbage(t *rapid.T) {
 	m.Check(t)
 }
 
-func TestStoreAgainstTwin(t *testing.T) {
+func TestRandomOperationsMatchTwinModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine(t)
 		defer m.close()

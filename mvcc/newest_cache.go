@@ -121,7 +121,8 @@ func (pg *page) set(r *cachedRow) (grown int64) {
 	return grown
 }
 
-// fromLocked returns the page that holds a key, or else the next page, or nil if there is neither.
+// fromLocked returns the page that holds a key, or else the following page, or nil if there is
+// neither.
 func (p *newestCache) fromLocked(key []byte) (found *page) {
 	p.mu.byEnd.AscendGreaterOrEqual(pageAt{end: key}, func(at pageAt) bool {
 		if !bytes.Equal(at.end, key) {

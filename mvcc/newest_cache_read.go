@@ -157,7 +157,8 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 		return more, err
 	})
 	if noValues && sn.g.hasHeaders.Load() {
-		// Headers look like small rows, but filling their pages would read the large values.
+		// Do not fill pages after a scan that used header records. Those rows look small, but
+		// filling their pages would read the large values.
 		return more, err
 	}
 	// Empty ranges are cached too once there are pages: even an empty gap costs a seek in every

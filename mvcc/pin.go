@@ -66,7 +66,7 @@ func (p *Pin) CompactRevision() int64 { return p.meta.compact }
 func (p *Pin) LastRevision() int64 { return p.meta.last }
 
 // NewSnapshot returns a snapshot of the pinned state. Only GetLocal, ScanLocal, Get and Versions
-// may be used on it. Count and Events also depend on the store's current in-memory state.
+// may be called on it. Count and Events also depend on the store's current in-memory state.
 func (p *Pin) NewSnapshot() *Snapshot {
 	sn := &Snapshot{store: p.store, meta: p.meta}
 	sn.row = sn.rowBuf[:0]

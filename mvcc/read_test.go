@@ -144,7 +144,7 @@ func TestLargeValues(t *testing.T) {
 }
 
 // A checkpoint and its source store do not see each other's later writes.
-func TestCheckpoint(t *testing.T) {
+func TestCheckpointIsIndependentOfItsSource(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "db")
 	fillSmall(t, s, 0, 100)

@@ -82,9 +82,9 @@ type garbage struct {
 
 // Reclaim frees the disk space of compacted history and of dropped spans, and returns when the
 // files are deleted. Files that an open snapshot uses are deleted when it is closed. If the disk
-// has room, the store stops sharing files with others. Apart from that, a large store is not
-// rewritten for a negligible gain, and a store without garbage is not written to at all. If ctx
-// ends first, the work continues in the background.
+// has enough free space, the store stops sharing files with others. Apart from that, a large store
+// is not rewritten for a negligible gain, and a store without garbage is not written to at all. If
+// ctx ends first, the work continues in the background.
 func (s *Store) Reclaim(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -284,7 +284,7 @@ func blobGarbage(m *pebble.Metrics) float64 {
 	return float64(b.ValueSize-b.ReferencedValueSize) / float64(b.ValueSize)
 }
 
-// await waits until a condition holds.
+// await blocks until the condition is true.
 func (g *generation) await(ctx context.Context, met func() bool) error {
 	for !met() {
 		pause.For(ctx, reclaimPoll)

@@ -179,7 +179,8 @@ func TestSplitCountsEachRowOnce(t *testing.T) {
 	}
 }
 
-// A split must regroup large values. Otherwise each split would double the number of blob files.
+// After a split, large values must be copied into new blob files. Otherwise each split would double
+// the number of blob files.
 func TestSplitRegroupsLargeValues(t *testing.T) {
 	t.Run("right after the split", func(t *testing.T) { testSplitRegroups(t, false) })
 	t.Run("after an ordinary compaction", func(t *testing.T) { testSplitRegroups(t, true) })
@@ -292,7 +293,7 @@ func TestBlobFileDeletedDuringCheckIsNotCorruption(t *testing.T) {
 	require.NoError(t, checkValues(slow, "db/"+firstGeneration, s.current.Load().db))
 }
 
-func TestFutileRewritePausesRewrites(t *testing.T) {
+func TestBlobRewritesPauseIfOneFreesNothing(t *testing.T) {
 	var s Store
 	s.rewrites.ended(pebble.BlobFileRewriteInfo{Input: pebble.BlobFileInfo{ValueSize: 9}, Output: pebble.BlobFileInfo{ValueSize: 5}})
 	require.Less(t, s.separation(0).TargetGarbageRatio, 1.0)

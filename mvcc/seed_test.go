@@ -69,7 +69,7 @@ func TestNestedSeedsHideParentIndexEntries(t *testing.T) {
 
 // The next Open returns the store that was opened ahead. If no Open follows, Forget or Engine.Close
 // closes it.
-func TestOpenAhead(t *testing.T) {
+func TestOpenReturnsStoreThatWasOpenedAhead(t *testing.T) {
 	e := newTestEngine(t)
 	e.OpenAhead("1")
 	e.OpenAhead("1")

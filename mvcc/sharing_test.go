@@ -59,7 +59,7 @@ func (s *splitStore) splitFirst(t *testing.T, at int) {
 	s.settle(t)
 }
 
-// settle lets the background visit all parts for a few minutes.
+// settle runs a few minutes' worth of background maintenance on all parts.
 func (s *splitStore) settle(t *testing.T) {
 	for range 4 {
 		s.now = s.now.Add(sharingInterval)
@@ -70,7 +70,8 @@ func (s *splitStore) settle(t *testing.T) {
 	}
 }
 
-// check compares what the parts report, and what their blob files take, with the expected size.
+// check compares the sizes that the parts report, and the disk usage of their blob files, with the
+// expected size.
 func (s *splitStore) check(t *testing.T, want int64, shared bool) {
 	t.Helper()
 	var reported, unique, linked int64

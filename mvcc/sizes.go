@@ -65,7 +65,7 @@ func tablesSize(m *pebble.Metrics) (size int64) {
 
 // SizesWithin is Sizes without the bytes that belong to another store. During a split or merge, and
 // until its space is reclaimed, a store holds rows outside of its own span that the other shard's
-// store counts too. splitting says that the store still has such rows and has not dropped them. In
+// store counts too. splitting means that the store still has such rows and has not dropped them. In
 // these cases both sizes are estimates that take up to some milliseconds. Keys is as in Sizes.
 func (s *Store) SizesWithin(own keyspace.Span, splitting bool) Sizes {
 	g, err := s.acquire()

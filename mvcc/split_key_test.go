@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestMiddleKey(t *testing.T) {
+func TestMiddleKeyHalvesSpanBySize(t *testing.T) {
 	ctx := context.Background()
 	e := newTestEngine(t)
 	middle := func(s *Store, span keyspace.Span) []byte {

@@ -17,7 +17,8 @@ type EngineStats struct {
 	// batches.
 	Stores  int
 	Readers int64
-	// Keys are the live keys of the open stores, as far as they are known.
+	// Keys is the number of live keys in the open stores. It omits keys that have not been counted
+	// yet.
 	Keys int64
 	// Commits and Collections are the durations of Batch.Commit and of garbage collection steps.
 	// CollectedRows counts the rows that those steps deleted. CollectedAt is when the last step
@@ -25,8 +26,8 @@ type EngineStats struct {
 	Commits, Collections histogram.Snapshot
 	CollectedRows        uint64
 	CollectedAt          time.Time
-	// Puts and Deletes count the changes that were written, PutBytes the bytes of
-	// keys and values of the puts.
+	// Puts and Deletes count the written changes. PutBytes is the total size of the puts' keys and
+	// values.
 	Puts, Deletes, PutBytes uint64
 	// UnflushedBytes is the size of the writes in memtables. The other fields describe the block
 	// cache.
@@ -44,7 +45,7 @@ type engineStats struct {
 	collected            atomic.Uint64
 
 	puts, deletes, putBytes atomic.Uint64
-	// collectedAt is in nanoseconds since 1970.
+	// collectedAt is a Unix time in nanoseconds.
 	collectedAt atomic.Int64
 
 	flushTime, compactionTime    atomic.Int64

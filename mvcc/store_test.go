@@ -221,7 +221,7 @@ func TestInvalidBatchesAreRejected(t *testing.T) {
 	}
 }
 
-func TestClosedStore(t *testing.T) {
+func TestClosedStoreReturnsErrClosed(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "db")
 	apply(t, s, 5, put("a", "1", 1))
@@ -267,9 +267,9 @@ func TestClosedStore(t *testing.T) {
 
 func newMem() vfs.FS { return vfs.NewMem() }
 
-// TestManyVersions reads keys with enough versions that scans must seek past them, in both
-// directions and at every revision.
-func TestManyVersions(t *testing.T) {
+// TestReadsOfKeysWithManyVersions reads keys with enough versions that scans must seek past them,
+// in both directions and at every revision.
+func TestReadsOfKeysWithManyVersions(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	w := &twin{local: map[string]string{}}
 	for rev := int64(1); rev <= 120; rev++ {

@@ -16,11 +16,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// A replica stream is a header and frames. Each frame is the length of its
-// payload and the CRC-32C of it (4 bytes each, big endian), and the payload:
-// rows of the store, in order, as (key length, key, value length, value) with
-// lengths as uvarints. A frame of length 0, whose checksum field is the CRC-32C
-// of the number of rows in 8 bytes, followed by that number, ends the stream.
+// A replica stream consists of a header followed by frames. Each frame has the payload's length and
+// CRC-32C (4 bytes each, big endian), and then the payload. The payload is a sequence of store rows
+// in order, each as (key length, key, value length, value) with uvarint lengths. The last frame has
+// length 0. It is followed by the number of rows in 8 bytes, and its checksum covers that number.
 //
 // The digit in the header is the format version. A new version needs a new cluster compatibility
 // level, and may be written only for shards whose logs have reached that level. Old versions must
@@ -31,7 +30,7 @@ const (
 	streamDigit = len(streamHeader) - 2
 	// frameBytes is the target size of a frame. A larger row gets its own frame.
 	frameBytes = 128 << 10
-	// maxFrameBytes bounds what a reader accepts.
+	// maxFrameBytes is the size of the largest frame that a reader accepts.
 	maxFrameBytes = 256 << 20
 )
 
@@ -256,7 +255,7 @@ func (f *frameReader) check(key, value []byte) error {
 	return nil
 }
 
-// takeBytes takes length-prefixed bytes off the front of b.
+// takeBytes decodes a length-prefixed byte string from the start of b.
 func takeBytes(b []byte) (head, rest []byte, ok bool) {
 	u, n := binary.Uvarint(b)
 	if n <= 0 || u > math.MaxInt32 || int(u) > len(b)-n {

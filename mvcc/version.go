@@ -12,8 +12,8 @@ type Effect struct {
 	Key []byte
 	// Value is the new value; unused by a tombstone.
 	Value []byte
-	// Create is the revision of the key's creation; 0 stands for the revision
-	// of the effect itself. Unused by a tombstone.
+	// Create is the revision at which the key was created, or 0 if this effect creates it. A
+	// tombstone does not use it.
 	Create int64
 	// Version counts the key's puts since its creation, starting at 1. A tombstone does not use it.
 	// The key counters assume that the key did not exist before version 1, and did exist before a

@@ -45,7 +45,7 @@ func (c *versionChunk) full() bool {
 // ascendReadingAhead continues ascend at the iterator's current row.
 func (w *walker) ascendReadingAhead() error {
 	ctx, stop := context.WithCancel(w.ctx)
-	// Both channels have room for all chunks, so a send never blocks.
+	// Both channels can buffer all chunks, so a send never blocks.
 	filled, empty := make(chan *versionChunk, aheadChunks), make(chan *versionChunk, aheadChunks)
 	for range aheadChunks - 1 {
 		empty <- &versionChunk{}
