@@ -2,7 +2,7 @@ package keyspace
 
 import "strconv"
 
-// Prefix bytes of the two spaces.
+// The first byte of an encoded key selects the user space or the internal space.
 const (
 	userPrefix     = 0x01
 	internalPrefix = 0x02
@@ -30,7 +30,7 @@ func AppendUser(dst, key []byte) []byte {
 	return append(append(dst, userPrefix), key...)
 }
 
-// Internal encodes the name of a record of the internal space.
+// Internal returns the encoded key of the internal record with the given name.
 func Internal(name []byte) []byte {
 	return AppendInternal(make([]byte, 0, len(name)+1), name)
 }
@@ -40,8 +40,8 @@ func AppendInternal(dst, name []byte) []byte {
 	return append(append(dst, internalPrefix), name...)
 }
 
-// UserKey returns the client's key that encoded stands for; ok is false where
-// encoded is no user key. The result aliases encoded.
+// UserKey decodes an encoded key into the client's key. ok is false if encoded is not in the user
+// space. The result aliases encoded.
 func UserKey(encoded []byte) (key []byte, ok bool) {
 	if len(encoded) == 0 || encoded[0] != userPrefix {
 		return nil, false
@@ -49,9 +49,8 @@ func UserKey(encoded []byte) (key []byte, ok bool) {
 	return encoded[1:len(encoded):len(encoded)], true
 }
 
-// InternalName returns the name of the internal record that encoded stands
-// for; ok is false where encoded lies outside the internal space. The result
-// aliases encoded.
+// InternalName decodes an encoded key into the name of an internal record. ok is false if encoded
+// is not in the internal space. The result aliases encoded.
 func InternalName(encoded []byte) (name []byte, ok bool) {
 	if len(encoded) == 0 || encoded[0] != internalPrefix {
 		return nil, false
@@ -59,13 +58,13 @@ func InternalName(encoded []byte) (name []byte, ok bool) {
 	return encoded[1:len(encoded):len(encoded)], true
 }
 
-// Valid reports whether encoded lies inside [Min, Max).
+// Valid reports whether encoded is within [Min, Max).
 func Valid(encoded []byte) bool {
 	return len(encoded) > 0 && (encoded[0] == userPrefix || encoded[0] == internalPrefix)
 }
 
-// Format renders an encoded key for people: a user key quoted, an internal one
-// marked, the ends of the key space by name.
+// Format returns a human-readable form of an encoded key. It quotes user keys, marks internal keys
+// as such, and prints the bounds of the key space by name.
 func Format(encoded []byte) string {
 	switch {
 	case len(encoded) == 1 && encoded[0] == userPrefix:

@@ -22,7 +22,8 @@ func Key(encoded []byte) Span {
 	return Span{Start: encoded, End: end}
 }
 
-// Below returns the span of all keys that begin with an encoded key. Start aliases it.
+// Below returns the span of all keys that have the encoded key as their prefix. Start aliases the
+// argument.
 func Below(encoded []byte) Span {
 	end := bytes.Clone(encoded)
 	for i := len(end) - 1; i >= 0; i-- {
@@ -36,9 +37,9 @@ func Below(encoded []byte) Span {
 	return Span{Start: encoded, End: end}
 }
 
-// UserSpan encodes the range of a client's request with etcd's meaning: an
-// empty rangeEnd names the one key, "\x00" reaches to the end of the user
-// space, and a rangeEnd that is not above key yields an empty span.
+// UserSpan converts the key range of an etcd request to a span. An empty rangeEnd selects the
+// single key, and "\x00" selects all user keys from key on. Any other rangeEnd that is not above
+// key yields an empty span.
 func UserSpan(key, rangeEnd []byte) Span {
 	switch {
 	case len(rangeEnd) == 0:
@@ -46,7 +47,7 @@ func UserSpan(key, rangeEnd []byte) Span {
 		buf[0] = userPrefix
 		copy(buf[1:], key)
 		n := len(key) + 1
-		// One allocation serves both bounds: they differ in the last byte only.
+		// The two bounds differ only in their last byte, so they share one allocation.
 		return Span{Start: buf[:n:n], End: buf}
 	case len(rangeEnd) == 1 && rangeEnd[0] == 0:
 		return Span{Start: User(key), End: UserEnd()}
@@ -57,34 +58,33 @@ func UserSpan(key, rangeEnd []byte) Span {
 	return Span{Start: User(key), End: User(rangeEnd)}
 }
 
-// Empty reports whether no key lies in the span.
+// Empty reports whether the span contains no keys.
 func (s Span) Empty() bool { return bytes.Compare(s.Start, s.End) >= 0 }
 
-// IsKey reports whether the span holds exactly the one key Start.
+// IsKey reports whether Start is the only key in the span.
 func (s Span) IsKey() bool {
 	n := len(s.Start)
 	return len(s.End) == n+1 && s.End[n] == 0 && bytes.Equal(s.Start, s.End[:n])
 }
 
-// Contains reports whether key lies in the span.
+// Contains reports whether the span contains key.
 func (s Span) Contains(key []byte) bool {
 	return bytes.Compare(s.Start, key) <= 0 && bytes.Compare(key, s.End) < 0
 }
 
-// ContainsSpan reports whether every key of o lies in s. The empty span lies in
-// every span.
+// ContainsSpan reports whether s contains every key of o. Every span contains the empty span.
 func (s Span) ContainsSpan(o Span) bool {
 	return o.Empty() || (bytes.Compare(s.Start, o.Start) <= 0 && bytes.Compare(o.End, s.End) <= 0)
 }
 
-// Overlaps reports whether some key lies in both spans.
+// Overlaps reports whether the two spans have a key in common.
 func (s Span) Overlaps(o Span) bool {
 	return !s.Empty() && !o.Empty() &&
 		bytes.Compare(s.Start, o.End) < 0 && bytes.Compare(o.Start, s.End) < 0
 }
 
-// Intersect returns the keys that lie in both spans; the zero Span where there
-// are none. The result aliases its inputs.
+// Intersect returns the keys that both spans contain, or the zero Span if there are none. The
+// result aliases its inputs.
 func (s Span) Intersect(o Span) Span {
 	if !s.Overlaps(o) {
 		return Span{}
