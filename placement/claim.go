@@ -21,7 +21,7 @@ func (n *Node) OnLeader() {
 	n.claimant.leaderChanged()
 }
 
-// leaderChanged ends the wait for a proposal whose term is over.
+// leaderChanged cancels the wait for a proposal whose raft term has ended.
 func (c *claimant) leaderChanged() {
 	if st := c.pending.Load(); st != nil {
 		if leader, term := c.cfg.Raft.Leader(); leader != c.cfg.Replica || term != st.term {

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Deprecated: Use the names on the right.
+// Deprecated: Use the aliased names instead.
 type (
 	Cluster       = clusterstate.Cluster
 	Counters      = sequencer.Counters
@@ -25,7 +25,7 @@ type (
 	View          = clusterstate.View
 )
 
-// Deprecated: Use the names on the right.
+// Deprecated: Use the aliased names instead.
 const (
 	Adding       = clusterstate.Adding
 	FirstShard   = clusterstate.FirstShard
@@ -38,7 +38,7 @@ const (
 	WindowIdle   = sequencer.WindowIdle
 )
 
-// Deprecated: Use the names on the right.
+// Deprecated: Use the aliased names instead.
 var (
 	BalanceSettings  = clusterstate.BalanceSettings
 	BootClock        = sequencer.BootClock

@@ -196,7 +196,7 @@ func (l *fakeLog) replicas() []*fakeReplica {
 	return slices.Collect(maps.Values(l.mu.nodes))
 }
 
-// spread applies the log on every replica that is not cut off.
+// spread applies the log on every replica that is not partitioned.
 func (l *fakeLog) spread() {
 	for _, r := range l.replicas() {
 		r.catchUp()

@@ -134,7 +134,7 @@ func (h *hosts) boot(m *hostMember) {
 	node.Start()
 }
 
-// stop ends a member without releasing anything.
+// stop stops a member as in a crash, without releasing the sequencer.
 func (m *hostMember) stop(t *testing.T) {
 	if m.host == nil {
 		return

@@ -37,8 +37,8 @@ func (l *local) View() *clusterstate.View { return l.view.Load() }
 // Map returns the range map that this member has applied.
 func (l *local) Map() *clusterstate.Map { return l.View().Map }
 
-// Members returns the members of the cluster, by id, as this member has applied
-// them. The caller must not change them.
+// Members returns the members that this replica has applied, sorted by ID. The caller must not
+// modify them.
 func (l *local) Members() []*kvdpb.Member { return l.View().Members }
 
 // ClusterID returns the cluster's id; zero until the first entry is applied.

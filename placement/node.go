@@ -9,9 +9,8 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 )
 
-// Node is this member's part of the placement group: its replica's view, the
-// sequencer while this member owns the group, and the client of the sequencer
-// wherever it is.
+// Node is this member's part of the placement group. It holds the local replica's view and the
+// client for the sequencer, and runs the sequencer while this member owns the group.
 //
 // To start, call NewNode, start the raft replica with Machine as its state machine, and call Start.
 // To shut down, call Stopping, Release and Close, and only then stop the replica.
@@ -110,7 +109,7 @@ func (n *Node) applied(v *clusterstate.View) {
 func (n *Node) Learner() bool { return n.learner.Load() }
 
 // Term returns the placement group's raft term, which clients see as the cluster's term. It never
-// falls, and stays the same while there is no leader.
+// decreases, and stays the same while there is no leader.
 func (n *Node) Term() uint64 {
 	_, term := n.cfg.Raft.Leader()
 	for {

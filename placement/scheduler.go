@@ -84,8 +84,8 @@ func (s *scheduler) run() {
 }
 
 // schedule records which members are present and, on the sequencer's member, decides the changes.
-// asked skips the delay for unbalanced replicas. waits means that a later call may decide more for
-// the same view.
+// asked skips the delay for unbalanced replicas. waits means that a later call may start more
+// changes for the same view.
 func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
 	s.times.Lock()
 	defer s.times.Unlock()
