@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// Root is the name of the user that auth requires, and of the role that may do everything.
+	// Root is the name of the user that authentication requires, and of the role that has all
+	// permissions.
 	Root = "root"
 	// SecretBytes is the size of the secret that signs simple tokens.
 	SecretBytes = 32
@@ -84,7 +85,7 @@ func (s *State) Proto() *kvdpb.AuthState {
 	return p
 }
 
-// Meta is the state without users and roles.
+// Meta returns the state as a message, without users and roles.
 func (s *State) Meta() *kvdpb.AuthState {
 	return &kvdpb.AuthState{Enabled: s.enabled, Revision: s.revision, Secret: s.secret, Recent: s.recent}
 }
