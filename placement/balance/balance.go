@@ -10,11 +10,11 @@ import (
 // Shard is the observed state and load of one shard.
 type Shard struct {
 	ID uint64
-	// Owner is the member that serves it, zero if none is known.
+	// Owner is the member that serves the shard, or zero if it is unknown.
 	Owner uint64
 	// Voters are the members with a voting replica that is not being removed.
 	Voters []uint64
-	// Crowding counts the pairs of its replicas that share a zone.
+	// Crowding counts the pairs of the shard's replicas that share a zone.
 	Crowding int
 	// Busy is true while the shard has an operation in progress.
 	Busy bool
@@ -22,7 +22,7 @@ type Shard struct {
 	// balancer, not an operator, set the preference.
 	Preferred uint64
 	Automatic bool
-	// Bytes is its size on disk, Reads and Writes are requests per second.
+	// Bytes is the shard's size on disk. Reads and Writes are in requests per second.
 	Bytes         int64
 	Reads, Writes float64
 	// CrossShard is the number of cross-shard transactions per second that use the shard.
@@ -37,7 +37,7 @@ type Member struct {
 	ID uint64
 	// Alive is true if the member is connected and has reported its load.
 	Alive bool
-	// CPU is the share of its CPUs that it uses, 0 to 1; negative if unknown.
+	// CPU is the member's CPU utilization, from 0 to 1, or negative if it is unknown.
 	CPU float64
 }
 
@@ -47,7 +47,7 @@ type Observation struct {
 	Now       time.Duration
 	Sequencer uint64
 	Members   []Member
-	// Shards are in the order of their keys.
+	// Shards is sorted by start key.
 	Shards   []Shard
 	Settings Settings
 }
@@ -77,7 +77,7 @@ const (
 	HandOver Kind = "transfer"
 	// Forget removes an owner preference that the balancer has set.
 	Forget Kind = "forget"
-	// Merge gives a shard the keys of its right neighbour.
+	// Merge merges a shard's right neighbor into it.
 	Merge Kind = "merge"
 )
 

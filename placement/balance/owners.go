@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// owners decides which owners are handed over.
+// owners decides which ownerships to transfer.
 //
 // If owners follow the sequencer, its member keeps them while it has enough CPU. After it has been
 // short of CPU for a while, enough owners move to members with much more spare CPU. They return
