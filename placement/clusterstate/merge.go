@@ -204,7 +204,7 @@ func (s *State) mergeSurrendered(c *kvdpb.MergeSurrendered) *kvdpb.PlacementResu
 	return applied()
 }
 
-// mergeDone gives the left shard the keys of both in the range map.
+// mergeDone extends the left shard's range to the keys of both shards.
 func (s *State) mergeDone(c *kvdpb.MergeDone) *kvdpb.PlacementResult {
 	m, refused := s.merging(c.GetLeft(), c.GetAttempt())
 	if refused != nil {

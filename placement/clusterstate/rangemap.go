@@ -21,8 +21,8 @@ type Map struct {
 	// live is sorted by key and covers the key space without gaps. It is empty before the first
 	// entry.
 	live []*kvdpb.Descriptor
-	// seeding holds the children of running splits by shard id. Their spans are
-	// still routed to the parents.
+	// seeding holds the children of running splits, sorted by shard ID. Their spans are still
+	// routed to the parents.
 	seeding []*kvdpb.Descriptor
 	byID    map[uint64]*kvdpb.Descriptor
 	// splitting maps the ID of each shard that is being split to the child that still waits for
@@ -67,8 +67,8 @@ func (m *Map) Len() int { return len(m.live) }
 // the slice.
 func (m *Map) Live() []*kvdpb.Descriptor { return m.live }
 
-// Seeding returns the children of running splits, by shard id. The caller must
-// not change the slice.
+// Seeding returns the children of running splits, sorted by shard ID. The caller must not modify
+// the slice.
 func (m *Map) Seeding() []*kvdpb.Descriptor { return m.seeding }
 
 // All returns every shard by ID, including those that are being seeded. The caller must not modify

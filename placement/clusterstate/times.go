@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Moment records that a revision was the newest at a time, by the sequencer's clock.
+// Moment is a revision timestamp: Revision was the newest revision at that time, by the sequencer's
+// clock.
 type Moment struct{ Revision, UnixMillis int64 }
 
 // Times is an immutable list of revision timestamps, in revision order. The timestamps increase

@@ -24,7 +24,7 @@ type View struct {
 	Members []*kvdpb.Member
 	// Ownership identifies the owner of the placement group, which is the sequencer.
 	Ownership ownership.State
-	// WindowEnd is the first revision that no sequencer may hand out yet.
+	// WindowEnd is the first revision that no sequencer may assign yet.
 	WindowEnd int64
 	// CompactRevision is the oldest revision that clients can read through etcd's API.
 	CompactRevision int64
