@@ -50,7 +50,7 @@ func words(seats []*kvdpb.Seat) string {
 	return strings.Join(all, " ")
 }
 
-func TestDecide(t *testing.T) {
+func TestDecideRepairsAndBalancesTenantMembers(t *testing.T) {
 	for _, row := range []struct{ why, hosts, seats, want string }{
 		{"all is well", "1 2 3 4", "1 2 3", ""},
 		{"hosts have come", "1 2 3", "1", "1 +2 +3"},
