@@ -49,7 +49,7 @@ const (
 	minReadingInterval = 500 * time.Microsecond
 )
 
-// slot tells apart the messages that a member can have in flight at the same time.
+// slot distinguishes the messages that a member can have in flight at the same time.
 func (a *Ask) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
 		return uint64(lanes) + a.Number%maxReadings

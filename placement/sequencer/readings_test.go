@@ -94,7 +94,7 @@ func (r *lossyRun) step() {
 	}
 }
 
-func TestReadingsAreFreshAndRevisionsDense(t *testing.T) {
+func TestLossyNetworkCausesNoStaleReadsOrRevisionGaps(t *testing.T) {
 	readings := uint64(0)
 	for seed := range uint64(40) {
 		r := &lossyRun{scenario: newScenario(t, 3, seed%4 == 0), rng: rand.New(rand.NewPCG(seed, 0)), waiting: map[*waiter]int64{}}

@@ -211,7 +211,7 @@ func (s *scenario) frameString(f scenarioFrame, to uint64) string {
 	return "?"
 }
 
-// collect reports which callers have got their answers.
+// collect reports which callers have received their responses.
 func (s *scenario) collect() {
 	for _, m := range s.members {
 		m.callers = slices.DeleteFunc(m.callers, func(c *scenarioCaller) bool {

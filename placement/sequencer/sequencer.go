@@ -49,7 +49,7 @@ type Identity struct{ Member, Replica, Incarnation uint64 }
 //
 // Invariants: next <= limit <= the applied window end. A lease never outlives its epoch: each claim
 // resets it, so a process that hands over and returns cannot use its old lease. Within an epoch
-// next never falls, and nothing is assigned in the phases Idle, Claimed and Closed.
+// next never decreases, and nothing is assigned in the phases Idle, Claimed and Closed.
 //
 // On a standby (package clusterstate), nothing is assigned. The window is empty, and the next
 // revision is its end, which the placement group moves. A request for revisions is rejected as if
@@ -76,7 +76,7 @@ type Sequencer struct {
 		sync.Mutex
 		phase Phase
 		epoch uint64
-		// owner is the member that owns the epoch; zero if it released.
+		// owner is the member that owns the epoch, or zero if it has released the epoch.
 		owner uint64
 		// readyAt is the time at which the predecessor's lease has certainly expired, so that the
 		// claimed epoch may start serving.
@@ -635,8 +635,8 @@ func (s *Sequencer) WaitOut(epoch uint64) (remaining time.Duration, ph Phase) {
 	return max(s.mu.readyAt-s.Clock(), 0), s.mu.phase
 }
 
-// Close ends the epoch: nothing is handed out or reported in it any more. It
-// returns the release to propose; ok is false if this process does not serve.
+// Close ends the epoch, after which the sequencer neither assigns nor reports revisions. It returns
+// the Release command to propose. ok is false if this process does not serve.
 func (s *Sequencer) Close() (rel *kvdpb.PlacementRelease, ok bool) {
 	s.mu.Lock()
 	if s.mu.phase != Serving && s.mu.phase != Closed {

@@ -18,8 +18,8 @@ const (
 	windowMarks = 16
 )
 
-// window sizes the revision window to what was used within the last half second. It is pure: the
-// sequencer tells it what happens.
+// window sizes the revision window by the number of revisions used in the last half second. It is
+// pure, and the sequencer reports all events to it.
 //
 // A crash skips the unused part of the window. So the window never holds more than the largest of
 // recent use, MinWindow, and twice what callers are waiting for. Predicting future use would skip
@@ -42,7 +42,7 @@ func (w *window) reset(now time.Duration, next int64) {
 	*w = window{size: MinWindow, marks: append(w.marks[:0], windowMark{now, next})}
 }
 
-// low reports whether it is time to extend.
+// low reports whether so little of the window is left that it should be extended.
 func (w *window) low(remaining int64) bool { return remaining < w.size/2 }
 
 // used returns how many revisions were assigned within the last windowSpan. It may underestimate,
