@@ -73,7 +73,7 @@ func report(rep Replica, brief bool) *kvdpb.ReplicaStatus {
 	return rep.Status()
 }
 
-// Shard describes one shard; NotFound if it is not in the range map.
+// Shard describes one shard. It returns a NotFound error if the shard is not in the range map.
 func (r *Router) Shard(ctx context.Context, id uint64) (ShardInfo, error) {
 	d := r.cfg.Placement.Map().ByID(id)
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// collectedPoll is how often a physical compaction looks whether it is done.
+// collectedPoll is how often a physical compaction checks whether garbage collection has finished.
 const collectedPoll = 20 * time.Millisecond
 
 // Compact raises the compaction revision of the cluster. With Physical it waits

@@ -19,11 +19,12 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Replica is what the router needs of a local replica.
+// Replica is the router's interface to a local replica.
 type Replica interface {
-	// Do hands a request to the owner; see shard.Replica. It never blocks for long.
+	// Do submits a request to the replica, which must be the owner (see shard.Replica). It never
+	// blocks for long.
 	Do(req *shard.Request)
-	// Descriptor is immutable.
+	// Descriptor returns the shard's descriptor, which the caller must not modify.
 	Descriptor() *kvdpb.Descriptor
 	// Owner returns the owner according to this replica's log. member is 0 if there is none.
 	Owner() (member, epoch uint64)
@@ -37,7 +38,7 @@ type Replica interface {
 	View(ctx context.Context, generation, applied uint64, rev int64) (View, error)
 	// Lease executes a client lease operation on the owner.
 	Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
-	// Status is what the replica reports of itself.
+	// Status returns the replica's status.
 	Status() *kvdpb.ReplicaStatus
 	// Brief is Status without sizes and the number of keys.
 	Brief() *kvdpb.ReplicaStatus
@@ -46,9 +47,9 @@ type Replica interface {
 // View is an open snapshot of one replica.
 type View interface {
 	eval.Reader
-	// Revision is the largest revision that is applied in the snapshot.
+	// Revision returns the highest applied revision in the snapshot.
 	Revision() int64
-	// CompactRevision is the cluster's compaction revision as the snapshot knows it.
+	// CompactRevision returns the cluster's compaction revision as of the snapshot.
 	CompactRevision() int64
 	Applied() uint64
 	Generation() uint64
@@ -62,22 +63,22 @@ type View interface {
 // replica may be able to.
 var ErrStaleView = errors.New("the replica is not up to date for this read")
 
-// Replicas are the replicas on this member.
+// Replicas gives access to this member's replicas.
 type Replicas interface {
 	// Replica returns the running replica of a shard; ok is false if there is none.
 	Replica(shard uint64) (r Replica, ok bool)
-	// Split cuts the shard that holds an encoded key, which this member must own,
-	// and returns when both halves serve.
+	// Split splits the shard that contains an encoded key, and returns when both halves are
+	// serving. This member must own the shard.
 	Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
-	// CancelSplits ends the splits of a shard that this member has begun and that are
-	// not past their point of no return, and returns their keys.
+	// CancelSplits cancels the splits of a shard that this member has started and that can still be
+	// aborted. It returns their split keys.
 	CancelSplits(shard uint64) (keys [][]byte)
 	// CollectedRevision is the smallest revision to which every local replica has
 	// removed compacted history, or math.MaxInt64 if there is no local replica.
 	CollectedRevision() int64
 }
 
-// Placement is what the router needs of this member's placement node.
+// Placement is the router's interface to this member's placement node.
 type Placement interface {
 	// Current gets the current revision from the sequencer; see shard.Sequencer.
 	Current(ctx context.Context) (ownership.Grant, error)
@@ -90,7 +91,7 @@ type Placement interface {
 	Compact(ctx context.Context, rev int64) (current int64, err error)
 }
 
-// Mesh is what the router needs of the member's connections. *peer.Mesh is one.
+// Mesh is the router's interface to the connections between members. *peer.Mesh implements it.
 type Mesh interface {
 	Send(to uint64, ch peer.Channel, frame []byte) error
 	WaitConnected(ctx context.Context, to uint64, ch peer.Channel) error
@@ -127,11 +128,11 @@ type Config struct {
 	// Fenced reports whether the local replica of a shard has diverged, and so must not serve reads
 	// in place of the owner. Nil means that no replica is fenced.
 	Fenced func(shard uint64) bool
-	// Near lists the other members of this member's zone whose replicas of a shard may be read in
-	// place of the owner's; nil is none.
+	// Near returns the other members in this member's zone whose replicas of a shard may serve
+	// reads in place of the owner. It may be nil.
 	Near func(d *kvdpb.Descriptor) []uint64
-	// NoRoom says why this member cannot take another shard; empty if it can, and nil if it always
-	// can.
+	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
+	// has enough. It may be nil.
 	NoRoom func() string
 	// CompactedBefore returns the compaction revision that preceded rev, or rev if that is unknown.
 	// It may be nil.
@@ -144,14 +145,15 @@ type Config struct {
 	// compaction revision directly.
 	Compacted func() int64
 	Forget    func(ctx context.Context, revision int64) error
-	// Reclaim, which may be nil, frees the disk space of what this member's replicas have removed.
+	// Reclaim frees the disk space of the data that this member's replicas have deleted. It may be
+	// nil.
 	Reclaim func(ctx context.Context) error
 	// Standby reports whether the cluster is a standby, according to this member's applied state.
 	// Nil means no. A standby serves ranges at the revision that it has fully replicated, although
 	// some shards may be ahead.
 	Standby func() bool
-	// Level is the cluster's level as this member has applied it; nil for the newest that this
-	// build knows.
+	// Level returns the cluster compatibility level that this member has applied. If it is nil, the
+	// router uses the newest level of this build.
 	Level func() version.Level
 }
 

@@ -16,17 +16,17 @@ import (
 )
 
 var (
-	// errConnectionLost: the connection broke while a request was in flight on it.
+	// errConnectionLost means that the connection broke while the request was in flight.
 	errConnectionLost = errors.New("the connection to the owner was lost")
-	// errNoRoute: no range map is known yet, or no owner of the shard.
+	// errNoRoute means that the range map or the shard's owner is not known yet.
 	errNoRoute = errors.New("no owner is known")
-	// errTooLarge: the answer is too large for the request channel.
+	// errTooLarge means that the response is too large for the request channel.
 	errTooLarge = errors.New("the response is too large for the request channel")
-	// errTimeout: the server's own limit for a request has passed.
+	// errTimeout means that the server-side request timeout has expired.
 	errTimeout = errors.New("request timeout")
-	// errNoReplica: the member that was asked has no running replica of the shard.
+	// errNoReplica means that the queried member has no running replica of the shard.
 	errNoReplica = errors.New("the member has no replica of the shard")
-	// errClosed: the router was closed.
+	// errClosed means that the router was closed.
 	errClosed = errors.New("router is closed")
 )
 
@@ -64,7 +64,7 @@ func judge(err error) verdict {
 	return final
 }
 
-// clientError gives an error the code and text that a client of etcd knows.
+// clientError converts an error to the gRPC code and message that etcd clients expect.
 func clientError(err error) error {
 	if err == nil {
 		return nil
@@ -75,7 +75,8 @@ func clientError(err error) error {
 	// Return a gRPC status, such as an rpctypes error, without its wrapping. Clients compare the
 	// text.
 	var st interface{ GRPCStatus() *status.Status }
-	// The cause of an unknown outcome may be a status that promises that nothing was written.
+	// An ambiguous error may wrap a gRPC status, which must not be returned: it would tell the
+	// client that nothing was written.
 	ambiguous := errors.As(err, new(*shard.AmbiguousError))
 	if errors.As(err, &st) && !errors.Is(err, ErrStaleView) && !ambiguous {
 		return st.GRPCStatus().Err()

@@ -62,7 +62,7 @@ type world struct {
 	index  uint64
 	epoch  uint64
 	writes int
-	// resolves counts the questions for resolved revisions.
+	// resolves counts the queries for resolved revisions.
 	resolves atomic.Int64
 	reads    map[string]int
 	keys     map[string][]keyVersion
@@ -98,7 +98,7 @@ type fakeMember struct {
 	router *Router
 	// lagging, if set, is a stale range map that this member sees instead of the current one.
 	lagging *clusterstate.Map
-	// without: shards that have no replica here.
+	// without holds the shards that have no replica on this member.
 	without map[uint64]bool
 	// staleCopies makes every View fail.
 	staleCopies bool
@@ -111,9 +111,9 @@ type fakeMember struct {
 
 	link struct {
 		sync.Mutex
-		// down: frames to these members are refused.
+		// down holds the members to which sends fail.
 		down map[uint64]bool
-		// lose, if set, swallows frames; the connection then breaks.
+		// lose, if set, selects frames to drop. Dropping a frame breaks the connection.
 		lose func(to uint64, frame []byte) bool
 		// keep, if set, intercepts frames to delay or drop them without breaking the connection.
 		keep  func(to uint64, frame []byte) bool
@@ -216,7 +216,7 @@ func (w *world) close() {
 	}
 }
 
-// heldLocked is the oldest revision that replicas can be read at.
+// heldLocked returns the oldest revision that replicas can serve.
 func (w *world) heldLocked() int64 {
 	if w.oldest > 0 {
 		return w.oldest
@@ -397,7 +397,7 @@ func (m *fakeMember) Split(_ context.Context, key []byte) (left, right *kvdpb.De
 	return left, right, nil
 }
 
-// splitLocked cuts a shard; maps are not published.
+// splitLocked splits a shard without publishing a new range map.
 func (w *world) splitLocked(s *fakeShard, key []byte) (left, right *kvdpb.Descriptor) {
 	old := s.desc
 	left = &kvdpb.Descriptor{Shard: old.Shard, Start: old.Start, End: key, Generation: old.Generation + 1, Replicas: old.Replicas}
@@ -765,5 +765,5 @@ func (v *fakeView) StateHash(_ context.Context, span keyspace.Span, rev int64) (
 	return sum, nil
 }
 
-// random returns some member's router.
+// random returns the router of a random member.
 func (w *world) random() *Router { return w.members[rand.IntN(len(w.members))].router }

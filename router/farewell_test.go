@@ -88,8 +88,8 @@ func TestDrainFinishesAcceptedRequests(t *testing.T) {
 	require.True(t, refuses(owner.router.links.to(3)))
 }
 
-// TestRequestArrivingAfterDrainIsRetried: a request that arrives after the farewell is tried
-// elsewhere, and is not carried out by the member that has left.
+// A draining member does not execute a request that arrives after its farewell frame. The gateway
+// retries the request on another member.
 func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)

@@ -234,7 +234,7 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	case own.member != 0 && attempt%2 == 0 && !co.links.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
-	// No owner is known, or it may be out of reach: ask the others in turn.
+	// The owner is unknown or may be unreachable, so try the other members in turn.
 	if others := co.others(d, own.member); len(others) > 0 {
 		if own.member != 0 {
 			attempt /= 2 // every other try goes to the owner
@@ -330,7 +330,7 @@ func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size 
 		if l.cancel(id) {
 			return err
 		}
-		// It was completed in the meantime.
+		// The call was completed concurrently.
 		<-f.call.done
 	}
 	return ownerContextError(f.call.err)
@@ -344,7 +344,7 @@ func (co *courier) level() version.Level {
 	return co.cfg.Level()
 }
 
-// auth is the auth version under which a request was checked.
+// auth returns the auth version under which the request was authorized.
 func (co *courier) auth(ctx context.Context) uint64 {
 	if co.cfg.AuthOff == nil || co.cfg.AuthOff() {
 		return 0

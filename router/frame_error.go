@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Status of a reply: success, or the kind of error that follows.
+// The first byte of a reply is its status: success, or the kind of error that follows.
 const (
 	replyOK = iota
 	replyStatus
@@ -31,14 +31,14 @@ const (
 )
 
 const (
-	// maxErrorText bounds error texts, maxDescriptors the routes in one error, and
-	// maxResolve the shards of one resolve frame.
+	// maxErrorText limits the length of an error message, maxDescriptors the descriptors in one
+	// error, and maxResolve the shards in one resolve frame.
 	maxErrorText   = 4 << 10
 	maxDescriptors = 1 << 10
 	maxResolve     = 1 << 16
 )
 
-// appendError appends a status byte, not replyOK, and what the error carries.
+// appendError encodes an error as a status byte other than replyOK, followed by the error's fields.
 func appendError(b []byte, err error) []byte {
 	var notOwner *shard.NotOwnerError
 	var wrongRange *shard.WrongRangeError
@@ -97,7 +97,7 @@ func appendDescriptors(b []byte, ds []*kvdpb.Descriptor) []byte {
 	return b
 }
 
-// error reads the error that a status byte announces.
+// error decodes the error that follows the given status byte.
 func (r *frameReader) error(st byte) error {
 	switch st {
 	case replyStatus:

@@ -54,7 +54,7 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 		if err == nil {
 			return h, nil
 		}
-		// An owner was lost, or a split, a change of owners or a compaction came in between.
+		// Retry after an owner failure, or a concurrent split, ownership change or compaction.
 		if !mendable(err) && (rev != 0 || !isCompacted(err)) {
 			return Hash{}, err
 		}
@@ -146,7 +146,7 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	return resp.Sum, nil
 }
 
-// readHash computes the checksum of a copy that has applied what the owner had.
+// readHash computes the checksum of a replica, once it has reached the owner's applied index.
 func (c *copies) readHash(ctx context.Context, rep Replica, req *kvdpb.HashRequest) (*kvdpb.HashResponse, error) {
 	view, err := rep.View(ctx, req.Generation, req.Applied, req.Revision)
 	if err != nil {

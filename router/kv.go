@@ -15,7 +15,7 @@ import (
 // Response is the result of a KV request. It holds either a message whose header contains only the
 // revision, or an encoded message without a header.
 type Response struct {
-	// Message is nil where Body is set.
+	// Message is nil if Body is set.
 	Message proto.Message
 	// Body is the encoded response. The caller must free it.
 	Body mem.Buffer
@@ -27,9 +27,9 @@ type Response struct {
 	Owner uint64
 }
 
-// Do carries out a Range, Put, DeleteRange or Txn. The request must be valid
-// (package api/check) and must not change until Do returns; raw is the client's
-// own encoding of it, or nil. Errors are those that an etcd client knows.
+// Do executes a Range, Put, DeleteRange or Txn. The request must have passed package api/check, and
+// must not be modified until Do returns. raw is the request as the client encoded it, or nil. Do
+// returns etcd's client errors.
 func (r *Router) Do(ctx context.Context, req proto.Message, raw []byte) (Response, error) {
 	var res Response
 	var err error
@@ -48,7 +48,7 @@ func (r *Router) Do(ctx context.Context, req proto.Message, raw []byte) (Respons
 	return res, clientError(err)
 }
 
-// Range reads keys: the state at one revision, whatever shards it spans.
+// Range reads keys at a single revision, from any number of shards.
 func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return typed(ctx, r, req, &pb.RangeResponse{})
 }
@@ -58,12 +58,12 @@ func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, 
 	return typed(ctx, r, req, &pb.PutResponse{})
 }
 
-// DeleteRange deletes keys, whatever shards they lie in, in one revision.
+// DeleteRange deletes keys in a single revision, from any number of shards.
 func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	return typed(ctx, r, req, &pb.DeleteRangeResponse{})
 }
 
-// Txn carries out a transaction, whatever shards its keys lie in.
+// Txn executes a transaction, which may span any number of shards.
 func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return typed(ctx, r, req, &pb.TxnResponse{})
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// leaseOwner records the calls that it executes. An old one does not know the step "checked".
+// leaseOwner is a fake owner that records its calls. It can act as an older release, which does not
+// support the step "checked".
 type leaseOwner struct {
 	old   bool
 	calls []*kvdpb.LeaseCall

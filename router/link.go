@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// maxCalls and maxCallBytes bound what a gateway has in flight to one member.
+	// maxCalls and maxCallBytes limit the number and size of a gateway's calls in flight to one
+	// member.
 	maxCalls     = 1 << 15
 	maxCallBytes = 128 << 20
 	// maxServed limits the requests that a member executes concurrently for one gateway.
@@ -87,8 +88,7 @@ type link struct {
 	// closedUntil is the monotime reading until which no requests are sent, because the peer has
 	// announced its shutdown. It is 0 otherwise.
 	closedUntil atomic.Int64
-	// replies bounds the goroutines that hold back a reply until the member is
-	// connected.
+	// replies limits the goroutines that wait for a connection in order to send a reply.
 	replies chan struct{}
 }
 
@@ -110,7 +110,7 @@ func newLink(member, first uint64, cfg *Config, t *tasks) *link {
 // putFrame. The mesh copies a frame before Send returns.
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
-// maxKeptFrame is the largest buffer that goes back to the pool.
+// maxKeptFrame is the size of the largest buffer that is returned to the pool.
 const maxKeptFrame = 256 << 10
 
 func putFrame(b *[]byte) {

@@ -26,7 +26,7 @@ func newLinks(cfg *Config, t *tasks) *links {
 	return ls
 }
 
-// all returns the links that there are. The map must not be changed.
+// all returns the existing links. The caller must not modify the map.
 func (ls *links) all() map[uint64]*link { return *ls.byMember.Load() }
 
 // to returns the link to a member.

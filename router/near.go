@@ -29,7 +29,7 @@ type nearCopies struct {
 	failed sync.Map
 }
 
-// instead returns the member that is read instead of a shard's owner; 0 for none.
+// instead returns a member in this zone to read from instead of the shard's owner, or 0.
 func (n *nearCopies) instead(d *kvdpb.Descriptor, owner uint64) uint64 {
 	if n.cfg.Near == nil || d == nil || owner == n.cfg.Member {
 		return 0

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// zonedWorld has one shard with some keys, which member 1 owns. Member 3 has no replica, and lies
-// in a zone with the given members.
+// zonedWorld creates one shard with some keys, owned by member 1. Member 3 has no replica, and
+// shares a zone with the members in near.
 func zonedWorld(t *testing.T, near ...uint64) (w *world, gateway *Router) {
 	w = newWorld(t, 3)
 	w.member(3).without[100] = true
@@ -84,7 +84,7 @@ func TestFailedZoneReplicaFallsBackToOwner(t *testing.T) {
 	require.True(t, readsNear(t, w, everyKey()))
 }
 
-// silentChunks answers nothing until it is closed.
+// silentChunks is a stream that blocks until it is closed.
 type silentChunks chan struct{}
 
 func (c silentChunks) next(context.Context) ([]*mvccpb.KeyValue, error) {

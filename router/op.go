@@ -15,10 +15,10 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// op is a request to the one shard that holds its span, wherever its owner is.
+// op is a single-shard request, for a local or remote owner.
 type op struct {
 	kind opKind
-	// Exactly one is set, as kind says.
+	// kind selects which one of the following fields is set.
 	rng *pb.RangeRequest
 	put *pb.PutRequest
 	del *pb.DeleteRangeRequest
@@ -30,7 +30,7 @@ type op struct {
 	// span covers all keys of the request. Shards are contiguous, so the keys are in one shard if
 	// and only if the span is.
 	span keyspace.Span
-	// write: the request may have effects, so it must not be sent twice.
+	// write is set if the request may have effects, and so must not be sent twice.
 	write bool
 
 	confirm bool
@@ -52,7 +52,7 @@ func (q *op) message() proto.Message {
 	return q.txn
 }
 
-// body is the request's encoding.
+// body returns the encoded request.
 func (q *op) body() []byte {
 	if q.raw != nil {
 		return q.raw
@@ -81,7 +81,7 @@ func pointSpan(buf, key []byte) (keyspace.Span, []byte) {
 	return keyspace.Span{Start: buf[:n:n], End: buf}, buf
 }
 
-// subRange makes the request for the part of a range that lies in span.
+// subRange returns a copy of a range request that is restricted to span.
 func subRange(req *pb.RangeRequest, span keyspace.Span) *pb.RangeRequest {
 	key, ok := keyspace.UserKey(span.Start)
 	if !ok || len(key) == 0 {
@@ -109,12 +109,12 @@ type result struct {
 	revision   int64
 	applied    uint64
 	generation uint64
-	// desc is the shard that answered, owner the member that it is on.
+	// desc describes the shard that responded, and owner is the ID of its owner's member.
 	desc  *kvdpb.Descriptor
 	owner uint64
 }
 
-// rangeResponse returns the answer as a message.
+// rangeResponse returns the result as a decoded RangeResponse.
 func (res *result) rangeResponse() (*pb.RangeResponse, error) {
 	if m, ok := res.msg.(*pb.RangeResponse); ok {
 		return m, nil

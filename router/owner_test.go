@@ -44,7 +44,7 @@ func TestResponseNamesItsOwner(t *testing.T) {
 }
 
 // A member that believes it is the owner may have a stale log, so retries also go to other members.
-func TestFormerOwnerAsksOthers(t *testing.T) {
+func TestRetriesAlternateBetweenLocalOwnerAndOtherMembers(t *testing.T) {
 	w := newWorld(t, 3)
 	m := w.member(1)
 	var asked []uint64
@@ -58,7 +58,7 @@ func TestFormerOwnerAsksOthers(t *testing.T) {
 }
 
 // Only the first attempt goes to a disconnected owner. Retries go to the other replicas.
-func TestLostOwnerIsAskedOnce(t *testing.T) {
+func TestRetriesSkipDisconnectedOwner(t *testing.T) {
 	w := newWorld(t, 3)
 	r, d := w.member(2).router, w.shards[100].desc
 	asked := func(attempts int) (members []uint64) {
@@ -120,7 +120,7 @@ func (m meshWithout) Conn(to uint64) (*grpc.ClientConn, error) {
 
 // A successful response updates the known owner. A late response from the previous owner costs only
 // one redirect.
-func TestOwnerIsLearnedFromAnswers(t *testing.T) {
+func TestOwnerIsLearnedFromResponses(t *testing.T) {
 	w := newWorld(t, 3)
 	gateway := w.member(3)
 	gateway.without[100] = true

@@ -31,8 +31,8 @@ type PastPage struct {
 	// Kvs are in key order and belong to the caller. A page ends with the key that takes it past
 	// about 512 KiB.
 	Kvs []*mvccpb.KeyValue
-	// Next is the Key of the next page, which may turn out to be empty; nil if this was the last
-	// one.
+	// Next is the Key for the query of the next page, or nil after the last page. The next page may
+	// be empty.
 	Next []byte
 }
 

@@ -19,7 +19,7 @@ func TestPastRangeMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")
 		drawWorld(rt, w)
-		w.member(2).without[100] = true // its part comes from another member
+		w.member(2).without[100] = true // member 2 must read this shard remotely
 		if rapid.Bool().Draw(rt, "split") {
 			w.member(3).lagging = w.current
 			w.split("c")
@@ -111,7 +111,7 @@ func TestVersionsOfAKey(t *testing.T) {
 		{1, 2, 3, "", 0},
 		{3, 0, 10, "5:c 4:- 3:b ", 0},
 		{4, 0, 10, "5:c 4:- ", 0},
-		{6, 0, 10, "5:c ", 0}, // in force since before the oldest revision
+		{6, 0, 10, "5:c ", 0}, // written before the oldest readable revision
 	} {
 		w.oldest = tc.oldest
 		for _, m := range w.members {

@@ -20,7 +20,7 @@ type VersionLister interface {
 	Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error
 }
 
-// versionsBytes is about how large a page of versions gets.
+// versionsBytes is the approximate size limit of a page of versions.
 const versionsBytes = 1 << 20
 
 // Versions lists the versions of a key, newest first. The caller must have filled in the request's

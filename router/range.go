@@ -89,7 +89,7 @@ func (r *reader) doRangeAcross(ctx context.Context, req *pb.RangeRequest) (Respo
 	return Response{Message: m, Revision: m.Header.Revision}, nil
 }
 
-// emptyRange answers a range that can hold no key.
+// emptyRange returns the response for a range whose span is empty.
 func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response, error) {
 	_, g, err := r.courier.readAt(ctx, req.Revision)
 	if err != nil {
@@ -129,7 +129,7 @@ func isCompacted(err error) bool {
 	return errors.Is(clientError(err), rpctypes.ErrGRPCCompacted)
 }
 
-// readPoint is the revision that all pieces of a read share.
+// readPoint is the revision at which all shards of a cross-shard read are read.
 type readPoint struct {
 	at    int64
 	stamp ownership.Stamp
@@ -253,8 +253,8 @@ func (r *reader) count(ctx context.Context, span keyspace.Span, p readPoint) (n 
 	return n, err
 }
 
-// gather reads a span at a revision, in all of its shards at once, and returns
-// their answers in key order.
+// gather reads all shards of a span in parallel at one revision, and returns their responses in key
+// order.
 func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
 	pieces, ok := r.courier.routes.split(span)
 	if !ok {

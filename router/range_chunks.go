@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 )
 
-// chunkBytes is about how much of a stream is in memory at a time.
+// chunkBytes is the approximate size of a chunk, which limits the memory of a stream.
 const chunkBytes = 512 << 10
 
 // scanSpec describes a scan of one shard, with the generation and applied index that the owner has
@@ -28,7 +28,7 @@ type scanSpec struct {
 	keysOnly, desc      bool
 }
 
-// chunks reads a scanSpec piece by piece.
+// chunks iterates over the results of a scanSpec, one chunk at a time.
 type chunks interface {
 	// next returns the next chunk in scan order, or io.EOF. Keys are decoded user keys, and the
 	// caller owns the result.
@@ -36,9 +36,8 @@ type chunks interface {
 	close()
 }
 
-// localChunks reads a replica of this member. Between two chunks it holds
-// nothing open, so that a slow reader pins no snapshot; each chunk is checked
-// anew.
+// localChunks reads from a local replica. It opens and validates a new snapshot for each chunk, so
+// that a slow client does not pin one.
 type localChunks struct {
 	copies *copies
 	rep    Replica

@@ -70,8 +70,8 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	return nil, r.near.instead(d, owner.member) != 0
 }
 
-// readCopy has the owner confirm a revision and reads the gateway's own copy at
-// it. Where the copy cannot serve, the error is an ErrStaleView.
+// readCopy asks the owner to confirm a revision, and reads the local replica at that revision. It
+// returns ErrStaleView if the replica cannot serve the read.
 func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
 	confirm := *q
 	confirm.confirm = true

@@ -49,7 +49,8 @@ func noLimit(limit int64) int64 {
 func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint, revision int64, send func(*pb.RangeResponse) error) error {
 	span, limit := keyspace.UserSpan(req.Key, req.RangeEnd), noLimit(req.Limit)
 	var count int64
-	// held is the chunk that is sent once it is known not to be the last.
+	// held delays each chunk until the next one arrives, because the last response must also carry
+	// the header.
 	var held []*mvccpb.KeyValue
 	end, err := r.scan(ctx, scanSpec{span: span, keysOnly: req.KeysOnly, limit: limit}, p, func(kvs []*mvccpb.KeyValue) error {
 		count += int64(len(kvs))
@@ -104,7 +105,7 @@ func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 		}
 		switch {
 		case errors.Is(err, io.EOF):
-			// The shard's part is done.
+			// This shard has no more keys in the span.
 			if spec.limit == 0 {
 				break
 			}
@@ -144,7 +145,7 @@ func mendable(err error) bool {
 	return judge(err) != final
 }
 
-// readBulk answers a range whose answer is too large for the request channel.
+// readBulk serves a range whose response is too large for the request channel.
 func (r *reader) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) (*pb.RangeResponse, error) {
 	m, err := eval.Range(ctx, &scanReader{r: r, p: p}, req, p.at)
 	if err != nil {

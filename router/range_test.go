@@ -119,8 +119,8 @@ func drawWorld(t *rapid.T, w *world) {
 	}
 }
 
-// TestRangeMatchesModel compares ranges over shards, whose routes are stale at
-// times, with those of one store.
+// TestRangeMatchesModel compares cross-shard ranges with those of a single store, also while routes
+// are stale.
 func TestRangeMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "c", "cc", "e")
@@ -155,12 +155,13 @@ func TestRangeMatchesModel(t *testing.T) {
 	})
 }
 
-// TestRangeStreamMatchesModel compares streamed ranges with the same in one piece.
+// TestRangeStreamMatchesModel checks that a streamed range has the same result as an unstreamed
+// one.
 func TestRangeStreamMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")
 		drawWorld(rt, w)
-		w.member(2).without[100] = true // its part comes from another member
+		w.member(2).without[100] = true // member 2 must read this shard remotely
 		if rapid.Bool().Draw(rt, "split") {
 			w.member(3).lagging = w.current
 			w.split("c")
@@ -180,7 +181,7 @@ func TestRangeStreamMatchesModel(t *testing.T) {
 	})
 }
 
-// collect puts a stream together, and checks that only its end has a header.
+// collect merges a stream's responses, and checks that only the last one has a header.
 func collect(t testing.TB, r *Router, req *pb.RangeRequest) *pb.RangeResponse {
 	t.Helper()
 	all := &pb.RangeResponse{}
@@ -199,7 +200,7 @@ func collect(t testing.TB, r *Router, req *pb.RangeRequest) *pb.RangeResponse {
 	return all
 }
 
-// fill puts n keys with values of a size.
+// fill puts n keys with values of the given size.
 func (w *world) fill(n, size int) {
 	value := bytes.Repeat([]byte("v"), size)
 	w.mu.Lock()
@@ -269,7 +270,7 @@ func TestLargeResponsesAreStreamed(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, proto.Equal(w.twin(req), got), "%v", req)
 	}
-	// One value may be large, too.
+	// A single large value must work too.
 	put(t, w.member(1).router, "big", strings.Repeat("b", 2*maxReply))
 	require.Len(t, get(t, w.member(2).router, "big"), 2*maxReply)
 }
@@ -321,14 +322,14 @@ func TestReplicaClosesDuringRead(t *testing.T) {
 	require.True(t, proto.Equal(w.twin(req), got))
 	require.Equal(t, RangeStats{Asked: 1}, m.router.Ranges())
 
-	// A stream first looks whether the copy has caught up.
+	// A stream opens one additional view, to check that the replica has caught up.
 	m.closesAt = m.views + 2
 	require.True(t, proto.Equal(w.twin(req), collect(t, m.router, req)))
 	require.Greater(t, m.views, m.closesAt)
 }
 
-// TestLimitReadsNoMoreThanItNeeds looks at which shards are asked for data.
-func TestLimitReadsNoMoreThanItNeeds(t *testing.T) {
+// A range with a limit fetches keys only from the shards that it needs to reach the limit.
+func TestLimitedRangeFetchesKeysOnlyFromNeededShards(t *testing.T) {
 	w := newWorld(t, 1, "k0010", "k0020", "k0030")
 	w.fill(40, 10)
 	data := make(map[string]int64)

@@ -81,8 +81,8 @@ type resolveQuery struct {
 // owner. Attempts alternate between the known owner and the other replicas.
 const resolveTries = 2 * 5
 
-// ask sends one message to each member that owns some of the shards, and returns when the
-// replicas of this member that own some have answered.
+// ask sends one message to each remote owner of the shards, and queries the local owners directly.
+// It returns when the local owners have responded.
 func (g *resolveQuery) ask(shards []uint64, attempt int) {
 	var local []askedReplica
 	remote := make(map[uint64][]uint64)
@@ -180,8 +180,7 @@ func (g *resolveQuery) nextAttempt(a resolved, attempt int) (next int) {
 // maxResolving limits how many local shards one query waits for concurrently.
 const maxResolving = 1024
 
-// resolveLocal asks replicas of this member, all at once, and returns when all
-// have answered.
+// resolveLocal queries local replicas concurrently, and returns when all have responded.
 func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer func(resolved)) {
 	one := func(rep askedReplica) {
 		res, err := rep.Resolve(ctx, rev)
@@ -277,8 +276,8 @@ func (l *link) resolve(frame []byte) error {
 // resolveFlush is how long results are batched before they are sent in one frame.
 const resolveFlush = 500 * time.Microsecond
 
-// resolve answers for each replica as soon as it can tell, so that a shard that
-// cannot does not hold up the others.
+// resolve sends each replica's result as soon as it is available, so that a blocked shard does not
+// delay the others.
 func (s *served) resolve(rev int64, reps []askedReplica, batch []resolved) {
 	answers := make(chan resolved)
 	left := len(reps)

@@ -20,7 +20,7 @@ func (emptyReplica) Resolve(context.Context, int64) (shard.Resolved, error) {
 }
 
 // An error without its shard would be dropped, and no other member would be asked.
-func TestEmptyReplicaAnswersForItsShard(t *testing.T) {
+func TestResolveErrorOfEmptyReplicaNamesItsShard(t *testing.T) {
 	var got resolved
 	resolveLocal(t.Context(), 1, []askedReplica{{7, emptyReplica{}}}, func(a resolved) { got = a })
 	require.Error(t, got.err)

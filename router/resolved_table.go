@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// errNotResolved: no local replica can answer a serializable read.
+// errNotResolved means that the local replicas cannot serve a serializable read.
 var errNotResolved = status.Error(codes.Unavailable, "kvd: no local replica can answer")
 
 // resolvedTable caches the resolved revisions that owners have reported for local replicas. Without
@@ -72,8 +72,8 @@ func (t *resolvedTable) learn(rs []shard.Resolved, live func(shard uint64) bool)
 	}
 }
 
-// at returns the revision at which a view is exact: every write of its span up
-// to it is in the view, and none is missing.
+// at returns the highest revision at which the view is known to be complete: it contains every
+// write to its span up to that revision.
 func (t *resolvedTable) at(id uint64, v View) int64 {
 	rev := v.Revision()
 	t.mu.RLock()
@@ -126,7 +126,7 @@ func (t *resolvedTable) want(shards []uint64, now time.Time) {
 	}
 }
 
-// wantedAny tells whether any shard was read within recentReadWindow.
+// wantedAny reports whether any shard was read within recentReadWindow.
 func (t *resolvedTable) wantedAny(now time.Time) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

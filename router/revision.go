@@ -36,8 +36,8 @@ func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
 	}
 }
 
-// readAt obtains the current revision and the one to read at: the client's, or
-// the current one where the client names none.
+// readAt gets the current revision, and chooses the revision to read at: the requested one, or the
+// current one if the request has none.
 func (co *courier) readAt(ctx context.Context, revision int64) (at int64, g ownership.Grant, err error) {
 	g, err = co.current(ctx)
 	switch {

@@ -19,9 +19,9 @@ type Router struct {
 	txns    *transactions
 }
 
-// New makes a router. The caller passes it frames (HandleFrame), lost
-// connections (PeerDown) and changes of the range map (MapChanged), registers
-// its bulk service (Register), and closes it.
+// New returns a router. The caller must register its gRPC services (Register), and report incoming
+// frames (HandleFrame), lost connections (PeerDown) and range map changes (MapChanged). The caller
+// must also close it.
 func New(cfg Config) (*Router, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -48,9 +48,8 @@ func (r *Router) Close() {
 	r.tasks.wg.Wait()
 }
 
-// HandleFrame takes a frame of the mesh's request channel whose first byte lies
-// between FirstFrameKind and LastFrameKind. The frame is valid only during the
-// call, which does not block.
+// HandleFrame processes a frame from the mesh's request channel, whose first byte must be between
+// FirstFrameKind and LastFrameKind. It does not block or retain the frame.
 func (r *Router) HandleFrame(from uint64, frame []byte) {
 	if len(frame) == 0 {
 		return

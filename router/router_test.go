@@ -72,9 +72,8 @@ func TestEveryMemberServesEveryShard(t *testing.T) {
 	}
 }
 
-// TestForwardedBytes shows that a gateway passes the client's bytes on and gets
-// the owner's bytes back.
-func TestForwardedBytes(t *testing.T) {
+// A gateway forwards the encoded request and the encoded response without re-encoding them.
+func TestGatewayForwardsMessagesWithoutReencoding(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	gateway := w.member(2)
 	var seen []byte
@@ -84,7 +83,7 @@ func TestForwardedBytes(t *testing.T) {
 		seen = append([]byte(nil), f.body...)
 		return false
 	})
-	// The fields in an order that no encoder would choose.
+	// The fields are in an unusual order, so re-encoding would change the bytes.
 	raw := []byte{0x12, 1, 'v', 0x0a, 1, 'k'}
 	req := &pb.PutRequest{}
 	require.NoError(t, wire.Unmarshal(raw, req))
@@ -106,7 +105,7 @@ func TestStaleRouteIsCorrected(t *testing.T) {
 	put(t, w.member(2).router, "a", "left")
 	require.Len(t, *w.member(2).router.courier.routes.learned.Load(), 2)
 
-	// The map catches up: what was learned is dropped.
+	// Once the range map has caught up, the learned routes are dropped.
 	w.member(2).lagging = nil
 	w.publish()
 	require.Empty(t, *w.member(2).router.courier.routes.learned.Load())
@@ -115,7 +114,7 @@ func TestStaleRouteIsCorrected(t *testing.T) {
 
 func TestChangeOfOwnerIsFollowed(t *testing.T) {
 	w := newWorld(t, 3, "m")
-	w.member(3).without[100] = true // it knows the owner of shard 100 only from answers
+	w.member(3).without[100] = true // member 3 learns this owner only from responses
 	put(t, w.member(3).router, "a", "1")
 	for _, owner := range []uint64{2, 3, 1, 2} {
 		if owner == 3 {
@@ -155,7 +154,7 @@ func TestLostResponseRetriesOnlyReads(t *testing.T) {
 				return lost
 			}
 			if delivered {
-				// The owner's answer is lost, which the gateway learns by the connection.
+				// The owner's response is lost, and the gateway sees only the broken connection.
 				owner.loseFrames(func(to uint64, _ []byte) bool {
 					if !lose() {
 						return false
@@ -174,10 +173,10 @@ func TestLostResponseRetriesOnlyReads(t *testing.T) {
 			}
 			require.Equal(t, want, w.writes, "a write that may have happened was sent again")
 
-			// A read is tried again.
+			// A read is retried.
 			once = sync.Once{}
 			require.Equal(t, strings.Repeat("1", want), get(t, gateway.router, "a"))
-			// So is a transaction that only reads.
+			// A read-only transaction is retried too.
 			once = sync.Once{}
 			_, err = gateway.router.Txn(context.Background(), &pb.TxnRequest{Success: []*pb.RequestOp{
 				{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a")}}}}})
@@ -202,7 +201,7 @@ func TestUnknownOutcomeReachesClient(t *testing.T) {
 	}
 }
 
-func TestUnreachableOwner(t *testing.T) {
+func TestWriteWaitsForUnreachableOwner(t *testing.T) {
 	w := newWorld(t, 2)
 	w.member(2).setDown(1, true)
 	done := make(chan error, 1)
@@ -300,8 +299,7 @@ func TestInFlightIsBounded(t *testing.T) {
 	put(t, w.member(2).router, "a", "v")
 }
 
-// TestReplyWaitsForConnection answers a request of a gateway that the owner
-// cannot reach yet.
+// If the owner has no connection to the gateway yet, it sends its reply once it has one.
 func TestReplyWaitsForConnection(t *testing.T) {
 	w := newWorld(t, 2)
 	w.member(1).setDown(2, true)
@@ -329,7 +327,7 @@ func TestEmptyTransaction(t *testing.T) {
 		require.True(t, txn.Succeeded)
 		require.Equal(t, w.rev, txn.Header.Revision)
 
-		// etcd's leasing client looks at the answer of each nested transaction.
+		// etcd's leasing client needs a response for each nested transaction.
 		empty := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{}}}
 		outer := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: []*pb.RequestOp{empty}}}}
 		txn, err = m.router.Txn(context.Background(), &pb.TxnRequest{Success: []*pb.RequestOp{empty, outer}, Failure: []*pb.RequestOp{empty}})
@@ -391,7 +389,7 @@ func TestResolveAsksEachMemberOnce(t *testing.T) {
 	require.Equal(t, shard.Resolved{Shard: 101, Generation: 1, Applied: w.index, Revision: 7,
 		Span: keyspace.Span{Start: keyspace.User([]byte("b")), End: keyspace.User([]byte("c"))}}, got[101])
 
-	// An owner that has changed is learned, and asked at once.
+	// After an ownership change, the query follows the redirect to the new owner immediately.
 	gateway.without[101] = true
 	gateway.router.courier.routes.learnOwner(101, 3, 1)
 	w.setOwner(101, 2)
@@ -414,9 +412,8 @@ func newGatewayWithLearnedOwner(t *testing.T) (*world, *fakeMember) {
 	return w, gateway
 }
 
-// TestResolveLooksForTheOwner: it finds the next owner when the one that it knows is gone, or is
-// back without the shard.
-func TestResolveLooksForTheOwner(t *testing.T) {
+// Resolve finds the new owner if the known owner is down, or has restarted without the shard.
+func TestResolveFindsNewOwnerAfterFailure(t *testing.T) {
 	w, gateway := newGatewayWithLearnedOwner(t)
 	ask := func() {
 		t.Helper()
@@ -439,7 +436,7 @@ func TestResolveLooksForTheOwner(t *testing.T) {
 }
 
 // A blocked shard does not delay the results of the other shards.
-func TestResolveDoesNotWaitForAll(t *testing.T) {
+func TestBlockedShardDoesNotDelayOtherResolveResults(t *testing.T) {
 	w := newWorld(t, 2, "b", "c", "d", "e")
 	hold := make(chan struct{})
 	w.edit(101, func(s *fakeShard) { s.hold = hold }) // owned by member 2
@@ -461,13 +458,13 @@ func TestResolveDoesNotWaitForAll(t *testing.T) {
 	require.Empty(t, got)
 }
 
-func TestSerializable(t *testing.T) {
+func TestSerializableRangeIsServedByLocalReplicas(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	for _, k := range []string{"a", "b", "x", "y"} {
 		put(t, w.member(1).router, k, k)
 	}
 	r := w.member(2).router
-	w.member(2).setDown(1, true) // no owner of "a" in reach
+	w.member(2).setDown(1, true) // the owner of "a" is unreachable
 	all := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Serializable: true}
 	m, err := r.Range(context.Background(), all)
 	require.NoError(t, err)
@@ -484,7 +481,8 @@ func TestSerializable(t *testing.T) {
 	require.Equal(t, "y", string(m.Kvs[0].Key))
 	require.True(t, m.More)
 
-	// Below the compaction revision, or without a copy, the owners are asked.
+	// The read needs the owners if the resolved revision is compacted, or if there is no local
+	// replica.
 	r.cfg.RequestTimeout = 20 * time.Millisecond
 	w.compact = w.rev + 1
 	_, err = r.Range(context.Background(), all)
@@ -502,7 +500,7 @@ func TestSerializable(t *testing.T) {
 
 // A member that is partitioned right after its first start has no resolved revisions. It can still
 // serve the empty state at revision 1.
-func TestSerializableWhereNothingWasEverWritten(t *testing.T) {
+func TestSerializableRangeOnEmptyPartitionedMember(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	w.rev = 0 // no shard has applied a write
 	w.member(2).setDown(1, true)
@@ -521,7 +519,7 @@ func TestIdleShardIsRefreshed(t *testing.T) {
 	res := shard.Resolved{Shard: 1, Generation: 2, Span: keyspace.All(), Applied: 20, Revision: 90}
 	table.learn([]shard.Resolved{res}, always)
 	require.Equal(t, int64(90), table.at(1, v))
-	v.applied = 19 // this copy has not applied what the owner had
+	v.applied = 19 // the replica lags behind the owner's applied index
 	require.Equal(t, int64(5), table.at(1, v))
 	v.applied, v.desc = 21, &kvdpb.Descriptor{Generation: 3, Start: keyspace.Min(), End: keyspace.Max()}
 	require.Equal(t, int64(5), table.at(1, v))
@@ -577,7 +575,7 @@ func TestIdleShardsAreRefreshedLessOften(t *testing.T) {
 	require.Zero(t, questions(read))
 }
 
-func TestAdmin(t *testing.T) {
+func TestListAndSplitShardsThroughAnyMember(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	ctx := context.Background()
 	for _, m := range w.members {
@@ -616,7 +614,7 @@ func TestHashIsEqualOnAllMembers(t *testing.T) {
 	}
 	_, err := w.member(2).router.HashKV(context.Background(), 99)
 	requireStatus(t, rpctypes.ErrGRPCFutureRev, err)
-	// A shard without replica here is hashed where there is one.
+	// A shard without a local replica is hashed on another member.
 	want, err := w.member(1).router.HashKV(context.Background(), 0)
 	require.NoError(t, err)
 	w.member(2).without[100] = true
@@ -647,7 +645,7 @@ func TestHashWaitsForAnOwner(t *testing.T) {
 }
 
 // Internal errors reach the client as etcd's errors.
-func TestClientErrorsAreEtcds(t *testing.T) {
+func TestInternalErrorsBecomeEtcdErrors(t *testing.T) {
 	remote := status.Error(codes.Aborted, "an inner text")
 	for _, row := range []struct{ err, want error }{
 		{errors.Join(ErrStaleView, remote), rpctypes.ErrGRPCLeaderChanged},
@@ -716,7 +714,7 @@ func TestFencedReplicaIsNotRead(t *testing.T) {
 }
 
 // If a shard's owner is unreachable, a member without a replica reports another replica's status.
-func TestAdminAsksAnotherReplica(t *testing.T) {
+func TestShardStatusFallsBackToFollower(t *testing.T) {
 	w := newWorld(t, 3)
 	asked := w.member(3)
 	asked.without[100] = true

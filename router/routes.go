@@ -27,7 +27,8 @@ import (
 //     response is replaced by any redirect whose epoch is not lower.
 //
 // Assertions check that descriptors do not overlap and that epochs never fall.
-// TestRoutesAgainstHistory covers the generations, and TestOwnersByEpoch the rest of 3.
+// TestRoutesStayConsistentUnderRandomSplits covers the generations, and
+// TestLearnedOwnerIsReplacedOnlyByHigherEpoch the rest of 3.
 //
 // A wrong route costs a round trip and never correctness: shards check every
 // key themselves. Readers take no lock; updates are rare.
@@ -53,7 +54,7 @@ func newRoutes(base func() *clusterstate.Map) *routes {
 	return t
 }
 
-// lookup returns the shard that holds a key; nil while no map is known.
+// lookup returns the shard that contains a key, or nil if there is no range map yet.
 func (t *routes) lookup(key []byte) *kvdpb.Descriptor {
 	d := t.base().Lookup(key)
 	if learned := *t.learned.Load(); len(learned) > 0 {
@@ -64,7 +65,7 @@ func (t *routes) lookup(key []byte) *kvdpb.Descriptor {
 	return d
 }
 
-// find returns the one of the sorted descriptors that holds key.
+// find returns the descriptor that contains key, from a sorted list.
 func find(ds []*kvdpb.Descriptor, key []byte) *kvdpb.Descriptor {
 	i := sort.Search(len(ds), func(i int) bool { return bytes.Compare(ds[i].Start, key) > 0 }) - 1
 	if i < 0 || bytes.Compare(key, ds[i].End) >= 0 {
@@ -79,8 +80,8 @@ type piece struct {
 	span keyspace.Span
 }
 
-// split cuts a span at the boundaries of shards, in key order; ok is false
-// while no map is known.
+// split divides a span at shard boundaries and returns the pieces in key order. ok is false if
+// there is no range map yet.
 func (t *routes) split(span keyspace.Span) (pieces []piece, ok bool) {
 	learned := *t.learned.Load()
 	for at := span.Start; bytes.Compare(at, span.End) < 0; {
@@ -206,5 +207,5 @@ func (t *routes) changeOwner(shard uint64, change func(old knownOwner, known boo
 	return news
 }
 
-// owner returns what was learned about a shard's owner.
+// owner returns the learned owner of a shard, if any.
 func (t *routes) owner(shard uint64) knownOwner { return (*t.owners.Load())[shard] }

@@ -13,9 +13,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestRoutesAgainstHistory splits shards while the range map lags, and learns the descriptors in
-// random order. A key's route must be no older than the map and no newer than what was learned.
-func TestRoutesAgainstHistory(t *testing.T) {
+// TestRoutesStayConsistentUnderRandomSplits splits shards while the range map lags, and learns the
+// descriptors in random order. A key's route must be no older than the map and no newer than what
+// was learned.
+func TestRoutesStayConsistentUnderRandomSplits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		live := map[uint64]*kvdpb.Descriptor{1: {Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}}
 		var history []*kvdpb.Descriptor
@@ -94,7 +95,7 @@ func TestRoutesAgainstHistory(t *testing.T) {
 	})
 }
 
-func TestOwnersByEpoch(t *testing.T) {
+func TestLearnedOwnerIsReplacedOnlyByHigherEpoch(t *testing.T) {
 	m := clusterstate.NewMap(1, map[uint64]*kvdpb.Descriptor{1: {Shard: 1, Start: keyspace.Min(), End: keyspace.Max()}})
 	routes := newRoutes(func() *clusterstate.Map { return m })
 	require.True(t, routes.learnOwner(1, 5, 3))

@@ -19,7 +19,7 @@ import (
 // start and has never learned a resolved revision.
 const emptyRevision = 1
 
-// staleReader answers serializable ranges from the replicas of this member.
+// staleReader serves serializable ranges from local replicas.
 type staleReader struct {
 	cfg     *Config
 	courier *courier
@@ -94,7 +94,7 @@ type patch struct {
 type multiView []patch
 
 func (w multiView) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
-	// left is how many keys the limit still allows; below zero it allows all.
+	// left is the number of keys that the limit still allows, or negative if there is no limit.
 	left := o.Limit
 	if left == 0 {
 		left = -1

@@ -30,7 +30,7 @@ const (
 	// maxTxnReply is the same for transactions and range deletes. It allows for one value of the
 	// largest default size.
 	maxTxnReply = 2 << 20
-	// inlineReply is the largest answer that is encoded on the goroutine that
+	// inlineReply is the size of the largest response that is encoded on the goroutine that
 	// finished the request.
 	inlineReply = 64 << 10
 	// lateReplyTimeout is how long a reply waits for a connection to the gateway.
@@ -143,7 +143,7 @@ func (s *served) limitResponse() {
 	s.ctx.room = &s.limit
 }
 
-// done is called by the replica.
+// done is the callback through which the replica delivers its result.
 func (s *served) done(rep *shard.Reply, err error) {
 	if s.runsAgain(err) {
 		return
@@ -194,9 +194,9 @@ func (s *served) send(encode func(b []byte) []byte) {
 	putFrame(b)
 }
 
-// sendReply sends a reply, later if the gateway cannot be reached at once: the
-// two directions have connections of their own, and this one may not be up
-// yet. What cannot be sent is dropped; the gateway's deadline ends the request.
+// sendReply sends a reply to the gateway. Each direction has its own connection, so the gateway may
+// not be reachable yet, and the reply then waits for the connection. A reply that cannot be sent is
+// dropped, and the request times out on the gateway.
 func (l *link) sendReply(frame []byte) {
 	if l.trySend(frame) {
 		return
@@ -257,8 +257,8 @@ func (l *link) canceled(frame []byte) error {
 	return nil
 }
 
-// remoteContext is the context of a served request. Most requests end without
-// anybody having asked for Done, so it makes its channel and timer on demand.
+// remoteContext is the context of a forwarded request. Most requests finish without a call of Done,
+// so the channel and the timer are created lazily.
 type remoteContext struct {
 	deadline time.Time
 	// room, if not nil, limits the size of the response.

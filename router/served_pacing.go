@@ -30,7 +30,8 @@ func (s *served) admit(replica Replica, size int) {
 	s.limit.Next = s.admitted
 }
 
-// runsAgain ends an attempt, and reports whether the request will run again in the tenant's turn.
+// runsAgain ends an attempt, and reports whether the request will be rerun once admission control
+// gives the tenant a turn.
 func (s *served) runsAgain(err error) bool {
 	if s.admitted == nil || !s.admitted.Done(err) {
 		return false

@@ -53,8 +53,8 @@ func newShardWaits() *shardWaits {
 	return n
 }
 
-// wait returns when the shard is worth another try, or with ctx's error. attempt
-// counts the tries so far, from 0.
+// wait blocks until the request should be retried, or returns ctx's error. attempt is the number of
+// the failed attempt, starting at 0.
 func (n *shardWaits) wait(ctx context.Context, at queue, attempt int) error {
 	n.waiting.Add(1)
 	defer n.waiting.Add(-1)

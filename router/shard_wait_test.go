@@ -40,8 +40,8 @@ func TestOnlyOneWaiterProbesShard(t *testing.T) {
 	require.Zero(t, n.waiting.Load())
 }
 
-// TestMovingKeysHaveSeparateWaitQueue: requests to the keys that stay do not wake those whose
-// keys move.
+// Successful requests for keys that stay in the shard do not wake the requests for keys that are
+// moving.
 func TestMovingKeysHaveSeparateWaitQueue(t *testing.T) {
 	n := newShardWaits()
 	moving := queue{shard: 7, moving: true}

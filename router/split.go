@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Split cuts the shard that holds the user key in two, so that the right half
-// begins with it, and returns when both halves serve.
+// Split splits the shard that contains the user key, which becomes the first key of the right half.
+// It returns when both halves are serving.
 func (r *Router) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	left, right, err = r.split(ctx, keyspace.User(key))
 	return left, right, clientError(err)

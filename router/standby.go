@@ -64,7 +64,7 @@ func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, er
 	return most.Load(), clientError(err)
 }
 
-// within returns the events of a span's keys.
+// within returns the events whose keys are in the span.
 func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.HistoryEvent) {
 	var key []byte
 	for _, e := range events {

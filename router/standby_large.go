@@ -20,7 +20,7 @@ const (
 	// maxUnaryHistory is the largest request that is sent as one message, as earlier releases
 	// expect.
 	maxUnaryHistory = 48 << 20
-	// eventOverhead bounds what an event takes besides its key and value.
+	// eventOverhead is an upper bound on the size of an event, excluding its key and value.
 	eventOverhead = 64
 )
 

@@ -109,7 +109,7 @@ func (t *tree) page(ctx context.Context) error {
 	return nil
 }
 
-// permitted returns the first part of a span that may be looked at.
+// permitted returns the first part of span that the client is allowed to read.
 func (t *tree) permitted(span keyspace.Span) keyspace.Span {
 	for _, a := range t.allowed {
 		if part := span.Intersect(a); !part.Empty() {

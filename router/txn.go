@@ -34,7 +34,7 @@ func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.P
 	return r.txns.inquire(ctx, record, false)
 }
 
-// doAcross carries out a transaction whose keys lie in several shards.
+// doAcross executes a cross-shard transaction.
 func (x *transactions) doAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
 	if isReadOnly(req) {
 		return x.reads.readAcross(ctx, req)
@@ -66,7 +66,7 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 	}
 }
 
-// deleteAcross carries out a delete over several shards, as a transaction.
+// deleteAcross executes a cross-shard range delete as a transaction.
 func (x *transactions) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequest) (Response, error) {
 	res, err := x.doAcross(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}})

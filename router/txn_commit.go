@@ -22,7 +22,7 @@ const settleTimeout = 5 * time.Second
 
 func (a *coordinator) anchor() *shardPart { return a.parts[len(a.parts)-1] }
 
-// record is the transaction's record, without its revision.
+// record returns the transaction's commit record, without the revision.
 func (a *coordinator) record() *kvdpb.TxnRecord {
 	r := &kvdpb.TxnRecord{Txn: a.id, Anchor: a.anchor().spans[0].GetStart()}
 	for _, p := range a.parts[:len(a.parts)-1] {
@@ -31,8 +31,8 @@ func (a *coordinator) record() *kvdpb.TxnRecord {
 	return r
 }
 
-// finish prepares and commits. An error of type *errAgain means that the attempt
-// is aborted.
+// finish prepares the participants and commits on the anchor. An error of type *errAgain means that
+// the attempt was aborted and can be retried.
 func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision int64, err error) {
 	record := a.record()
 	if err := a.prepare(ctx, record); err != nil {
@@ -88,11 +88,11 @@ func (a *coordinator) prepare(ctx context.Context, record *kvdpb.TxnRecord) erro
 	return group.Wait()
 }
 
-// errForgotten is why the outcome of a commit is unknown although the anchor responded.
+// errForgotten means that the anchor no longer remembers whether the transaction committed.
 var errForgotten = errors.New("the anchor no longer knows whether the transaction committed")
 
-// outcome finds out what became of a commit that ended in an error. It returns ABORTED only if the
-// transaction never committed and never will, because the caller then runs it again.
+// outcome asks the anchor for the result of a commit request that failed. It returns ABORTED only
+// if the transaction never committed and never will, because the caller then runs it again.
 func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, cause error) (*kvdpb.PartReply, error) {
 	if v := judge(cause); v == stale || v == later || v == final && errors.Is(cause, shard.ErrLatchLost) {
 		// These errors guarantee that nothing was written.
@@ -115,8 +115,7 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 	}
 }
 
-// abort ends an attempt whose commit was not sent, or is known not to have
-// happened and never to happen.
+// abort aborts an attempt whose commit was never sent, or is known never to apply.
 func (a *coordinator) abort(record *kvdpb.TxnRecord) {
 	a.stopTouch()
 	a.release(a.parts[len(a.parts)-1:])

@@ -13,7 +13,7 @@ import (
 
 // After a lost response to its commit, a coordinator runs the transaction again only if the anchor
 // proves that it never committed.
-func TestLostCommitIsRetriedOnlyWithProof(t *testing.T) {
+func TestLostCommitIsRetriedOnlyIfProvenAborted(t *testing.T) {
 	const floor = 10
 	for _, c := range []struct {
 		name    string

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// coordinator carries out one attempt of a transaction over several shards (anchor
-// commit; package shard, type txnParts, has the rules of the shards).
+// coordinator runs one attempt of a cross-shard transaction with the anchor commit protocol. Type
+// txnParts in package shard describes the shards' side of the protocol.
 //
 // # Steps
 //
@@ -54,7 +54,8 @@ type coordinator struct {
 
 // shardPart is the transaction's part in one shard.
 type shardPart struct {
-	// extent covers the spans, which are what the transaction may touch.
+	// spans are the keys that the transaction may touch in this shard. extent is a single span that
+	// covers them all.
 	extent keyspace.Span
 	spans  []*kvdpb.KeySpan
 	// reads and heads are the keys that the latch response returns, with and without their values.
@@ -65,7 +66,7 @@ type shardPart struct {
 	leases, attachable []int64
 
 	epoch uint64
-	// floor is below the revision of any commit under these latches.
+	// floor is a lower bound: any commit under these latches gets a higher revision.
 	floor int64
 	// asked is set once the latches are requested, and latched once they are granted in epoch.
 	asked, latched bool
@@ -269,8 +270,7 @@ func (a *coordinator) touch(ctx context.Context) {
 	}
 }
 
-// evaluate runs the transaction on what the latches protect, and hands its
-// effects to the parts.
+// evaluate evaluates the transaction on the latched keys, and assigns its effects to the parts.
 func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 	res, err := a.run(ctx, &latchedReader{a: a})
 	if err != nil {

@@ -37,7 +37,7 @@ func describeParts(a *coordinator) (out []string) {
 
 // Parts are in key order, whatever the order of the operations, because that prevents deadlocks.
 // Ranges are cut at shard boundaries.
-func TestPlanOfATransaction(t *testing.T) {
+func TestTransactionIsSplitIntoPartsInKeyOrder(t *testing.T) {
 	w := newWorld(t, 1, "g", "p")
 	a := &coordinator{x: w.member(1).router.txns, req: &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte("z")}},

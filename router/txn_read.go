@@ -77,8 +77,8 @@ func (a *coordinator) wantsLease(req *pb.PutRequest) {
 	}
 }
 
-// latchedReader reads what the latches of an attempt protect. It is an
-// eval.Reader for one goroutine.
+// latchedReader is an eval.Reader for the keys that an attempt has latched. It is not safe for
+// concurrent use.
 type latchedReader struct{ a *coordinator }
 
 // Attachable implements eval.Attacher.
@@ -235,15 +235,15 @@ func (l *latchedReader) Count(ctx context.Context, span keyspace.Span, rev int64
 	return total, nil
 }
 
-// isReadOnly tells whether a transaction can have no effects.
+// isReadOnly reports whether no branch of a transaction can write.
 func isReadOnly(req *pb.TxnRequest) bool {
 	var h txnSpan
 	h.txn(req)
 	return !h.writes
 }
 
-// readAcross evaluates a transaction that only reads, on the state at one
-// revision that was current after it arrived. It needs no latches.
+// readAcross evaluates a read-only cross-shard transaction. It needs no latches, because it reads
+// all shards at one revision that was current after the request arrived.
 func (r *reader) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
 	for try := 0; ; try++ {
 		g, err := r.courier.current(ctx)
@@ -262,7 +262,7 @@ func (r *reader) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, 
 	}
 }
 
-// pointInTime reads the state at one revision, whatever shards hold it.
+// pointInTime is an eval.Reader that reads any number of shards at one revision.
 type pointInTime struct {
 	r   *reader
 	ctx context.Context

@@ -8,9 +8,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// txnSpan is the smallest span that covers everything that a transaction may touch,
-// in user keys. It is found without allocating, for nearly all transactions
-// touch one key a few times.
+// txnSpan is the smallest span of user keys that covers all keys that a transaction may touch.
+// Computing it does not allocate, which keeps the common single-key transaction cheap.
 type txnSpan struct {
 	start []byte
 	// end is exclusive, or inclusive if endIsKey is set. If endless is set, the span extends to the
@@ -21,7 +20,7 @@ type txnSpan struct {
 	any, writes bool
 }
 
-// txn adds what a transaction may touch, nested ones included.
+// txn extends the span by the keys that a transaction and its nested transactions may touch.
 func (h *txnSpan) txn(r *pb.TxnRequest) {
 	for _, c := range r.Compare {
 		h.add(c.Key, c.RangeEnd)
@@ -65,7 +64,7 @@ func (h *txnSpan) add(key, rangeEnd []byte) {
 	h.any = true
 }
 
-// below tells whether the span ends before the given end does.
+// below reports whether the span ends before the given end.
 func (h *txnSpan) below(end []byte, isKey bool) bool {
 	c := bytes.Compare(h.end, end)
 	if c == 0 {
@@ -75,7 +74,7 @@ func (h *txnSpan) below(end []byte, isKey bool) bool {
 	return c < 0
 }
 
-// span encodes it into buf, which it may grow.
+// span returns the span as encoded keys. It uses buf, which it may grow.
 func (h *txnSpan) span(buf []byte) (keyspace.Span, []byte) {
 	buf = keyspace.AppendUser(buf[:0], h.start)
 	n := len(buf)

@@ -42,9 +42,9 @@ func drawTxn(t *rapid.T, depth int) *pb.TxnRequest {
 	return txn
 }
 
-// TestTxnSpanAgainstSpans compares the span with the union of what package eval
-// says is touched.
-func TestTxnSpanAgainstSpans(t *testing.T) {
+// TestTxnSpanCoversAllTouchedKeys compares txnSpan with the union of the spans that eval.Spans
+// returns.
+func TestTxnSpanCoversAllTouchedKeys(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		txn := drawTxn(t, 2)
 		var h txnSpan
