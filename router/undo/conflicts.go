@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// headsAtATime and valuesAtATime are how many keys one transaction looks at.
+	// headsAtATime and valuesAtATime limit the keys that one transaction reads, without and with
+	// their values.
 	headsAtATime  = 500
 	valuesAtATime = 16
 )

@@ -9,13 +9,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Difference is what an undo does with one key.
+// Difference describes how an undo changes one key.
 type Difference struct {
 	Key []byte
 	// Then is the version to restore, and Now the version at Until. nil means that the key did not
 	// exist.
 	Then, Now *mvccpb.KeyValue
-	// Lease is the one that the key is attached to again.
+	// Lease is the lease that the restored key is attached to.
 	Lease int64
 	// Left is the reason why the key is skipped, or empty if it is written.
 	Left string
@@ -34,7 +34,7 @@ const (
 	leftUnknown    = "last changed by an unknown writer, which may not have been an undo"
 )
 
-// change is what happens to the key.
+// change classifies the difference by whether the key is recreated, deleted or reverted.
 func (d *Difference) change() kvdpb.UndoDifference_Change {
 	switch {
 	case d.Now == nil:
@@ -45,7 +45,7 @@ func (d *Difference) change() kvdpb.UndoDifference_Change {
 	return kvdpb.UndoDifference_CHANGED
 }
 
-// object is the Kubernetes object that is written or deleted; nil if it is none.
+// object returns the Kubernetes object that is written or deleted, or nil for any other value.
 func (d *Difference) object() *object {
 	if d.then != nil {
 		return d.then
@@ -59,7 +59,7 @@ func (d *Difference) replaced() bool {
 	return d.then != nil && d.now != nil && d.then.uid != d.now.uid
 }
 
-// unchangedSinceUntil tells whether a key is as it was at Until.
+// unchangedSinceUntil reports whether the key still has its version from revision Until.
 func (d *Difference) unchangedSinceUntil(present *mvccpb.KeyValue) bool {
 	if d.Now == nil || present == nil {
 		return d.Now == nil && present == nil
@@ -67,7 +67,7 @@ func (d *Difference) unchangedSinceUntil(present *mvccpb.KeyValue) bool {
 	return d.Now.ModRevision == present.ModRevision
 }
 
-// isRestored tells whether a key already is as the undo would make it.
+// isRestored reports whether the key already has the state that the undo would write.
 func (d *Difference) isRestored(present *mvccpb.KeyValue) bool {
 	if d.Then == nil || present == nil {
 		return d.Then == nil && present == nil

@@ -23,7 +23,7 @@ const (
 // entries.
 type directories struct {
 	counts map[string]*kvdpb.UndoCount
-	// depth is how many separators names have at most.
+	// depth is the maximum number of separators in a directory name.
 	depth int
 }
 

@@ -7,7 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// row is a key with its values in several states; nil where it did not exist.
+// row is a key with its version in each of several states. An entry is nil if the key did not exist
+// in that state.
 type row struct {
 	key    []byte
 	values []*mvccpb.KeyValue

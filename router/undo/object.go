@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// object is what an undo needs to know of a Kubernetes object.
+// object holds the metadata of a Kubernetes object that an undo needs.
 type object struct {
 	group, kind     string
 	namespace, name string
@@ -150,7 +150,7 @@ func eachField(message []byte, visit func(protowire.Number, []byte)) {
 	}
 }
 
-// in tells whether the object belongs to a namespace, or is it.
+// in reports whether the object is in the namespace, or is the namespace itself.
 func (o *object) in(namespace string) bool {
 	if o == nil {
 		return false

@@ -68,8 +68,8 @@ func TestParseKubernetesObjects(t *testing.T) {
 	}
 }
 
-// TestNamespace deletes two namespaces and restores only one of them.
-func TestNamespace(t *testing.T) {
+// TestUndoRestoresOnlyRequestedNamespace deletes two namespaces and restores only one of them.
+func TestUndoRestoresOnlyRequestedNamespace(t *testing.T) {
 	t.Run("deleted", func(t *testing.T) { testNamespace(t, false) })
 	t.Run("made anew", func(t *testing.T) { testNamespace(t, true) })
 }
@@ -107,7 +107,7 @@ func testNamespace(t *testing.T, anew bool) {
 		require.Equal(t, was[key], value)
 	}
 
-	// Each has a revision of its own, owners come first, and no object changes its UID.
+	// Each object gets its own revision, owners come first, and no object changes its UID.
 	turn := map[string]int64{}
 	for revision := done.First; revision <= done.Last; revision++ {
 		require.Equal(t, 1, m.Writes[revision])
@@ -130,7 +130,7 @@ func testNamespace(t *testing.T, anew bool) {
 	}
 }
 
-func TestWarnings(t *testing.T) {
+func TestPlanWarnsOfObjectsThatKubernetesWouldDelete(t *testing.T) {
 	m := undotest.New()
 	m.Put("/registry/deployments/shop/web", stored("apps/v1", "Deployment", "shop", "web", "d", "deleting"), 0)
 	m.Put("/registry/claims/shop/lost", stored("v1", "Claim", "shop", "lost", "p2", "nobody"), 0)
@@ -161,7 +161,7 @@ func TestOwnerReferenceCycle(t *testing.T) {
 	require.EqualValues(t, 2, done.Written)
 }
 
-func TestDirectories(t *testing.T) {
+func TestPlanSummarizesChangesByDirectory(t *testing.T) {
 	lines := func(names ...string) []string {
 		m := undotest.New()
 		var puts []*pb.RequestOp

@@ -22,7 +22,7 @@ var ErrTooManyObjects = errors.New("too many Kubernetes objects for one undo: un
 // UIDs.
 type ownerGraph struct {
 	seed maphash.Seed
-	// existing are the objects that will exist afterwards.
+	// existing holds the objects that will exist after the undo.
 	existing map[uint64]struct{}
 	// owned holds the objects that the undo changes and that have owners.
 	owned map[uint64]*dependent
@@ -51,7 +51,7 @@ func (f *ownerGraph) markExisting(o *object) {
 	}
 }
 
-// add takes note of an object that is written or deleted.
+// add records an object that the undo writes or deletes.
 func (f *ownerGraph) add(d *Difference) {
 	o := d.object()
 	f.namespaces = f.namespaces || d.restoresNamespace()

@@ -86,7 +86,7 @@ func isTransient(err error) bool {
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
 }
 
-// counted is how many keys are done once a part is written.
+// counted returns the number of a part's keys that count toward progress.
 func counted(part []*Difference) (keys int) {
 	for _, d := range part {
 		if !d.step {
@@ -96,7 +96,8 @@ func counted(part []*Difference) (keys int) {
 	return keys
 }
 
-// request is the transaction that writes a part if all of it is as it was at Until.
+// request builds the transaction that writes a part, provided that none of its keys has changed
+// since Until.
 func request(part []*Difference) *pb.TxnRequest {
 	req := &pb.TxnRequest{Compare: make([]*pb.Compare, len(part)), Success: make([]*pb.RequestOp, len(part))}
 	for i, d := range part {

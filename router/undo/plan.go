@@ -15,10 +15,11 @@ const (
 	wholeBytes = 8 << 20
 	partKeys   = 1000
 
-	// exampleCount is how many differences a plan shows, exampleBytes how much of their values.
+	// exampleCount is the number of example differences in a plan. Their values are truncated to
+	// exampleBytes.
 	exampleCount = 20
 	exampleBytes = 512
-	// noteKeys is how many keys a note names.
+	// noteKeys is the number of example keys in each of a plan's warnings and notes.
 	noteKeys = 5
 )
 
@@ -66,7 +67,7 @@ type survey struct {
 	values   int64
 	examples map[kvdpb.UndoDifference_Change][]*kvdpb.UndoDifference
 	notes    map[string]*kvdpb.UndoNote
-	// hasNamespace: the namespace that is asked for will exist.
+	// hasNamespace is set if the requested namespace will exist after the undo.
 	hasNamespace bool
 }
 
@@ -149,7 +150,7 @@ func (s *survey) revisions() int64 {
 // partSize is the size of the part that is being filled.
 type partSize struct{ keys, bytes int }
 
-// take adds a key, or begins a new part with it if the last one has no room.
+// take adds a key to the current part, or starts a new part if the key does not fit.
 func (r *partSize) take(d *Difference, keys int) (fits bool) {
 	fits = r.keys > 0 && r.keys < keys && r.bytes+d.size() <= wholeBytes
 	if !fits {

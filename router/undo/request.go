@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Request says what to undo.
+// Request describes an undo.
 type Request struct {
-	// Prefix is what the keys begin with; empty for all keys.
+	// Prefix limits the undo to keys with this prefix. Empty means all keys.
 	Prefix []byte
 	// To is the revision to restore, and Until the last revision that is undone.
 	To, Until int64
@@ -33,12 +33,12 @@ type Request struct {
 	WrittenByUndo bool
 }
 
-// Store is what an undo needs of the cluster.
+// Store is the undo's interface to the cluster.
 type Store interface {
 	// Read iterates in key order over the keys with a prefix, as of a revision. It stops after an
 	// error.
 	Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error]
-	// Txn carries out a transaction of any size. Errors are those of etcd.
+	// Txn executes a transaction of any size. It returns etcd's errors.
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
 	// Leases returns the IDs of all live leases.
 	Leases(ctx context.Context) (map[int64]struct{}, error)

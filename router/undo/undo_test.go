@@ -43,9 +43,9 @@ func write(t *testing.T, m *undotest.Store, req Request) *kvdpb.UndoProgress {
 	return last
 }
 
-// TestRandomHistories undoes random histories, with concurrent writers and lost responses, and
-// compares the result with the recorded states. It then reverses the undo.
-func TestRandomHistories(t *testing.T) {
+// TestUndoOfRandomHistoriesRestoresRecordedState undoes random histories, with concurrent writers
+// and lost responses, and compares the result with the recorded states. It then reverses the undo.
+func TestUndoOfRandomHistoriesRestoresRecordedState(t *testing.T) {
 	for seed := range uint64(150) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
@@ -70,7 +70,7 @@ func TestRandomHistories(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, before, plan.Until)
 
-			// Others write between plan and writing, and before each try.
+			// Other clients write between planning and writing, and before each attempt.
 			meanwhile := map[string]int64{}
 			other := func() { meanwhile[write1()] = m.Newest() }
 			for range r.IntN(5) {
@@ -128,8 +128,9 @@ func TestRandomHistories(t *testing.T) {
 	}
 }
 
-// TestFromBackup restores a state from a backup, whose revisions belong to another cluster.
-func TestFromBackup(t *testing.T) {
+// TestUndoRestoresStateFromBackup restores a state from a backup, whose revisions belong to another
+// cluster.
+func TestUndoRestoresStateFromBackup(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		past, m := undotest.New(), undotest.New()
@@ -158,7 +159,7 @@ func merge(all ...map[string]string) map[string]string {
 	return keys
 }
 
-func TestOneRevisionOrParts(t *testing.T) {
+func TestOnlyLargeUndoIsSplitIntoSeveralRevisions(t *testing.T) {
 	for _, test := range []struct {
 		keys, bytes int
 		parts       []int
@@ -222,7 +223,7 @@ func TestDeletedOnlyAndUntilLimitScope(t *testing.T) {
 	require.ErrorIs(t, Write(t.Context(), m, Request{To: to}, nil), ErrRevisions)
 }
 
-func TestLeases(t *testing.T) {
+func TestKeysWithExpiredLeasesAreSkippedOrDetached(t *testing.T) {
 	m := undotest.New()
 	m.Lives[1], m.Lives[2], m.Lives[3] = struct{}{}, struct{}{}, struct{}{}
 	m.Put("ended", "v", 1)

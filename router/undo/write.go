@@ -43,7 +43,7 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	return w.report(true)
 }
 
-// writer writes one undo.
+// writer holds the state of one call of Write.
 type writer struct {
 	*survey
 	tell func(*kvdpb.UndoProgress) error
