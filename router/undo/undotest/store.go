@@ -32,7 +32,7 @@ type Store struct {
 	Before func() error
 	// After is called after each successful write of an undo. An error simulates a lost response.
 	After func() error
-	// Writes counts the keys of each revision.
+	// Writes holds the number of keys that each revision changed.
 	Writes map[int64]int
 	// undone holds the revisions that Txn has written.
 	undone map[int64]bool
@@ -43,7 +43,7 @@ func New() *Store {
 	return &Store{States: []State{{}, {}}, Lives: map[int64]struct{}{}, Writes: map[int64]int{}, undone: map[int64]bool{}}
 }
 
-// Newest is the present revision.
+// Newest returns the current revision.
 func (m *Store) Newest() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -63,7 +63,7 @@ func (m *Store) At(revision int64, prefix string) map[string]string {
 	return seen
 }
 
-// Put writes a key in a revision of its own, which it returns.
+// Put writes a key at a new revision, and returns that revision.
 func (m *Store) Put(key, value string, lease int64) int64 {
 	return m.Change(&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease}}})
 }
@@ -77,7 +77,7 @@ func (m *Store) Delete(keys ...string) int64 {
 	return m.Change(ops...)
 }
 
-// Change carries out operations in one revision.
+// Change executes operations in one revision.
 func (m *Store) Change(ops ...*pb.RequestOp) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
