@@ -8,12 +8,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// maxDepth is how deep transactions may be nested before google's library,
-// which has its own limit, takes over.
+// maxDepth limits the nesting of transactions in the hand-written decoder. Deeper messages fall
+// back to the protobuf library, which has its own limit.
 const maxDepth = 32
 
-// Unmarshal decodes b into m, which must be empty. Byte fields of m may alias b.
-// Messages other than the four requests and responses are decoded by google's
+// Unmarshal decodes b into m, which must be empty. Byte fields of m may alias b. Messages other
+// than the requests and responses of Range, Put, DeleteRange and Txn are decoded by the protobuf
 // library.
 func Unmarshal(b []byte, m proto.Message) error {
 	if fast(b, m) {

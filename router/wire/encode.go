@@ -5,9 +5,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Every sizeX has an appendX that appends exactly that many bytes. Nested
-// sizes are computed again at each level; the messages are at most as deep as
-// transactions are nested.
+// Each sizeX function has a matching appendX that appends exactly that many bytes. Nested sizes are
+// recomputed at each level, which is cheap because only nested transactions add levels.
 
 // SizeHeader is the size of a response header's content.
 func SizeHeader(m *pb.ResponseHeader) int {
@@ -75,7 +74,7 @@ func sizeKVs(field int, kvs []*mvccpb.KeyValue) int {
 	return n
 }
 
-// sizeRangeResponse and its siblings leave out the header.
+// sizeRangeResponse, like the other size functions for responses, excludes the header.
 func sizeRangeResponse(m *pb.RangeResponse) int {
 	return sizeKVs(2, m.Kvs) + sizeBool(3, m.More) + sizeInt(4, m.Count)
 }
@@ -164,7 +163,7 @@ func appendResponseOp(b []byte, m *pb.ResponseOp) []byte {
 	return b
 }
 
-// sizeResponse sizes one of the four responses with its header, if it has one.
+// sizeResponse returns the size of a KV response, including its header if it has one.
 func sizeResponse(m any) int {
 	body, ok := SizeBody(m)
 	if !ok {
@@ -179,7 +178,7 @@ func appendResponse(b []byte, m any) []byte {
 	return b
 }
 
-// Header returns the header of one of the four responses; nil if it has none.
+// Header returns the header of a Range, Put, DeleteRange or Txn response, or nil if it has none.
 func Header(m any) *pb.ResponseHeader {
 	switch r := m.(type) {
 	case *pb.RangeResponse:
@@ -194,8 +193,8 @@ func Header(m any) *pb.ResponseHeader {
 	return nil
 }
 
-// SizeBody is the size of one of the four responses without its header; ok is
-// false for any other message and for nil.
+// SizeBody returns the size of a Range, Put, DeleteRange or Txn response without its header. ok is
+// false for nil and for any other message.
 func SizeBody(m any) (size int, ok bool) {
 	switch r := m.(type) {
 	case *pb.RangeResponse:
@@ -218,7 +217,7 @@ func SizeBody(m any) (size int, ok bool) {
 	return 0, false
 }
 
-// AppendBody appends one of the four responses without its header.
+// AppendBody appends a Range, Put, DeleteRange or Txn response without its header.
 func AppendBody(b []byte, m any) (_ []byte, ok bool) {
 	switch r := m.(type) {
 	case *pb.RangeResponse:

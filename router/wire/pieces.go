@@ -58,7 +58,7 @@ func (p *pieces) reserve(n int) {
 	}
 }
 
-// cut ends a piece.
+// cut ends the current piece.
 func (p *pieces) cut() {
 	if n := len(p.chunk); n > p.begun {
 		p.all = append(p.all, p.chunk[p.begun:n:n])

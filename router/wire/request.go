@@ -2,9 +2,9 @@ package wire
 
 import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-// AppendRequest appends one of the four requests; ok is false for any other
-// message and for nil. Unknown fields are not encoded: a client's request is
-// passed on as the bytes it came in.
+// AppendRequest appends a Range, Put, DeleteRange or Txn request. ok is false for nil and for any
+// other message. It omits unknown fields, which is safe because a client's request is forwarded in
+// its original encoding.
 func AppendRequest(b []byte, m any) (_ []byte, ok bool) {
 	switch r := m.(type) {
 	case *pb.RangeRequest:
@@ -27,7 +27,7 @@ func AppendRequest(b []byte, m any) (_ []byte, ok bool) {
 	return b, false
 }
 
-// SizeRequest is the size of one of the four requests.
+// SizeRequest returns the encoded size of a Range, Put, DeleteRange or Txn request.
 func SizeRequest(m any) (size int, ok bool) {
 	switch r := m.(type) {
 	case *pb.RangeRequest:
@@ -184,7 +184,7 @@ func sizeCompare(m *pb.Compare) int {
 	}
 	n := sizeInt(1, int64(m.Result)) + sizeInt(2, int64(m.Target)) + sizeBytes(3, m.Key) +
 		sizeBytes(compareRangeEnd, m.RangeEnd)
-	// A member of a oneof is encoded even where it is zero.
+	// A member of a oneof is encoded even if it is zero.
 	switch u := m.TargetUnion.(type) {
 	case *pb.Compare_Version:
 		n += 1 + sizeVarint(uint64(u.Version))
