@@ -9,7 +9,8 @@ import (
 // appliedIndex is a replica's applied raft index, with the goroutines that wait for a higher one.
 type appliedIndex struct {
 	atomic.Uint64
-	// waiters tells the apply goroutine that mu.waiting is not empty.
+	// waiters is set while mu.waiting is not empty, so that the apply goroutine can otherwise skip
+	// the lock.
 	waiters atomic.Int32
 	mu      struct {
 		sync.Mutex

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/internal/process"
 )
 
-// benchmarkClients runs b.N requests from a number of clients, each sending its
-// next request when the last one was answered, and reports CPU per request.
+// benchmarkClients runs b.N requests from concurrent clients, each with one request in flight, and
+// reports the CPU time per request.
 func benchmarkClients(b *testing.B, r *Replica, clients int, request func(i int) *Request) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -92,7 +92,7 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// benchReplica is a serving replica over the fakes.
+// benchReplica returns a serving replica with a fake Raft group and a fake sequencer.
 func benchReplica(b *testing.B) *Replica {
 	seq := newFakeSequencer()
 	g := newFakeGroup(b)

@@ -24,27 +24,27 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// chaos drives a group of three through random changes of leader, lost
-// proposals, pauses and jumps of the sequencer's clock, under load, then heals it
-// and checks against the final history:
+// chaos runs a group of three replicas under load, with random leader changes, lost proposals,
+// pauses and jumps of the sequencer's clock. It then ends the faults and checks the final history:
 //
-//   - every acknowledged write stands at its revision;
-//   - a write that was told to go elsewhere did not happen;
+//   - every acknowledged write is in the history, at its revision;
+//   - a write that was redirected had no effect;
 //   - every read is exactly the state at its revision;
-//   - revisions follow real time: what began after something ended is newer;
-//   - all replicas hold the same.
+//   - revisions respect real time: a request that starts after another has finished is not ordered
+//     before it;
+//   - all replicas have the same data.
 //
 // The seed is printed; KVD_SEED repeats a run as far as scheduling allows.
 type chaos struct {
 	t       *testing.T
 	seq     *fakeSequencer
 	g       *fakeGroup
-	done    atomic.Int64 // largest revision of anything that ended
+	done    atomic.Int64 // highest revision of any finished request
 	stop    chan struct{}
 	clients sync.WaitGroup
 	// releases tracks the running calls of Release.
 	releases sync.WaitGroup
-	// probes counts the attempts of probeDeposed, probed those that got to read.
+	// probes counts the calls of probeDeposed, and probed counts those that reached their read.
 	probes, probed int
 
 	mu struct {
@@ -59,20 +59,20 @@ type chaos struct {
 type chaosRead struct {
 	key      string
 	revision int64
-	value    string // empty: absent
+	value    string // empty if the key is absent
 	count    int64  // -1 for a point read
 }
 
 type chaosWrite struct {
 	key, value string
-	revision   int64 // 0: did not happen
+	revision   int64 // 0 if the write had no effect
 }
 
 const chaosKeys = 40
 
 func chaosKey(i int) string { return fmt.Sprintf("key-%02d", i) }
 
-func TestChaos(t *testing.T) {
+func TestHistoryIsLinearizableUnderRandomFaults(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("KVD_SEED"); s != "" {
 		var err error
@@ -122,7 +122,7 @@ func (c *chaos) disturb(rng *rand.Rand) {
 			_ = n.replica.Release(ctx, to.cfg.Replica, nil)
 		})
 	case 20, 21:
-		// The leader is cut off and does not know; another one is elected.
+		// Partition the leader without telling it, and elect another one.
 		if l := c.g.leading(); l != nil && l != n {
 			l.isolate(true)
 			c.g.truncate()
@@ -138,8 +138,8 @@ func (c *chaos) disturb(rng *rand.Rand) {
 	case 0:
 		c.g.lead(nil)
 	case 1:
-		// A new leader whose log lacks what was not committed; a part of it may
-		// arrive late, as forwarded messages do.
+		// Elect a leader whose log lacks the uncommitted entries. Some of them may arrive later, as
+		// forwarded proposals do.
 		var late []fakeEntry
 		c.g.do(func() {
 			late = append(late, c.g.mu.entries[c.g.mu.committed:]...)
@@ -177,7 +177,7 @@ func (c *chaos) disturb(rng *rand.Rand) {
 	case 10:
 		c.seq.set(func() { c.seq.mu.remote = !c.seq.mu.remote })
 	case 11:
-		// The lost sequencer's successor goes on above its window.
+		// Simulate a sequencer failover, which skips the rest of the revision window.
 		c.seq.set(func() {
 			c.seq.mu.epoch++
 			c.seq.mu.last += 10
@@ -233,7 +233,7 @@ func (c *chaos) heal(rng *rand.Rand) {
 	c.settle(c.calm(rng))
 }
 
-// settle waits until all replicas have applied what was written up to now.
+// settle waits until all replicas have applied all writes so far.
 func (c *chaos) settle(n *fakeNode) {
 	reply := await(c.t, call(n.replica, putReq("last", "1")))
 	until(c.t, "all replicas applied", func() bool {
@@ -254,7 +254,7 @@ func (c *chaos) send(n *fakeNode, req *Request) (*Reply, error) {
 	case a := <-call(n.replica, req):
 		return a.reply, a.err
 	case <-ctx.Done():
-		// A write that has asked for its revision is answered when it applies.
+		// A write that has requested its revision gets a response only when it is applied.
 		return nil, ctx.Err()
 	}
 }
@@ -302,7 +302,7 @@ func (c *chaos) client(rng *rand.Rand, id int) {
 				c.noteRead(chaosRead{revision: reply.Revision, count: reply.Range.Count})
 			}
 		case 2:
-			// A transaction that writes only if the key has an even version.
+			// A transaction that writes only if the key does not exist.
 			reply, err = c.send(n, &Request{Txn: &pb.TxnRequest{
 				Compare: []*pb.Compare{{Key: []byte(key), Target: pb.Compare_CREATE, Result: pb.Compare_EQUAL,
 					TargetUnion: &pb.Compare_CreateRevision{CreateRevision: 0}}},
@@ -350,7 +350,7 @@ func (c *chaos) resolve(n *fakeNode, rev int64) {
 	}
 }
 
-// readCopy reads a key at a member's own copy, as the owner confirmed it.
+// readCopy reads a key from a member's local replica, at a revision that the owner has confirmed.
 func (c *chaos) readCopy(rng *rand.Rand, owner *fakeNode, key string) (*Reply, error) {
 	confirm := listReq("key", "kez")
 	confirm.Confirm = true
@@ -481,7 +481,7 @@ func (c *chaos) checkResolved() {
 	require.Greater(c.t, len(c.mu.resolved), 20)
 }
 
-// eventsInto notes the values that were ever written.
+// eventsInto is a sink that records every written value.
 func eventsInto(happened map[string]bool) mvcc.VisitEvent {
 	return func(_, _ int64, kv *mvccpb.KeyValue, tombstone bool) bool {
 		if !tombstone {

@@ -23,13 +23,13 @@ import (
 type Config struct {
 	// Member identifies this member, and Incarnation this run of its process.
 	Member, Incarnation uint64
-	// Shard and Replica name this replica.
+	// Shard and Replica are the IDs of the shard and of this replica.
 	Shard, Replica uint64
 	// Descriptor is proposed in the group's Init. It is needed only if the replica is an initial
 	// member of the group and its store may be empty.
 	Descriptor *kvdpb.Descriptor
-	// Joined says that the replica was added to a running group: it gets its data
-	// from others.
+	// Joined is set if the replica was added to a running group, and so gets its data from the
+	// other replicas.
 	Joined bool
 
 	// Engine opens the store in Dir.
@@ -52,8 +52,8 @@ type Config struct {
 	// block.
 	OnPending   func(parent uint64, child *kvdpb.Descriptor)
 	OnSplitDone func(parent, child uint64)
-	// OnMerge is called when a step of a merge applied here, from the apply
-	// goroutine. It must not block.
+	// OnMerge is called on the apply goroutine after a step of a merge was applied. It must not
+	// block.
 	OnMerge func(shard uint64)
 
 	// OnBroken is called once, on the apply goroutine, if corruption prevents the replica from
@@ -112,7 +112,7 @@ const (
 	defaultBatchBytes  = 1 << 20
 )
 
-// Limits bound what a replica holds. Zero values mean the defaults.
+// Limits bound the requests and memory that a replica holds. Zero values select the defaults.
 type Limits struct {
 	// Writes and WriteBytes limit the number and request size of admitted writes that are not yet
 	// applied. Reads limits the waiting linearizable reads.
@@ -232,7 +232,7 @@ func (noLeases) Register(context.Context, int64, keyspace.Span) error {
 func (noLeases) Revoke(int64) {}
 func (noLeases) Expired()     {}
 
-// noSink drops everything.
+// noSink is a Sink that discards all events.
 type noSink struct{}
 
 func (noSink) Opened(uint64, *kvdpb.Descriptor, uint64, int64)                   {}

@@ -5,7 +5,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// Deprecated: Use the names on the right.
+// Deprecated: Use the aliased names instead.
 type (
 	Grant      = ownership.Grant
 	MergeState = shardstate.MergeState
@@ -14,7 +14,7 @@ type (
 	Survey     = shardstate.Survey
 )
 
-// Deprecated: Use the names on the right.
+// Deprecated: Use the aliased names instead.
 const (
 	Accepted              = shardstate.Accepted
 	AlreadyInitialized    = shardstate.AlreadyInitialized
@@ -38,7 +38,7 @@ const (
 	WrongEpoch            = shardstate.WrongEpoch
 )
 
-// Deprecated: Use the names on the right.
+// Deprecated: Use the aliased names instead.
 var (
 	EndedPut        = shardstate.EndedPut
 	ErrOldAuth      = ownership.ErrOldAuth

@@ -77,9 +77,10 @@
 //
 // invariants.go asserts the revision order, the rules of ownership and merges, that writes hold
 // their latches, and that a read returns nothing newer than its revision. The other guarantees
-// involve several members or clients. TestChaos and the simulator's history check cover
-// at-most-once writes, durability and linearizability, its check that all replicas are equal covers
-// deterministic apply, and TestAdmissionLimitsRejectRequests covers the limits. The stories
-// direct_successor and other_epoch_between in testdata cover writes that outlive their epoch. No
-// check covers the lock order, except that a deadlock fails a simulation.
+// involve several members or clients. TestHistoryIsLinearizableUnderRandomFaults and the
+// simulator's history check cover at-most-once writes, durability and linearizability, its check
+// that all replicas are equal covers deterministic apply, and TestAdmissionLimitsRejectRequests
+// covers the limits. The stories direct_successor and other_epoch_between in testdata cover writes
+// that outlive their epoch. No check covers the lock order, except that a deadlock fails a
+// simulation.
 package shard

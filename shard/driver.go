@@ -216,8 +216,7 @@ func servingOf(epoch uint64) *kvdpb.ShardCommand {
 	return &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Serving{Serving: &kvdpb.Serving{Epoch: epoch}}}
 }
 
-// waitOut waits until no lease of an earlier owner can hold any more, and logs
-// Serving.
+// waitOut waits until the read leases of all earlier owners have expired, and then logs Serving.
 func (d *driver) waitOut(ctx context.Context, t *tenure) error {
 	if !t.pollWaitOut(ctx, t.claim.WaitOut()) {
 		return nil
@@ -285,7 +284,7 @@ func (d *driver) transfer(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// awaitLoss waits a while for the loss of leadership.
+// awaitLoss waits a limited time for this replica to lose the leadership.
 func (d *driver) awaitLoss(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.scaled(transferRetry))
 	defer cancel()

@@ -69,8 +69,8 @@ func (e *DamagedError) Error() string {
 
 func (e *DamagedError) Unwrap() error { return e.Cause }
 
-// ErrSpanMoving means that the keys lie in a span that is between two shards: its split has begun
-// and the child does not serve yet. The router waits for a newer range map.
+// ErrSpanMoving means that the keys are being moved to another shard: their split has begun, and
+// the child does not serve yet. The router waits for a newer range map.
 var ErrSpanMoving = errors.New("the keys are moving to another shard")
 
 // ErrLatchLost means that a step of a cross-shard transaction arrived after its latches had expired
@@ -82,7 +82,7 @@ var ErrLatchLost = errors.New("the transaction's latches are not held any more")
 var ErrPutAndDeleted = status.Error(codes.InvalidArgument, rpctypes.ErrorDesc(rpctypes.ErrGRPCDuplicateKey)+
 	": a transaction can delete a key that it has put once the cluster's level is 1: upgrade all members")
 
-// errNotAllotted means that a revision to be resolved does not exist yet.
+// errNotAllotted means that the sequencer has not yet assigned the revision to be resolved.
 var errNotAllotted = errors.New("the revision has not been allotted yet")
 
 // ErrClosed means that the replica was closed.

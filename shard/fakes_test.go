@@ -20,10 +20,10 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// patience bounds every wait of a test; it is reached only by a failing one.
+// patience is the timeout of every wait in these tests. Only a failing test reaches it.
 const patience = 2 * time.Minute
 
-// fakeSequencer is a sequencer whose clock a test moves by hand.
+// fakeSequencer is a sequencer whose clock the test advances manually.
 type fakeSequencer struct {
 	mu struct {
 		sync.Mutex
@@ -31,7 +31,7 @@ type fakeSequencer struct {
 		reading time.Duration
 		last    int64
 		compact int64
-		// auth is the auth version that answers carry.
+		// auth is the auth version in the sequencer's responses.
 		auth uint64
 		// remote makes TryCurrent fail. notServing means that the sequencer has claimed but does
 		// not serve yet.
@@ -129,8 +129,8 @@ func (s *fakeSequencer) Probe(context.Context) (ownership.Stamp, error) {
 
 func (s *fakeSequencer) advance(d time.Duration) { s.set(func() { s.mu.reading += d }) }
 
-// fakeGroup is a raft group in memory: one log, nodes that apply it at their own
-// pace, and a leader that the test names.
+// fakeGroup is an in-memory Raft group with one shared log, which each node applies independently.
+// The test chooses the leader.
 type fakeGroup struct {
 	t     testing.TB
 	nodes []*fakeNode
@@ -140,12 +140,12 @@ type fakeGroup struct {
 		leader  int // index of the leading node, -1: none
 		term    uint64
 		entries []fakeEntry
-		// committed: entries up to here may be applied.
+		// committed is the number of committed entries, which nodes may apply.
 		committed int
-		// hold: what is proposed stays uncommitted until commit is called.
+		// hold keeps new proposals uncommitted until the test commits them.
 		hold bool
-		// lose: proposals are accepted and never appended; their outcome is the
-		// kind given, or silence.
+		// lose, if set, makes the group accept proposals without appending them. It is the outcome
+		// that they get, or silence for none.
 		lose    multiraft.OutcomeKind
 		dropped []fakeEntry
 		changed chan struct{}
@@ -168,7 +168,7 @@ func (p *fakeProposal) Done() <-chan multiraft.Signal              { return p.do
 func (p *fakeProposal) Outcome(multiraft.Signal) multiraft.Outcome { return p.outcome }
 func (p *fakeProposal) finish(o multiraft.Outcome)                 { p.outcome = o; p.done <- multiraft.Signal{} }
 
-// fakeNode is one member's end of a group.
+// fakeNode is one member's replica in a fakeGroup.
 type fakeNode struct {
 	g       *fakeGroup
 	index   int
@@ -192,7 +192,7 @@ type fakeNode struct {
 
 const fakeShard = 7
 
-// silence, stands for a proposal that never gets an outcome.
+// silence is the fake outcome of a proposal that never completes.
 const silence = multiraft.OutcomeKind(99)
 
 func newFakeGroup(t testing.TB) *fakeGroup {
@@ -231,7 +231,7 @@ func (g *fakeGroup) addNode(seq ownership.Sequencer, mutate func(*Config)) *fake
 	return n
 }
 
-// open makes the replica and begins to apply.
+// open creates the replica and starts applying entries.
 func (n *fakeNode) open() {
 	r, err := New(n.cfg)
 	require.NoError(n.g.t, err)
@@ -283,7 +283,7 @@ func (g *fakeGroup) do(f func()) {
 	g.changeLocked()
 }
 
-// lead makes a node the leader (nil: nobody) and tells all.
+// lead makes a node the leader and notifies all nodes. nil leaves the group without a leader.
 func (g *fakeGroup) lead(n *fakeNode) {
 	g.do(func() {
 		g.mu.leader = -1
@@ -309,7 +309,7 @@ func (g *fakeGroup) leading() *fakeNode {
 	return g.nodes[g.mu.leader]
 }
 
-// tellLeader tells a node who leads.
+// tellLeader notifies a node of the current leader.
 func (n *fakeNode) tellLeader() {
 	leader := uint64(0)
 	if l := n.g.leading(); l != nil {
@@ -327,7 +327,7 @@ func (n *fakeNode) isIsolated() bool {
 	return n.mu.isolated
 }
 
-// isolate cuts a node off from the group, or lets it back in.
+// isolate partitions a node from the group, or reconnects it.
 func (n *fakeNode) isolate(isolated bool) {
 	n.mu.Lock()
 	n.mu.isolated, n.mu.paused = isolated, isolated
@@ -338,7 +338,7 @@ func (n *fakeNode) isolate(isolated bool) {
 	}
 }
 
-// pause stops a node from applying, or lets it go on.
+// pause suspends or resumes a node's apply loop.
 func (n *fakeNode) pause(paused bool) {
 	n.mu.Lock()
 	n.mu.paused = paused
@@ -346,18 +346,17 @@ func (n *fakeNode) pause(paused bool) {
 	n.g.do(func() {})
 }
 
-// commitAll commits what was held and ends the holding.
+// commitAll commits the held entries, and stops holding new ones.
 func (g *fakeGroup) commitAll() {
 	g.do(func() { g.mu.hold = false; g.mu.committed = len(g.mu.entries) })
 }
 
-// truncate throws away what is not committed, as a new leader does whose log
-// lacks it.
+// truncate discards the uncommitted entries, as a new leader does if its log lacks them.
 func (g *fakeGroup) truncate() {
 	g.do(func() { g.mu.entries = g.mu.entries[:g.mu.committed] })
 }
 
-// applyLoop applies what is committed, several entries at a time.
+// applyLoop applies committed entries, several at a time.
 func (n *fakeNode) applyLoop() {
 	for {
 		n.g.mu.Lock()
@@ -467,7 +466,7 @@ func (n *fakeNode) TransferLeader(to uint64) error {
 	return multiraft.ErrNotFound
 }
 
-// wait waits for a condition that changes with the group.
+// wait blocks until a condition on the group's state is true.
 func (g *fakeGroup) wait(ctx context.Context, ok func() bool) error {
 	for {
 		g.mu.Lock()

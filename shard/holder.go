@@ -33,7 +33,7 @@ type holder struct {
 	// of them does not exist.
 	leases  []int64
 	refused bool
-	// out is what goes into the pipeline.
+	// out is the evaluated write that is passed to the pipeline.
 	out pipeline.Write
 
 	// unwatch unregisters the function that Unsettled has registered.

@@ -26,8 +26,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// hosts are members with real raft, disks and sockets in one process. Their
-// sequencer is a fake whose clock runs.
+// hosts is a cluster in one process, with real Raft, disks and sockets. Only the sequencer is a
+// fake, whose clock runs in real time.
 type hosts struct {
 	t       testing.TB
 	dir     string
@@ -48,7 +48,7 @@ type host struct {
 	pending     chan *kvdpb.Descriptor
 }
 
-// runningSequencer is a sequencer whose clock is the test's.
+// runningSequencer is a fake sequencer whose clock advances in real time.
 type runningSequencer struct {
 	fakeSequencer
 	start time.Time
@@ -93,7 +93,7 @@ func newHosts(t testing.TB, n int) *hosts {
 	return h
 }
 
-// makeHosts makes members that are not started.
+// makeHosts creates the members without starting them.
 func makeHosts(t testing.TB, n int) *hosts {
 	h := &hosts{t: t, dir: t.TempDir(), seq: newRunningSequencer()}
 	for i := range n {
@@ -107,7 +107,7 @@ func makeHosts(t testing.TB, n int) *hosts {
 	return h
 }
 
-// descriptor is the first shard's.
+// descriptor returns the descriptor of the first shard.
 func (h *hosts) descriptor() *kvdpb.Descriptor {
 	d := wholeShard()
 	for _, m := range h.members {
@@ -148,7 +148,7 @@ func (h *hosts) boot(m *host) {
 	require.NoError(t, m.mesh.Start())
 }
 
-// start starts a replica of a shard, from a seed if dir names one.
+// start starts a replica of a shard. If dir is not empty, it holds the replica's seed.
 func (h *hosts) start(m *host, d *kvdpb.Descriptor, dir string) {
 	t := h.t
 	if dir == "" {
@@ -191,7 +191,7 @@ func (h *hosts) stop(m *host) {
 	m.replicas.Clear()
 }
 
-// owner waits until somebody serves a shard.
+// owner waits until the shard has a serving owner.
 func (h *hosts) owner(shard uint64) (*host, *Replica) {
 	var owner *host
 	var replica *Replica
@@ -206,7 +206,7 @@ func (h *hosts) owner(shard uint64) (*host, *Replica) {
 	return owner, replica
 }
 
-// do sends a request to the owner, whoever that is, until it is answered.
+// do sends a request to the shard's current owner, and retries until it gets a response.
 func (h *hosts) do(shard uint64, make func() *Request) (*Reply, error) {
 	deadline := time.Now().Add(patience)
 	for {
@@ -249,7 +249,7 @@ func (h *hosts) load(shard uint64, prefix string, n int) map[string]int64 {
 	return revisions
 }
 
-// check reads back what was acknowledged, and compares the replicas.
+// check reads back all acknowledged writes, and compares the replicas.
 func (h *hosts) check(shard uint64, want map[string]int64) {
 	h.t.Helper()
 	for key, rev := range want {
@@ -278,19 +278,19 @@ func (h *hosts) check(shard uint64, want map[string]int64) {
 	require.Len(h.t, hashes, 1, "replicas differ")
 }
 
-func TestOneHost(t *testing.T) {
+func TestSingleMemberKeepsWritesAcrossRestart(t *testing.T) {
 	h := newHosts(t, 1)
 	want := h.load(fakeShard, "a", 300)
 	h.check(fakeShard, want)
 
-	// A restart replays what the store had not kept.
+	// A restart replays the entries that the store had not flushed.
 	h.stop(h.members[0])
 	h.boot(h.members[0])
 	h.start(h.members[0], h.descriptor(), "")
 	h.check(fakeShard, want)
 }
 
-func TestThreeHosts(t *testing.T) {
+func TestThreeMembersKeepWritesAcrossCrashAndHandOver(t *testing.T) {
 	h := newHosts(t, 3)
 	want := h.load(fakeShard, "a", 200)
 
@@ -325,7 +325,7 @@ func TestThreeHosts(t *testing.T) {
 
 // A split with real raft groups. One member creates its seed late, after parent and child have
 // advanced, and must still end up with the same data.
-func TestSplitIntoGroups(t *testing.T) {
+func TestSplitWithRealRaftAndLateSeed(t *testing.T) {
 	h := newHosts(t, 3)
 	left, right := h.load(fakeShard, "a", 100), h.load(fakeShard, "z", 100)
 	_, parent := h.owner(fakeShard)

@@ -6,7 +6,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// checkApplied asserts what applying the entries up to index may do to the state.
+// checkApplied asserts that applying the entries up to index changed the state only in permitted
+// ways.
 func (m *machine) checkApplied(before *shardstate.State, index uint64) {
 	id := m.r.cfg.Shard
 	invariants.Assert(m.r.applied.Load() == index,
@@ -100,8 +101,8 @@ func (t *tenure) checkNothingPrepared() {
 		"shard %d: a write applied while %d transactions are undecided", t.cfg.Shard, len(t.parts.applied.Prepared))
 }
 
-// checkEvents asserts that writes lie in the shard's span, and apply in revision order after the
-// given revision.
+// checkEvents asserts that writes are within the shard's span, and apply in revision order after
+// the given revision.
 func (m *machine) checkEvents(events []Event, after int64) {
 	last := after
 	for _, e := range events {

@@ -21,7 +21,7 @@ type headStripe struct {
 	sync.Mutex
 	index map[headKey]int32
 	slots []headSlot
-	// free are the slots that hold nothing.
+	// free lists the unused slots.
 	free []int32
 	hand int
 	// bytes is the approximate size of the stripe.
@@ -37,7 +37,7 @@ type headKey struct {
 type headSlot struct {
 	headKey
 	head mvcc.Head
-	// round is the last one in which the key changed.
+	// round is the last round in which the key changed.
 	round uint64
 	used  bool
 }
@@ -84,7 +84,7 @@ func (m *Heads) lock(key []byte) *headStripe {
 // evicted.
 type keyHeads struct {
 	in *Heads
-	// round numbers the present round; changed counts its changed keys.
+	// round is the number of the current round, and changed counts the keys that changed in it.
 	round   atomic.Uint64
 	changed atomic.Int64
 }
@@ -92,12 +92,12 @@ type keyHeads struct {
 // roundKeys limits the changed keys of a round, because each read of one opens its own snapshot.
 const roundKeys = 4096
 
-// headState is what is known of a key.
+// headState is the result of looking up a key in the cache.
 type headState struct {
 	head mvcc.Head
-	// known means that head is the key's newest version, which may say that the key does not exist.
+	// known is set if head is the key's newest version. head may show that the key does not exist.
 	known bool
-	// unchanged says that the key has not changed since the given round began.
+	// unchanged is set if the key has not changed since the given round began.
 	unchanged bool
 	round     uint64
 }
@@ -108,7 +108,7 @@ func newHeads(in *Heads) *keyHeads {
 	return h
 }
 
-// get returns what is known of a key.
+// get looks up a key in the cache.
 func (h *keyHeads) get(key []byte) headState {
 	m := h.in.lock(key)
 	defer m.Unlock()
@@ -122,7 +122,7 @@ func (h *keyHeads) get(key []byte) headState {
 	return headState{head: s.head, known: true, unchanged: s.round != round, round: round}
 }
 
-// put remembers the head of a key that was looked up.
+// put caches the metadata of a key that was read from the store.
 func (h *keyHeads) put(key []byte, head mvcc.Head) {
 	m := h.in.lock(key)
 	defer m.Unlock()
@@ -252,7 +252,7 @@ func (h *keyHeads) mark(s *headSlot) {
 	s.round = round
 }
 
-// endRound begins the next round, if the given one is still the present one.
+// endRound starts the next round, unless the given round has already ended.
 func (h *keyHeads) endRound(round uint64) {
 	if h.round.CompareAndSwap(round, round+1) {
 		h.changed.Store(0)

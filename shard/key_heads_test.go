@@ -30,7 +30,7 @@ func (h *twinHeads) note() {
 
 // Shards that share a cache always agree with reference maps, and a key that is reported as
 // unchanged has not changed in the current round.
-func TestHeadsAgainstMap(t *testing.T) {
+func TestHeadsCacheMatchesReferenceMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		room := NewHeads(int64(rapid.IntRange(1, 6).Draw(t, "keys") * (headBytes + 1)))
 		all := make([]*twinHeads, 2)
@@ -96,8 +96,8 @@ func TestHeadsAgainstMap(t *testing.T) {
 	})
 }
 
-// A round ends when many keys have changed, and what was marked before does not count in the next.
-func TestHeadsRoundOfManyChanges(t *testing.T) {
+// A round ends when many keys have changed. Its marks do not carry over to the next round.
+func TestHeadsRoundEndsAfterManyChangedKeys(t *testing.T) {
 	h := newHeads(NewHeads(8 << 20))
 	for i := range int64(roundKeys + 1) {
 		h.applied(i+1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
@@ -109,7 +109,7 @@ func TestHeadsRoundOfManyChanges(t *testing.T) {
 }
 
 // The cache's capacity shifts to the shards that receive writes.
-func TestHeadsFollowTheLoad(t *testing.T) {
+func TestHeadsCacheCapacityShiftsToBusyShards(t *testing.T) {
 	room := NewHeads(1 << 20)
 	known := func(h *keyHeads) (n int) {
 		for i := range 20000 {
@@ -134,7 +134,7 @@ func TestHeadsFollowTheLoad(t *testing.T) {
 	require.Less(t, known(first), before/10)
 }
 
-// BenchmarkPutOfManyKeys measures puts of keys that the store has long had on disk.
+// BenchmarkPutOfManyKeys measures puts of existing keys that were flushed to disk long ago.
 func BenchmarkPutOfManyKeys(b *testing.B) {
 	const n = 50_000
 	for _, known := range []int{n / 10, n} {

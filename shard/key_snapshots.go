@@ -40,7 +40,7 @@ type snapshotSlot struct {
 	_      [40]byte // keeps the slots' locks on different cache lines
 }
 
-// roundAge bounds the life of a round in use.
+// roundAge is the maximum age of a round that has open snapshots.
 const roundAge = time.Second
 
 func newSnapshotRound(number uint64) *snapshotRound {
@@ -81,7 +81,7 @@ func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 	return nil
 }
 
-// expire ends a round for its age.
+// expire ends a round that has reached roundAge.
 func (v *keySnapshots) expire(number uint64) {
 	v.t.heads.endRound(number)
 	v.follow(number + 1)

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/shard/latch"
 )
 
-// Leases is what a shard needs of the rest of the cluster for client leases.
+// Leases is the shard's interface to the rest of the cluster for client leases.
 type Leases interface {
 	// Register records in a lease's record, on whichever shard holds it, that keys of span may be
 	// attached to it. It returns rpctypes.ErrGRPCLeaseNotFound if the lease does not exist or is
@@ -28,7 +28,7 @@ type Leases interface {
 	Expired()
 }
 
-// attachments knows the leases that a tenure may attach keys to.
+// attachments tracks the leases that a tenure may attach keys to.
 //
 // # The protocol
 //
@@ -60,7 +60,7 @@ type attachments struct {
 type attachment struct {
 	span  keyspace.Span
 	ready bool
-	// waiting are called once it is ready, or has failed.
+	// waiting holds the callbacks to run when the registration has succeeded or failed.
 	waiting []func(error)
 }
 

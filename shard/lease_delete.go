@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A lease with more keys than this, or more bytes of keys, is left to package lease.
+// DeleteKeys does not handle a lease with more keys, or more bytes of keys, than these limits.
+// Package lease deletes its keys instead.
 const (
 	maxLocalKeys     = 128
 	maxLocalKeyBytes = 64 << 10

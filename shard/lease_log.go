@@ -69,8 +69,8 @@ type leaseCommand struct {
 	done chan struct{}
 }
 
-// A command leads only if it and the pending ones are small, because each batch of writes repeats
-// them. The lessor limits their number.
+// maxLeadingBytes limits the size of a command that leads (see leaseRecords), and of the commands
+// pending before it, because each batch of writes repeats them. The lessor limits their number.
 const maxLeadingBytes = 16 << 10
 
 // Scan implements lessor.Records.

@@ -74,7 +74,7 @@ func TestKeepAliveAfterFailedCheckpoint(t *testing.T) {
 }
 
 // A merge attempt cannot spend its slack twice, and the next attempt starts with the full slack.
-func TestSlackBudget(t *testing.T) {
+func TestLeaseSlackIsSpentOncePerMergeAttempt(t *testing.T) {
 	var b slackBudget
 	require.Equal(t, leaseSlack, b.left(7))
 	b.spend(7, time.Second)

@@ -18,7 +18,7 @@ import (
 // after any failover.
 const leaseSlack = 3 * time.Second
 
-// slackBudget is what is left of leaseSlack for an attempt.
+// slackBudget tracks how much of leaseSlack a merge attempt has left.
 type slackBudget struct {
 	mu      sync.Mutex
 	attempt uint64

@@ -24,7 +24,7 @@ const (
 	balancedShare   = 0.25
 )
 
-// samples are the keys of some of the writes that a replica has served as owner.
+// samples holds the keys of a sample of the writes that the replica has served as the owner.
 type samples struct {
 	mu struct {
 		sync.Mutex
@@ -34,7 +34,7 @@ type samples struct {
 	}
 }
 
-// wrote counts a write, and samples some.
+// wrote counts a write, and samples one in sampleEvery.
 func (s *samples) wrote(key []byte) {
 	if rand.Uint32()%sampleEvery != 0 {
 		return
@@ -120,7 +120,7 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	if l.Bytes, err = store.SpanBytes(span); err != nil || l.Bytes <= splitBytes {
 		return l, err
 	}
-	// An earlier survey can only rule a split out.
+	// A cached estimate may rule out a split. Deciding on a split needs a fresh one.
 	now, total := time.Now(), l.Bytes
 	if live, ok := r.surveyed.Load().liveBytes(now, d.Generation, total); ok && live <= splitBytes {
 		l.Bytes = live

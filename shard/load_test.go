@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestBalancedKey(t *testing.T) {
+func TestLoadSplitKeyHalvesSampledWrites(t *testing.T) {
 	all := keyspace.Users()
 	key := func(i int) []byte { return keyspace.User(fmt.Appendf(nil, "%04d", i)) }
 	var s samples
@@ -72,7 +72,7 @@ func TestSplitSizeExcludesHistory(t *testing.T) {
 	require.InDelta(t, 0.1, share(), 0.02, "each key has ten versions")
 }
 
-func TestSurveyIsReusedUntilItIsOutdated(t *testing.T) {
+func TestLiveSizeEstimateIsReusedUntilOutdated(t *testing.T) {
 	now := time.Now()
 	s := &survey{at: now, generation: 3, total: 1600, live: 400}
 	for name, c := range map[string]struct {

@@ -26,9 +26,9 @@ import (
 // Apply works in groups: consecutive batches of writes share one batch of the
 // store, any other command has one of its own. For each group, in this order:
 //
-//  1. every command is checked (State.Check, State.CheckWrites) and either rejected, with its
-//     rejection as the entry's result, or staged;
-//  2. the store commits effects, state and applied index as a whole;
+//  1. each command is checked (State.Check, State.CheckWrites), and is either staged or rejected,
+//     with the rejection as the entry's result;
+//  2. the store atomically commits the effects, the state and the applied index;
 //  3. state, applied index and revision are published to readers;
 //  4. the tenure is notified, which completes the waiting writes;
 //  5. the sink is notified.
@@ -39,7 +39,7 @@ import (
 type machine struct {
 	r *Replica
 	shardstate.State
-	// published is lastRevision as readers may see it.
+	// published is the copy of lastRevision that other goroutines read.
 	published atomic.Int64
 	// forgotten remembers the commits whose records were removed recently.
 	forgotten forgottenCommits
@@ -49,7 +49,7 @@ type machine struct {
 	// Buffers that are reused for each group.
 	batches  []command.Batch
 	progress []byte
-	// began is when the present group's apply began, if the process traces.
+	// began is when the current group started to apply. It is set only if tracing is enabled.
 	began time.Time
 }
 
@@ -88,8 +88,8 @@ func (r *Replica) Open(<-chan struct{}) (uint64, error) {
 	return r.applied.Load(), nil
 }
 
-// Close implements multiraft.StateMachine: it ends the tenure, closes the store
-// and waits until nothing of the replica runs any more.
+// Close implements multiraft.StateMachine. It ends the tenure, closes the store and waits for the
+// replica's goroutines.
 func (r *Replica) Close() error {
 	r.driver.stop()
 	if t := r.tenure.Load(); t != nil {
@@ -259,7 +259,7 @@ func (m *machine) noteRejection(rejection shardstate.Rejection, epoch uint64) {
 	}
 }
 
-// events makes the sink's events of the batches that applied.
+// events converts the applied batches to events for the sink.
 func (m *machine) events(entries []multiraft.Entry, count int) []Event {
 	if count == 0 {
 		return nil
@@ -273,7 +273,7 @@ func (m *machine) events(entries []multiraft.Entry, count int) []Event {
 	return eventsOf(count, sets...)
 }
 
-// eventsOf makes the sink's events of transactions with count effects.
+// eventsOf converts transactions to events for the sink. count is their total number of effects.
 func eventsOf(count int, sets ...[]command.Txn) []Event {
 	if count == 0 {
 		return nil

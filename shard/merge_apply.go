@@ -59,7 +59,7 @@ func (m *machine) dropChunks(staged *mvcc.Batch) error {
 	})
 }
 
-// stageDiscard throws the copy away.
+// stageDiscard adds the removal of the copy to the store's batch.
 func (m *machine) stageDiscard(staged *mvcc.Batch) error {
 	staged.Unstage()
 	return m.dropChunks(staged)

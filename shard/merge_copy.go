@@ -93,7 +93,7 @@ func (r *Replica) CopyFrom(ctx context.Context, right *Replica, attempt uint64, 
 	return nil
 }
 
-// copier makes a pass.
+// copier runs one pass of the copy.
 type copier struct {
 	r      *Replica
 	limit  int64
@@ -214,7 +214,7 @@ func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span,
 	})
 }
 
-// newer copies what was written above the mark.
+// newer copies the events above the mark.
 func (c *copier) newer(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, to int64) error {
 	after := c.mark.GetRevision()
 	if to <= after {

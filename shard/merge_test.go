@@ -24,7 +24,7 @@ func chunkCommand(attempt, number, index uint64, seal *kvdpb.AbsorbSeal, version
 		Epoch: 1, Attempt: attempt, Pass: number, Index: index, Seal: seal, Versions: versions}}}
 }
 
-// changed is a command with another chunk.
+// changed modifies the chunk in a command with f, and returns the command.
 func changed(c *kvdpb.ShardCommand, f func(*kvdpb.ShardAbsorbChunk)) *kvdpb.ShardCommand {
 	f(c.GetAbsorbChunk())
 	return c
@@ -51,7 +51,7 @@ func surrenderCommand(epoch, attempt uint64) *kvdpb.ShardCommand {
 	return &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Surrender{Surrender: &kvdpb.ShardSurrender{Epoch: epoch, Attempt: attempt}}}
 }
 
-// owned is the state of a shard whose first epoch serves.
+// owned returns the state of a shard that has a serving owner in its first epoch.
 func owned(t require.TestingT, d *kvdpb.Descriptor) *shardstate.State {
 	s := &shardstate.State{Txns: shardstate.TxnTable{Prepared: map[string]*kvdpb.Prepared{}, Records: map[string]*kvdpb.TxnRecord{}}}
 	require.Equal(t, shardstate.Accepted, step(s, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Init{Init: &kvdpb.ShardInit{Descriptor_: d}}}))
@@ -96,7 +96,7 @@ func TestFrozenShardChangesNothing(t *testing.T) {
 	require.NotEqual(t, s.Frozen.Epoch, s.Frozen.SurrenderedIn)
 }
 
-func TestCopiesAreTakenInOrder(t *testing.T) {
+func TestMergeCommandsAreValidatedAndAppliedInOrder(t *testing.T) {
 	right := rightShard()
 	s := owned(t, leftShard())
 	for name, bad := range map[string]*kvdpb.Descriptor{
@@ -180,24 +180,24 @@ func TestCopiesAreTakenInOrder(t *testing.T) {
 	require.True(t, proto.Equal(s.Desc, back.Desc))
 }
 
-// mergeGame plays merges of two shards whose owners change at any time, see each other
-// through replicas that lag, and whose commands arrive late, twice, or never. What is
-// in a shard is the set of the writes that it accepted.
+// mergeGame is a randomized model of a merge. Owners change at any time and see the other shard
+// through lagging replicas. Their commands may be delayed, duplicated or lost. A shard's data is
+// modeled as the set of writes that it has accepted.
 type mergeGame struct {
 	t           *rapid.T
 	left, right *shardstate.State
-	// seenLeft and seenRight are what owners see of the other shard.
+	// seenLeft and seenRight are the possibly stale states that each owner sees of the other shard.
 	seenLeft, seenRight shardstate.State
 	sentLeft, sentRight []*kvdpb.ShardCommand
-	// wrote are the revisions that the right shard accepted, copied those in the copy that
-	// the left one has, absorbed those that it made its own.
+	// wrote holds the revisions that the right shard has accepted. copied holds those in the left
+	// shard's copy, and absorbed those that the left shard has absorbed.
 	wrote, copied, absorbed map[int64]bool
 	// pass is the last pass that was begun.
 	pass   uint64
 	passes []*gamePass
 	// stopped are the epochs of the right shard whose owner has stopped serving.
 	stopped map[uint64]bool
-	// placement
+	// The merge's state in the placement group.
 	attempt     uint64
 	phase       kvdpb.Merge_Phase
 	merging     bool
@@ -249,7 +249,7 @@ func (g *mergeGame) deliver(left bool, c *kvdpb.ShardCommand) {
 	}
 }
 
-// send proposes a command: now, later, or both.
+// send proposes a command, which applies immediately, later, or both.
 func (g *mergeGame) send(left bool, c *kvdpb.ShardCommand) {
 	if left {
 		g.sentLeft = append(g.sentLeft, c)
@@ -268,7 +268,7 @@ type gamePass struct {
 	sent   uint64
 }
 
-// copySome sends the next chunk of a pass, or the first one of another.
+// copySome sends the next chunk of a running pass, or the first chunk of a new pass.
 func (g *mergeGame) copySome(attempt uint64) {
 	a := g.left.Absorbing
 	if len(g.passes) > 0 && rapid.IntRange(0, 3).Draw(g.t, "go on") > 0 {
@@ -310,7 +310,7 @@ func (g *mergeGame) copySome(attempt uint64) {
 	g.send(true, p.chunks[0])
 }
 
-func TestMergeGame(t *testing.T) {
+func TestMergeLosesNoWritesUnderRandomInterleavings(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := &mergeGame{t: t, left: owned(t, leftShard()), right: owned(t, rightShard()),
 			wrote: map[int64]bool{}, stopped: map[uint64]bool{}, unfrozen: map[uint64]bool{}}

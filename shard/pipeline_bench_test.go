@@ -21,10 +21,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// BenchmarkPutShards measures puts of clients that write all over the keys of a cluster with many
-// shards, without what lies between a client and the shard: three members with real logs, disks and
-// sockets in one process, of which the first one owns every shard. It tells CPU of all members and
-// raft entries for each put.
+// BenchmarkPutShards measures puts spread over many shards, bypassing the API and the router. It
+// runs three members with real logs, disks and sockets in one process, and the first member owns
+// every shard. It reports the total CPU time and the Raft entries per put.
 func BenchmarkPutShards(b *testing.B) {
 	for _, shards := range []int{1, 8, 64} {
 		for _, clients := range []int{1, 100, 1000} {
@@ -93,7 +92,7 @@ func benchmarkPutShards(b *testing.B, shards, clients int) {
 	b.ReportMetric(float64(all[len(all)*99/100].Microseconds()), "p99-us")
 }
 
-// startLed starts a replica of a new shard that the first member is to lead.
+// startLed starts a replica of a new shard, with the first member as the intended leader.
 func (h *hosts) startLed(m *host, d *kvdpb.Descriptor, w *Workers) {
 	r, err := New(Config{
 		Member: m.id, Incarnation: m.incarnation, Shard: d.Shard, Replica: m.id, Descriptor: d, Engine: m.engine,

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// multiShardMember is a member that owns several shards, over fakes.
+// multiShardMember is a member that owns several shards, with fake Raft groups and a fake
+// sequencer.
 func multiShardMember(t *testing.T, shards int) (*fakeSequencer, []*fakeGroup, []*Replica) {
 	seq, workers := newFakeSequencer(), NewWorkers(4)
 	var groups []*fakeGroup
@@ -97,7 +98,7 @@ func TestGroupCommitSkipsEndedTenure(t *testing.T) {
 }
 
 // Writes with an outdated auth version do not fail the sequencer request of other writes.
-func TestGroupCommitSeparatesVersionsOfAuth(t *testing.T) {
+func TestGroupCommitSeparatesAuthVersions(t *testing.T) {
 	seq, _, replicas := multiShardMember(t, 3)
 	seq.set(func() { seq.mu.auth = 5 })
 	release := seq.hold()

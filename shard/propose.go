@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// proposer puts commands other than writes into the log.
+// proposer proposes the commands other than writes.
 type proposer struct{ cfg *Config }
 
 // propose proposes commands in order and waits until they are applied locally. It stops at the

@@ -15,11 +15,11 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// read is a linearizable read on its way through a tenure.
+// read is a linearizable read that a tenure is serving.
 //
 // # Steps
 //
-//  1. R, the current revision, is asked for after the read arrived.
+//  1. The read requests R, the current revision, after it has arrived.
 //  2. The reading that came with R must be covered by the read lease, so no other replica served
 //     this shard when R was read. Every write of the shard up to R was therefore applied here in an
 //     earlier epoch, or belongs to this tenure and had requested its revision before R arrived.
@@ -28,23 +28,20 @@ import (
 //     are held now, after R arrived. Writes that still wait for their latches will get revisions
 //     above R.
 //  4. The snapshot is taken.
-//  5. The tenure must still serve the span. A tenure that ended, or froze the
-//     span for a split, before the snapshot might have let go of a write in
-//     flight without its having applied.
+//  5. The tenure must still serve the span. If it ended before the snapshot, or froze the span for
+//     a split, it may have released the latches of a write that is still in flight.
 //  6. The result is the state at R, or at the snapshot's revision if that is larger. Every revision
 //     of the shard up to it has applied, and any write that starts after the read gets a larger
 //     one.
 //
 // # Which reading is needed
 //
-// The lease has to cover a reading taken between the read's arrival and its
-// answer, and the answer must be no older than the revision that came with that
-// reading. The one that comes with R is such a reading, so a second one after
-// the snapshot adds nothing: if another owner begins to serve after R was given,
-// its writes have revisions above R and end after this read began, so the read
-// may go before them. What must not be used is a reading that was seen, or asked
-// for, before the read arrived: a paused owner would find itself inside a lease
-// that others have waited out.
+// The lease must cover a clock reading taken between the read's arrival and its response, and the
+// result must be no older than the revision that came with that reading. The reading that comes
+// with R qualifies, so no second one is needed after the snapshot. If another owner starts serving
+// after R was returned, its writes have revisions above R and finish after this read began, so the
+// read may be ordered before them. A reading that was requested before the read arrived is unsafe:
+// a paused owner would see its lease as valid after the other replicas have waited it out.
 type read struct {
 	t     *tenure
 	req   *Request
@@ -85,7 +82,7 @@ func (t *tenure) doRead(req *Request) {
 		})
 		return
 	}
-	// The common case, without closures: local sequencer, lease in force.
+	// Fast path without closures: the sequencer is local and the read lease is valid.
 	if g, ok := t.cfg.Sequencer.TryCurrent(); ok {
 		t.readLease.observe(g.Stamp)
 		if t.readLease.covers(g.Stamp) {
@@ -96,7 +93,7 @@ func (t *tenure) doRead(req *Request) {
 	t.Confirm(req.Ctx, r.confirmed)
 }
 
-// confirmed goes on with step 3.
+// confirmed continues the read at step 3, once it has R and a valid lease.
 func (r *read) confirmed(g ownership.Grant, err error) {
 	if err != nil {
 		r.done(nil, err)
@@ -179,7 +176,7 @@ func (r *read) borrowSnapshot() *snapshotSlot {
 	return r.t.snapshots.borrow(r.t.heads.get(r.spans[0].Start))
 }
 
-// evaluate reads the answer from a snapshot.
+// evaluate computes the response from a snapshot.
 func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
 	if err := r.t.Serveable(r.spans); err != nil {
 		return nil, err
@@ -236,7 +233,7 @@ func (r *read) confirm() {
 	r.done(reply, nil)
 }
 
-// readable reports why the revision that a client asked for cannot be read.
+// readable returns an error if the requested revision is compacted or in the future.
 func readable(rev int64, b eval.Bounds) error {
 	switch {
 	case rev > b.Current:

@@ -46,7 +46,7 @@ const (
 	maxReadings       = 8
 )
 
-// get calls done with the current revision, asked for after this call began.
+// get calls done with a current revision that was requested after this call began.
 func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 	if g, ok := q.t.cfg.Sequencer.TryCurrent(); ok {
 		q.t.readLease.observe(g.Stamp)

@@ -19,8 +19,8 @@ import (
 // a different generation or lacks the requested history.
 var ErrStaleCopy = errors.New("the replica's copy cannot vouch for the read")
 
-// Copy is this replica's state at one instant, owner or not. It is a snapshot: to
-// be closed soon, and used by one goroutine at a time.
+// Copy is a snapshot of this replica's state, whether or not the replica is the owner. It should be
+// closed quickly, and is not safe for concurrent use.
 type Copy struct {
 	sn       *mvcc.Snapshot
 	view     *shardstate.View
@@ -62,7 +62,7 @@ func (r *Replica) Copy(ctx context.Context, generation, applied uint64, rev int6
 	return &Copy{sn: sn, view: v, revision: s.LastRevision}, nil
 }
 
-// instant is a store at one moment: a snapshot or a pin.
+// instant is a point-in-time view of a store: a snapshot or a pin.
 type instant interface {
 	AppliedIndex() uint64
 	CompactRevision() int64
@@ -106,11 +106,11 @@ func capture[T instant](ctx context.Context, r *Replica, generation, applied uin
 	return none, nil, ErrStaleCopy
 }
 
-// Revision returns the largest revision that is applied in the copy: it is
-// exactly the shard's state at that revision.
+// Revision returns the copy's highest applied revision. The copy is exactly the shard's state at
+// that revision.
 func (c *Copy) Revision() int64 { return c.revision }
 
-// CompactRevision returns the compaction revision as the copy knows it.
+// CompactRevision returns the compaction revision as of the copy.
 func (c *Copy) CompactRevision() int64 { return c.sn.CompactRevision() }
 
 // Applied returns the raft index that the copy contains.
@@ -122,11 +122,11 @@ func (c *Copy) Generation() uint64 { return c.view.Generation() }
 // Span returns the keys that the shard holds in the copy.
 func (c *Copy) Span() keyspace.Span { return c.view.Span }
 
-// Close ends the copy.
+// Close releases the copy.
 func (c *Copy) Close() { c.sn.Close() }
 
 // Head, Get, Range, Children, Versions, Hash, HashFrom, StateHash and Count read the copy; see
-// mvcc.Snapshot. Keys outside of Span must not be asked for.
+// mvcc.Snapshot. Callers must read only keys within Span.
 
 func (c *Copy) Head(key []byte) (mvcc.Head, error) { return c.sn.Head(key) }
 

@@ -25,7 +25,7 @@ import (
 type readLease struct {
 	t       *tenure
 	current atomic.Pointer[ownership.Lease]
-	// seen is a reading that has been seen, close to the newest one.
+	// seen is a recent reading of the sequencer's clock, though not necessarily the newest.
 	seen atomic.Pointer[ownership.Stamp]
 
 	mu struct {

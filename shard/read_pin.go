@@ -12,18 +12,17 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// Pinned is this replica's state at one instant, kept readable for long without
-// holding memory (mvcc.Pin). It ends with the replica: its snapshots then answer
-// mvcc.ErrClosed.
+// Pinned is a long-lived snapshot of this replica's state that retains no memory (mvcc.Pin). After
+// the replica is closed, its snapshots return mvcc.ErrClosed.
 type Pinned struct {
 	*mvcc.Pin
 	desc *kvdpb.Descriptor
 	span keyspace.Span
 }
 
-// Pin is Copy for long reads: it waits until raft index applied is applied, and
-// fails with ErrStaleCopy if the generation is not the given one (zero: any), or
-// if what revision rev needs has been compacted.
+// Pin is like Copy, for long reads. It waits until raft index applied is applied. It fails with
+// ErrStaleCopy if the shard has a different generation (zero matches any), or if rev has been
+// compacted.
 func (r *Replica) Pin(ctx context.Context, generation, applied uint64, rev int64) (*Pinned, error) {
 	pin, v, err := capture(ctx, r, generation, applied, rev, (*mvcc.Store).NewPin)
 	if err != nil {

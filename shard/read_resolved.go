@@ -21,7 +21,7 @@ func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 		return Resolved{}, r.notOwner()
 	}
 	if t.frozen.Load() {
-		// Its left neighbor may write its keys by now.
+		// The shard is being merged, and its left neighbor may already accept writes for its keys.
 		return Resolved{}, ErrSpanMoving
 	}
 	type answer struct {

@@ -19,7 +19,7 @@ type Replica struct {
 	cfg Config
 	log *zap.Logger
 
-	// Written by the apply goroutine alone.
+	// Only the apply goroutine writes these fields.
 	fsm machine
 
 	store atomic.Pointer[mvcc.Store]
@@ -31,7 +31,7 @@ type Replica struct {
 	applied appliedIndex
 	// tenure is the last ownership of this process, which may have ended.
 	tenure atomic.Pointer[tenure]
-	// offered is the undecided part of a parallel commit that the sink knows, if any.
+	// offered is the undecided part of a parallel commit that was passed to the sink, if any.
 	offered atomic.Pointer[offeredPart]
 
 	counters counters
@@ -118,18 +118,18 @@ func (r *Replica) ID() uint64 { return r.cfg.Replica }
 // Store returns the replica's store; nil before Open. After Close it returns mvcc.ErrClosed.
 func (r *Replica) Store() *mvcc.Store { return r.store.Load() }
 
-// Descriptor returns the shard's descriptor as far as this replica applied; nil
-// before the group's Init. It must not be changed.
+// Descriptor returns the descriptor that this replica has applied, or nil before the group's Init.
+// The caller must not modify it.
 func (r *Replica) Descriptor() *kvdpb.Descriptor { return r.view.Load().Desc }
 
-// Pending returns the child of a split that is not done; nil if there is none.
+// Pending returns the child of an unfinished split, or nil.
 func (r *Replica) Pending() *kvdpb.Descriptor { return r.view.Load().Pending }
 
 // Merge returns the merge state that this replica has applied.
 func (r *Replica) Merge() shardstate.MergeState { return r.view.Load().Merge() }
 
-// Owner returns the member that owns the shard as far as this replica knows, 0
-// if none, and the number of the ownership.
+// Owner returns the owner's member ID and epoch, as far as this replica has applied them. The ID is
+// 0 if there is no owner.
 func (r *Replica) Owner() (member, epoch uint64) {
 	o := r.view.Load().Ownership
 	if o.Released {
@@ -148,12 +148,12 @@ const (
 	PhaseWaiting   Phase = "waiting"
 	PhaseServing   Phase = "serving"
 	PhaseSplitting Phase = "splitting"
-	// PhaseMerging: the shard is frozen, its keys go to its left neighbor.
+	// PhaseMerging means that the shard is frozen while its left neighbor takes over its keys.
 	PhaseMerging Phase = "merging"
-	// PhaseUnfed: the replica joined and was fed from a log that does not hold all
-	// of the shard's data. It must be replaced.
+	// PhaseUnfed means that the replica joined and received only the log, which lacks some of the
+	// shard's data. It must be replaced.
 	PhaseUnfed Phase = "unfed"
-	// PhaseBroken: the replica's store is corrupt, so it only votes.
+	// PhaseBroken means that the replica's store is corrupt, so the replica only votes.
 	PhaseBroken Phase = "broken"
 )
 
@@ -186,7 +186,7 @@ func (r *Replica) Phase() Phase {
 	return PhaseFollowing
 }
 
-// Status returns what the replica reports of itself.
+// Status returns the replica's status.
 func (r *Replica) Status() *kvdpb.ReplicaStatus {
 	s := r.Brief()
 	if store := r.store.Load(); store != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// call sends a request and returns where its answer will be.
+// call sends a request, and returns a channel that receives its result.
 func call(r *Replica, req *Request) <-chan answer {
 	ch := make(chan answer, 1)
 	if req.Ctx == nil {
@@ -46,7 +46,7 @@ func await(t testing.TB, ch <-chan answer) *Reply {
 	return a.reply
 }
 
-// single returns a serving replica of a group of one.
+// single returns the serving replica of a single-member group.
 func single(t testing.TB, mutate func(*Config)) (*Replica, *fakeSequencer, *fakeGroup) {
 	seq := newFakeSequencer()
 	g := newFakeGroup(t)
@@ -89,7 +89,7 @@ func TestPutAndGet(t *testing.T) {
 	require.Zero(t, await(t, call(r, getReq("k"))).Range.Count)
 }
 
-func TestManyWritersGetDenseRevisions(t *testing.T) {
+func TestConcurrentWritersGetRevisionsWithoutGaps(t *testing.T) {
 	r, _, _ := single(t, func(c *Config) { c.Limits.BatchWrites = 16 })
 	const writers, each = 50, 40
 	revisions := make(chan int64, writers*each)
@@ -125,7 +125,7 @@ func TestManyWritersGetDenseRevisions(t *testing.T) {
 
 // A replica is visible as soon as its group has started, so its methods must be safe to call before
 // raft opens it.
-func TestBeforeOpen(t *testing.T) {
+func TestReplicaMethodsAreSafeBeforeOpen(t *testing.T) {
 	opened, _, _ := single(t, nil)
 	r, err := New(opened.cfg)
 	require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Request is one etcd KV request whose keys all lie in one shard.
+// Request is one etcd KV request whose keys are all in one shard.
 //
 // The caller must not modify or recycle a Request that it has passed to Replica.Do, even after
 // Done. A write that was reported as ambiguous continues, and the replica still reads its Request.
@@ -39,8 +39,8 @@ type Request struct {
 	// ReadRev is the revision at which to read a Range that is part of a cross-shard read. The
 	// router obtained it after the client's request arrived. If zero, the owner obtains one.
 	ReadRev int64
-	// ReadStamp is the stamp that came with ReadRev. The zero value makes the
-	// owner ask for a reading of its own, a round trip more.
+	// ReadStamp is the sequencer's stamp that came with ReadRev. If it is zero, the owner requests
+	// its own, which costs another round trip.
 	ReadStamp ownership.Stamp
 
 	// Auth is the auth version (ownership.Stamp.AuthVersion) under which the gateway authorized the
@@ -63,8 +63,8 @@ func (r *Request) checked(version uint64) bool {
 
 // Reply is the result of a Request.
 type Reply struct {
-	// Exactly the response to the request's kind is set, none with Confirm.
-	// Header.Revision is set, the rest of the header is left to package api.
+	// The response that matches the request's kind is set, or none for Confirm. Its header has only
+	// the revision, and package api fills in the rest.
 	Range  *pb.RangeResponse
 	Put    *pb.PutResponse
 	Delete *pb.DeleteRangeResponse
@@ -73,15 +73,14 @@ type Reply struct {
 
 	// Revision is Header.Revision: the revision of the write or read.
 	Revision int64
-	// Applied is the raft index up to which the owner had applied when the
-	// answer was taken.
+	// Applied is the owner's applied raft index at the time of the response.
 	Applied uint64
 	// Generation is that of the shard's descriptor at that moment.
 	Generation uint64
 }
 
-// Resolved says that every write of Span at or below Revision is applied at
-// raft index Applied of the shard's log, and that none can appear later.
+// Resolved states that all writes to Span up to Revision are applied by raft index Applied of the
+// shard's log. No such write can appear later.
 type Resolved struct {
 	Shard      uint64
 	Generation uint64

@@ -39,7 +39,7 @@ func TestAdmissionLimitsRejectRequests(t *testing.T) {
 	await(t, call(r, putReq("x", "v")))
 }
 
-func TestTransactionsWithRevisions(t *testing.T) {
+func TestWritingTransactionReadsAtOlderRevision(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	await(t, call(r, putReq("a", "1")))
 	await(t, call(r, putReq("a", "2")))
@@ -58,7 +58,7 @@ func TestTransactionsWithRevisions(t *testing.T) {
 	require.ErrorIs(t, (<-call(r, txn(2))).err, rpctypes.ErrGRPCCompacted)
 }
 
-func TestRequestsOutsideTheShard(t *testing.T) {
+func TestRequestsOutsideTheShardAreRejected(t *testing.T) {
 	half := wholeShard()
 	half.End = keyspace.User([]byte("m"))
 	r, _, _ := single(t, func(c *Config) { c.Descriptor = half })

@@ -6,16 +6,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Event is one key that one revision changed.
+// Event is the change of one key at one revision.
 type Event struct {
-	// Revision is the transaction's revision; Sub numbers the changes within it
-	// in the order in which the transaction made them.
+	// Revision is the transaction's revision. Sub is the position of the change within the
+	// transaction.
 	Revision, Sub int64
-	// KV is the new state of the key, under its encoded key (package keyspace).
-	// Of a tombstone only Key and ModRevision are set. The previous state is read
-	// from the store at Revision-1. Sinks may keep KV but never change it.
+	// KV is the key's new version, with the encoded key (package keyspace). A tombstone has only
+	// Key and ModRevision. The previous version can be read from the store at Revision-1. Sinks may
+	// retain KV but must not modify it.
 	KV *mvccpb.KeyValue
-	// Tombstone says that the key was deleted.
+	// Tombstone is set if the key was deleted.
 	Tombstone bool
 	// Sole means that no other shard has a change in this revision.
 	Sole bool
@@ -25,25 +25,23 @@ type Event struct {
 // for one shard are serialized, in log order, and come after the batch is committed, so the events
 // can be read from the store. A sink must not block or write to the store.
 type Sink interface {
-	// Opened begins the calls for a shard, once its first entry gave it a
-	// descriptor. lastRevision is the largest revision
-	// that is applied, applied the raft index of the store.
+	// Opened is the first call for a shard, and comes once the shard has a descriptor. lastRevision
+	// is the highest applied revision, and applied is the store's raft index.
 	Opened(shard uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64)
-	// Applied hands over the events of the log up to index applied, in revision
-	// order; there may be none. A revision is never spread over two calls.
+	// Applied delivers the events of the log up to index applied, in revision order. There may be
+	// none. A revision is never split across calls.
 	Applied(shard uint64, applied uint64, events []Event)
-	// Restored says that the replica jumped ahead by a snapshot: events between
-	// the last Applied and lastRevision were never handed over and must be read
-	// from the store's revision index. The descriptor may have changed.
+	// Restored reports that the replica has installed a snapshot. The events between the last call
+	// of Applied and lastRevision were not delivered, and must be read from the store's revision
+	// index. The descriptor may have changed.
 	Restored(shard uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64)
-	// Split says that from index applied on the shard holds parent's span only;
-	// every event of the child's span up to revision has been handed over, and
-	// later ones come from the child.
+	// Split reports that from index applied on, the shard holds only parent's span. All events of
+	// the child's span up to revision have been delivered, and later ones come from the child.
 	Split(parent, child *kvdpb.Descriptor, applied uint64, revision int64)
 	// Absorbed reports that from index applied on, the shard desc also holds the keys of its former
 	// right neighbor. Its store has all events of both shards up to revision. The neighbor's events
 	// may or may not have been delivered under the neighbor's ID.
 	Absorbed(desc *kvdpb.Descriptor, applied uint64, revision int64)
-	// Closed ends the calls for a shard.
+	// Closed is the last call for a shard.
 	Closed(shard uint64)
 }

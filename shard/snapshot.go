@@ -90,7 +90,7 @@ func (r *Replica) restored() {
 	t.failInFlight(r.ambiguous(fmt.Errorf("ownership ended within a snapshot")))
 }
 
-// snapshotError marks a snapshot that was given up because the replica stops.
+// snapshotError marks the error of a snapshot that was aborted because the replica is stopping.
 func snapshotError(err error) error {
 	if errors.Is(err, mvcc.ErrStopped) {
 		return fmt.Errorf("%w: %w", multiraft.ErrStopped, err)

@@ -46,8 +46,8 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 			return abort(err)
 		}
 	}
-	// Under the latch of the right span no other split of this shard is in progress, unless it
-	// froze another part.
+	// The latch excludes concurrent splits of this shard, but an earlier split may have frozen a
+	// span. freeze checks for that.
 	if err := t.freeze(c, right); err != nil {
 		t.latches.Release(guard)
 		return abort(err)

@@ -36,7 +36,8 @@ import (
 //     ones are rejected.
 //
 // holder.checkLatched asserts the latch of 3. The others depend on the source, and are covered by
-// TestStandbyMatchesSource (1), TestHistoryMustFit (2) and TestHistoryNeedsItsSession (4).
+// TestStandbyMatchesSource (1), TestStandbyRejectsInconsistentSourceEvents (2) and
+// TestStandbyRejectsWritesOfOutdatedSession (4).
 //
 // The pipeline takes such a write like any other, but asks for no revisions.
 func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {

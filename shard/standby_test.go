@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// anyLeases has every lease.
+// anyLeases is a fake Leases in which every lease exists.
 type anyLeases struct{ noLeases }
 
 func (anyLeases) Register(context.Context, int64, keyspace.Span) error { return nil }
@@ -57,14 +57,14 @@ func thinned(events []*kvdpb.HistoryEvent, at int64) []*kvdpb.HistoryEvent {
 	})
 }
 
-// historySource is a shard that clients write to.
+// historySource is the source shard, which clients write to.
 type historySource struct {
 	*Replica
 	tb testing.TB
 	t  *rapid.T
 }
 
-// write carries out a random transaction.
+// write executes a random transaction.
 func (s *historySource) write() {
 	key := func(what string) []byte { return []byte(rapid.StringMatching(`[a-h][a-c]?`).Draw(s.t, what)) }
 	put := func() *pb.PutRequest {
@@ -100,7 +100,8 @@ func (s *historySource) write() {
 	await(s.tb, call(s.Replica, req))
 }
 
-// historyStandby is a shard, or the two that it was split into, that takes the history over.
+// historyStandby is the standby shard that copies the source's history, or its two halves after a
+// split.
 type historyStandby struct {
 	tb     testing.TB
 	t      *rapid.T
@@ -141,7 +142,7 @@ func (s *historyStandby) disturb() {
 		s.groups[i].lead(nil)
 		s.groups[i].lead(n)
 	case 1:
-		// A crash: what was not flushed is replayed.
+		// Simulate a crash, after which the unflushed entries are replayed.
 		s.groups[i].lead(nil)
 		n.stop()
 		n.cfg.Incarnation++
@@ -171,9 +172,9 @@ func (s *historyStandby) split(key string) {
 	s.groups, s.nodes = append(s.groups, g), append(s.nodes, n)
 }
 
-// equal compares the standby with its source: state, counts and changes at every revision that both
-// have, and what is attached to leases. Of the revision of a compaction only the state is left:
-// what it put and deleted again is gone.
+// equal compares the standby with its source: the keys, counts and events at every revision that
+// both have, and the keys attached to leases. At the compaction revision only the state is
+// comparable, because a put that the same revision deleted is gone.
 func (s *historyStandby) equal(source *Replica, reached int64) {
 	ctx := context.Background()
 	want := source.Store().NewSnapshot()
@@ -237,7 +238,7 @@ func TestStandbyMatchesSource(t *testing.T) {
 		until(t, "serving", n.replica.Serving)
 		s := &historyStandby{tb: t, t: rt, groups: []*fakeGroup{g}, nodes: []*fakeNode{n}}
 		defer func() {
-			// A child lives in its parent's engine.
+			// Close in reverse order, because a child's store uses its parent's engine.
 			for i := range s.groups {
 				s.groups[len(s.groups)-1-i].close()
 			}
@@ -272,7 +273,7 @@ func TestStandbyMatchesSource(t *testing.T) {
 }
 
 // Requests of an earlier session, or after the cutover, are rejected, even if they have no events.
-func TestHistoryNeedsItsSession(t *testing.T) {
+func TestStandbyRejectsWritesOfOutdatedSession(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	seq.set(func() { seq.mu.auth = sessionAuth })
 	all := keyspace.All()
@@ -301,7 +302,7 @@ func TestHistoryNeedsItsSession(t *testing.T) {
 	require.Empty(t, await(t, call(r, get)).Range.Kvs)
 }
 
-func TestHistoryMustFit(t *testing.T) {
+func TestStandbyRejectsInconsistentSourceEvents(t *testing.T) {
 	store := testEngine(t)
 	defer store.Close()
 	st, err := store.Open("s")

@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// storyClock is the clock of leases, which a story moves.
+// storyClock is the clock for lease expiry, which a story advances manually.
 type storyClock struct {
 	mu sync.Mutex
 	t  time.Time
@@ -49,10 +49,9 @@ type storyLeases struct {
 	mu sync.Mutex
 	// held, if not nil, delays the responses to registrations until it is closed.
 	held chan struct{}
-	// asked counts registrations that were made.
+	// asked counts the registrations.
 	asked int
-	// told lists leases that are to be ended, expired counts those whose time is
-	// over.
+	// told lists the leases whose revocation was requested, and expired counts the expired leases.
 	told    []int64
 	expired int
 }
@@ -100,8 +99,8 @@ func (n orderedNode) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) 
 	return n.Propose(cmd)
 }
 
-// The commands of stories about leases. "id" names a lease; every step is in progress until
-// "result" shows its end.
+// The story commands for leases. The argument "id" names a lease. Each step runs in the background
+// until the command "result" waits for it.
 func init() {
 	id := func(s *story) (id int64) { s.d.ScanArgs(s.t, "id", &id); return id }
 	for name, f := range map[string]func(*story, *kvdpb.LeaseCall){
@@ -112,7 +111,7 @@ func init() {
 			c.Step = &kvdpb.LeaseCall_Grant{Grant: g}
 		},
 		"keep-alive": func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_KeepAlive{KeepAlive: id(s)} },
-		// makes a lease what it is at the source of a standby
+		// copies a lease from the source of a standby
 		"take": func(s *story, c *kvdpb.LeaseCall) {
 			take := &kvdpb.LeaseTake{Id: id(s), Auth: ownership.AuthStandby}
 			s.scan("ttl", &take.Ttl)
@@ -148,7 +147,7 @@ func init() {
 			return s.step(call)
 		}
 	}
-	// deletes keys that are attached to a lease still, as ending it does
+	// deletes the keys that are still attached to a lease, as a revocation does
 	storyCommands["delete-attached"] = func(s *story) string {
 		txn := &pb.TxnRequest{}
 		for _, key := range s.keys("key") {
@@ -159,7 +158,7 @@ func init() {
 		}
 		return s.send(&Request{Txn: txn})
 	}
-	// moves the clock of leases
+	// advances the clock for lease expiry
 	storyCommands["pass"] = func(s *story) string {
 		var ms int
 		s.scan("ms", &ms)
@@ -168,7 +167,7 @@ func init() {
 		s.clock.advance(time.Duration(sec)*time.Second + time.Duration(ms)*time.Millisecond)
 		return ""
 	}
-	// waits until the owner has looked at all leases that have something due
+	// waits until the owner has processed all due expiries and checkpoints
 	storyCommands["consult"] = func(s *story) string {
 		owner := s.node().replica.tenure.Load().lessor
 		until(s.t, "a look at the leases", func() bool {
@@ -176,7 +175,7 @@ func init() {
 		})
 		return ""
 	}
-	// waits until the log has what was decided, then shows the leases in the owner's memory
+	// waits until all lease changes are logged, and then prints the leases in the owner's memory
 	storyCommands["leases"] = func(s *story) string {
 		owner := s.node().replica.tenure.Load().lessor
 		require.NoError(s.t, owner.Ready(context.Background()))
@@ -185,7 +184,7 @@ func init() {
 		})
 		return showLeases(owner.Leases())
 	}
-	// shows the records that the log left
+	// prints the lease records in the store
 	storyCommands["records"] = func(s *story) string {
 		require.NoError(s.t, s.g.wait(context.Background(), s.node().caughtUp))
 		var b strings.Builder
@@ -222,9 +221,9 @@ func init() {
 		})
 		return ""
 	}
-	// waits for a step's end, whatever it showed
+	// waits for a step to finish, and ignores its result
 	storyCommands["ended"] = func(s *story) string { storyCommands["result"](s); return "" }
-	// waits until a fence of the lease is in line
+	// waits until a fence is queued for the lease's latch
 	storyCommands["await-fence"] = func(s *story) string {
 		latches := s.node().replica.tenure.Load().latches
 		until(s.t, "the fence", func() bool {
@@ -261,7 +260,7 @@ func (n *fakeNode) caughtUp() bool {
 	return n.mu.applied >= committed
 }
 
-// step sends a step about a lease.
+// step sends a lease call to the replica.
 func (s *story) step(call *kvdpb.LeaseCall) string {
 	r, ctx := s.begin()
 	n := s.node()
@@ -305,7 +304,7 @@ func describeRecord(l *kvdpb.LeaseRecord) string {
 	return out
 }
 
-// showLeases lists leases by id, with what is left of each.
+// showLeases lists the leases by ID, with their remaining time.
 func showLeases(all []lessor.State) string {
 	var b strings.Builder
 	slices.SortFunc(all, func(a, b lessor.State) int { return cmp.Compare(a.Record.Id, b.Record.Id) })

@@ -18,8 +18,8 @@ func rightShard() *kvdpb.Descriptor {
 	return &kvdpb.Descriptor{Shard: fakeShard + 1, Start: keyspace.User([]byte("m")), End: keyspace.Max(), Generation: 1}
 }
 
-// The commands of stories about merges. Each is a step of the attempt that it names,
-// on the node that it names, and is waited for unless it has a name.
+// The story commands for merges. Each runs one step of the given attempt on the given node. The
+// story waits for the step, unless the command gives it a name.
 func init() {
 	step := func(f func(ctx context.Context, s *story, left, right *Replica, attempt uint64) error) func(*story) string {
 		return func(s *story) string {
@@ -123,7 +123,7 @@ func describeMergeState(r *Replica) string {
 	return out + ", " + string(r.Phase())
 }
 
-// describeMerge shows a command of a merge.
+// describeMerge formats a merge command.
 func describeMerge(c *kvdpb.ShardCommand) string {
 	switch k := c.GetCommand().(type) {
 	case *kvdpb.ShardCommand_Freeze:

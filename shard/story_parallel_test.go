@@ -63,7 +63,7 @@ func init() {
 	}
 }
 
-// storyHosts puts the n-th replicas of both shards on one member, and stands in for its router.
+// storyHosts puts the n-th replicas of both shards on one member, and acts as that member's router.
 type storyHosts struct {
 	crossshard.Member
 	workers       []*Workers

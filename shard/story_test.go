@@ -24,12 +24,12 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// TestStories runs the interleavings in testdata. The story decides when Raft commits, loses and
-// delivers entries, and it moves the sequencer's clock.
+// TestScriptedInterleavings runs the interleavings in testdata. The story decides when Raft
+// commits, loses and delivers entries, and it moves the sequencer's clock.
 //
 // A story runs in virtual time, and each command starts only when all goroutines are blocked. So
 // its output does not depend on the speed of the machine.
-func TestStories(t *testing.T) {
+func TestScriptedInterleavings(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) { runStory(t, path) })
 	})
@@ -70,8 +70,8 @@ type story struct {
 	leases   []*storyLeases
 	// members are the connected members.
 	members map[string]*storyMember
-	// right is the story of the right neighbor, where there is one. Commands are about it if they
-	// say so.
+	// right is the story of the right neighbor, if there is one. A command can select it with an
+	// argument.
 	right *story
 	// hosts is set if the replicas of both shards share their members.
 	hosts *storyHosts
@@ -117,7 +117,7 @@ var storyCommands = map[string]func(*story) string{
 	"resume":  func(s *story) string { s.node().pause(false); return "" },
 	"hold":    func(s *story) string { s.g.do(func() { s.g.mu.hold = true }); return "" },
 	"commit":  func(s *story) string { s.g.commitAll(); return "" },
-	// commits what there is and goes on holding
+	// commits the entries so far, and keeps holding new ones
 	"commit-so-far": func(s *story) string {
 		s.g.do(func() { s.g.mu.committed = len(s.g.mu.entries) })
 		return ""
@@ -132,8 +132,7 @@ var storyCommands = map[string]func(*story) string{
 		})
 		return ""
 	},
-	// nothing is heard of proposals that were overwritten, until whoever waits for them
-	// gives them up
+	// times out the overwritten proposals, which otherwise never get an outcome
 	"give-up": func(s *story) string {
 		for i := range s.late {
 			if p := s.late[i].proposal; p != nil {
@@ -208,7 +207,7 @@ var storyCommands = map[string]func(*story) string{
 		req.Confirm = s.d.HasArg("confirm")
 		return s.send(req)
 	},
-	// creates the key, or reads it
+	// creates the key if it is absent, and otherwise reads it
 	"create": func(s *story) string {
 		return s.send(&Request{Txn: &pb.TxnRequest{
 			Compare: []*pb.Compare{{Key: s.bytes("key"), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
@@ -311,7 +310,7 @@ func (s *story) optional(name string) []byte {
 	return nil
 }
 
-// node is the node that the command names, the first one by default.
+// node returns the node that the command names, or the first node by default.
 func (s *story) node() *fakeNode {
 	n := 1
 	s.scan("node", &n)
@@ -350,7 +349,7 @@ func (s *story) sequencer() string {
 	return ""
 }
 
-// await waits for what the story says comes next.
+// await waits for the conditions in the command's arguments.
 func (s *story) await() string {
 	n := s.node()
 	for _, a := range s.d.CmdArgs {
@@ -507,7 +506,7 @@ func describeError(err error) string {
 	return "error: " + err.Error() + "\n"
 }
 
-// log shows what was committed, as the node that applied most decided.
+// log prints the committed entries, and whether each was accepted.
 func (s *story) log() string {
 	s.g.mu.Lock()
 	entries := s.g.mu.entries[:s.g.mu.committed]
@@ -648,13 +647,13 @@ func (s *story) resolve() string {
 	return ""
 }
 
-// installSnapshot gives a paused node the state of another one, as a stream.
+// installSnapshot streams another node's state to a paused node.
 func (g *fakeGroup) installSnapshot(from, to *fakeNode) string {
 	captured, err := from.replica.PrepareSnapshot()
 	require.NoError(g.t, err)
 	var stream bytes.Buffer
 	require.NoError(g.t, from.replica.SaveSnapshot(captured, &stream, nil))
-	// What was being applied when the node was paused is applied first.
+	// Wait for any apply that was in progress when the node was paused.
 	to.applying.Lock()
 	defer to.applying.Unlock()
 	to.mu.Lock()
@@ -668,14 +667,14 @@ func (g *fakeGroup) installSnapshot(from, to *fakeNode) string {
 	return fmt.Sprintf("installed up to index %d\n", applied)
 }
 
-// recordingSink notes what it is told.
+// recordingSink is a Sink that records its calls.
 type recordingSink struct {
 	mu    sync.Mutex
 	lines []string
 	upTo  uint64
 }
 
-// heard notes that everything up to an index was told.
+// heard records that the sink has received all events up to a raft index.
 func (s *recordingSink) heard(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -62,12 +62,12 @@ func init() {
 		storyCommands[name] = part(f)
 	}
 	storyCommands["txns"] = (*story).txns
-	// a member is lost that has sent requests
+	// simulates the loss of a member that has sent requests
 	storyCommands["lose-member"] = func(s *story) string {
 		s.member().lose()
 		return ""
 	}
-	// whichever of two errors comes first
+	// prints "refused" for any error, for steps that can fail in two ways depending on timing
 	storyCommands["refused"] = func(s *story) string {
 		result := storyCommands["result"](s)
 		if strings.HasPrefix(result, "error: ") || result == "not owner\n" {
@@ -119,7 +119,7 @@ func (s *story) keys(name string) (keys [][]byte) {
 	return keys
 }
 
-// effects are puts of the keys that the command names.
+// effects returns puts of the keys that the command names.
 func (s *story) effects() (effects []*kvdpb.KeyEffect) {
 	sub := int64(0)
 	s.scan("sub", &sub)
@@ -137,7 +137,7 @@ func (s *story) record() *kvdpb.TxnRecord {
 	return &kvdpb.TxnRecord{Anchor: keyspace.User(anchor), Participants: []*kvdpb.KeySpan{keySpan([]byte("a"), false)}}
 }
 
-// txns shows what a replica has in its store of cross-shard transactions.
+// txns prints the prepared parts and transaction records in a replica's store.
 func (s *story) txns() string {
 	var x shardstate.TxnTable
 	if err := x.Load(s.node().replica.Store()); err != nil {
@@ -172,7 +172,8 @@ func describePart(m *kvdpb.PartReply) string {
 	return out + "\n"
 }
 
-// describeTransactions shows a command's steps, and applies what later checks need.
+// describeTransactions formats a command's transaction steps, and applies the state changes that
+// later checks depend on.
 func describeTransactions(s *shardstate.State, c *kvdpb.ShardTransactions, accepted bool) string {
 	var what []string
 	for _, p := range c.Prepares {

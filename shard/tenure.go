@@ -21,11 +21,11 @@ import (
 // end. A request picks up the replica's tenure once and keeps it, so everything that belongs to an
 // ownership (latches, heads, lease, pipeline) ends together.
 //
-// A tenure passes through its phases in order: waiting (the claim applied, the
-// wait-out runs), serving (Serving applied), over. What is over never serves
-// again; the next claim makes a new one. The writes that were in flight then
-// stay with the old tenure until a claim applies: they are taken over by the new
-// tenure if its claim follows directly, and dead otherwise.
+// A tenure has three phases: waiting (the claim has applied and the wait-out is running), serving
+// (Serving has applied) and over. A tenure that is over never serves again, and the next claim
+// creates a new one. Writes that are still in flight stay with the old tenure until a claim
+// applies. The new tenure takes them over if its claim directly follows the old epoch. Otherwise
+// they fail.
 type tenure struct {
 	// r is used only by the tenure's own methods. Its components use the accessors in
 	// tenure_roles.go.
@@ -41,9 +41,10 @@ type tenure struct {
 	claim ownership.State
 
 	phase atomic.Int32
-	// served is what the tenure serves of the shard's span. It only shrinks.
+	// served is the part of the shard's span that the tenure serves. It only shrinks.
 	served atomic.Pointer[keyspace.Span]
-	// frozen: the shard is being merged away, and nothing of it is served.
+	// frozen is set while the shard is being merged into its left neighbor. No keys are served
+	// then.
 	frozen atomic.Bool
 	// moving is true from a split's freeze until the split has applied. freezing serializes
 	// freezes.
@@ -122,13 +123,13 @@ func (t *tenure) Serves() bool { return t.phase.Load() == phaseServing }
 
 func (t *tenure) Over() bool { return t.phase.Load() == phaseOver }
 
-// start begins the tenure's own work.
+// start starts the tenure's background work.
 func (t *tenure) start() {
 	t.goroutines.Go(t.pipeline.Run)
 	t.goroutines.Go(t.lessor.Run)
 }
 
-// serve begins service, once Serving has applied.
+// serve starts accepting requests, once Serving has applied.
 func (t *tenure) serve() {
 	if t.phase.CompareAndSwap(phaseWaiting, phaseServing) {
 		t.cfg.Workers.owned.update(t)
@@ -164,7 +165,7 @@ func (t *tenure) End() {
 // wait waits for the tenure's goroutines. It must have ended.
 func (t *tenure) wait() { t.goroutines.Wait() }
 
-// narrow shrinks what the tenure serves.
+// narrow shrinks the span that the tenure serves.
 func (t *tenure) narrow(span keyspace.Span) { t.served.Store(&span) }
 
 // Serveable reports why spans cannot be served now, or nil.

@@ -15,12 +15,12 @@ import (
 // A write that is in flight when its tenure ends has one of three outcomes, which a later entry of
 // the log decides:
 //
-//   - it applies after all: the next leader had it in its log;
-//   - a claim of this process applies that directly follows the tenure's epoch: what has not
-//     applied by then never will, and no other replica can have served a read at or above its
-//     revisions, so it is proposed again in the new epoch with the same revisions;
-//   - any other claim applies: it is dead, since another owner may have answered
-//     reads above its revisions without it.
+//   - It applies after all, because the next leader had it in its log.
+//   - A claim of this process applies directly after the tenure's epoch. The original command can
+//     no longer apply, and no other replica can have served a read at or above its revisions. The
+//     write is therefore proposed again in the new epoch with the same revisions.
+//   - Any other claim applies. The write fails, because another owner may have served reads above
+//     its revisions that did not include it.
 
 // claimed handles an applied claim. It ends this process's previous tenure, and starts a new one if
 // the claim is its own.
@@ -32,7 +32,7 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	}
 	if !mine {
 		if old != nil {
-			// Their epoch is over and they did not apply: they never will.
+			// The epoch of these writes has ended, so they can never apply.
 			old.failInFlight(r.notOwner())
 		}
 		return

@@ -13,7 +13,8 @@ import (
 // response, which may be sent on another goroutine and before the write has finished.
 type writeTrace struct {
 	began time.Time
-	// evaluating, queued and applying are in nanoseconds after began; 0 is not yet.
+	// evaluating, queued and applying are in nanoseconds after began, or 0 if the write has not
+	// reached that stage.
 	evaluating, queued, applying atomic.Int64
 }
 
@@ -47,7 +48,7 @@ func (t *writeTrace) apply(began time.Time) {
 	}
 }
 
-// end makes the spans.
+// end emits the trace spans.
 func (t *writeTrace) end(w *holder) {
 	if t == nil {
 		return

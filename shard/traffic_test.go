@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTraffic(t *testing.T) {
+func TestRequestRatesAreComputedBetweenSamples(t *testing.T) {
 	var x traffic
 	begin := time.Now()
 	x.reads.Add(5)

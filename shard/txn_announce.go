@@ -26,7 +26,7 @@ type stagedSink interface {
 	Staged(shard uint64, group string, parts int, events func() ([]Event, error))
 }
 
-// offeredPart is a staged part that the sink knows.
+// offeredPart is a staged part that has been passed to the sink.
 type offeredPart struct {
 	group string
 	// withdrawn is closed when the store has the outcome, or the replica has stopped.

@@ -41,7 +41,7 @@ func (m *machine) setLocal(staged *mvcc.Batch, name []byte, msg proto.Message) e
 	return nil
 }
 
-// applyTransactions applies a command that checkTransactions let pass.
+// applyTransactions applies a command that checkTransactions has accepted.
 func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactions, index uint64) error {
 	x, lastRevision := &m.Txns, m.LastRevision
 	for _, p := range c.GetPrepares() {
@@ -162,7 +162,7 @@ func (m *machine) tellTransactions(c *kvdpb.ShardTransactions, rejection shardst
 	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }
 
-// dropSeeded removes the records that went to the child of a split that is done.
+// dropSeeded removes the transaction records that moved to the child of a finished split.
 func (m *machine) dropSeeded(staged *mvcc.Batch) {
 	child := shardstate.SpanOf(m.Pending)
 	for id, r := range m.Txns.Records {

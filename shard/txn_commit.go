@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// commit is the anchor's part of a cross-shard transaction, on its way into the log.
+// commit is the anchor's part of a cross-shard transaction while it is in the pipeline.
 type commit struct {
 	*holder
 	part *txnPart
@@ -51,8 +51,8 @@ func (x *txnParts) doCommit(req *Request, c *kvdpb.PartCommit) {
 	w.send(w)
 }
 
-// Answer implements pipeline.Sender. The part ends and its outcome is noted even if the coordinator
-// was told "ambiguous" before: the participants will ask.
+// Answer implements pipeline.Sender. It ends the part and records the outcome even if the
+// coordinator has already got an ambiguous result, because the participants will ask for it.
 func (w commit) Answer(o pipeline.Outcome) {
 	p := w.part
 	x := p.x
@@ -63,7 +63,7 @@ func (w commit) Answer(o pipeline.Outcome) {
 	r := x.applied.Records[id]
 	switch {
 	case r.GetRevision() != w.out.Txn.Revision:
-		// The entry was void.
+		// The commit had no effect, because the transaction was already aborted.
 		outcome = kvdpb.PartReply_ABORTED
 	case !x.mu.closed:
 		x.mu.records[id] = &settling{record: r, since: time.Now()}

@@ -86,7 +86,7 @@ const (
 // stageGroup implements pipeline.Env.Stage.
 func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.Step {
 	id := make([]byte, groupIDBytes)
-	// It never fails.
+	// crypto/rand.Read never fails.
 	_, _ = rand.Read(id)
 	g := &commitGroup{txns: make([]*parallelTxn, len(writes)), revision: writes[len(writes)-1].Revision, proposed: time.Now()}
 	for i, w := range writes {
@@ -191,8 +191,8 @@ func (g *commitGroup) staged(p *txnPart, err error) {
 	}
 }
 
-// fail handles a part that was not staged, or of which that is unknown. In the second case the
-// other participants find out the outcome by themselves.
+// fail handles a part that was not staged, or may not have been. In the second case, the other
+// participants query the outcome themselves.
 func (g *commitGroup) fail(err error) {
 	if !errors.As(err, new(*AmbiguousError)) {
 		err = pipeline.ErrNotStaged

@@ -109,8 +109,8 @@ func (x *txnParts) decisionApplied(d *decision) {
 	}
 }
 
-// abortApplied answers a question whose transaction now has an outcome, if it had
-// none.
+// abortApplied responds to an inquiry once its abort entry has applied. The transaction has an
+// outcome by then.
 func (x *txnParts) abortApplied(q *inquiry) {
 	id := string(q.record.GetTxn())
 	r := x.applied.Records[id]
@@ -134,7 +134,8 @@ func (x *txnParts) prepareFailed(p *txnPart, err error) {
 	p.req.Done(nil, err)
 }
 
-// decisionFailed has the decision of a part asked for again.
+// decisionFailed handles a decision that could not be logged, so that the part's outcome is queried
+// again.
 func (x *txnParts) decisionFailed(p *txnPart, err error) {
 	x.mu.Lock()
 	p.sent = false

@@ -134,7 +134,7 @@ func (x *parallelTxn) partOf(key []byte) *parallelPart {
 	return &x.parts[max(i-1, 0)]
 }
 
-// findLeases tells each part the leases that its keys may be attached to.
+// findLeases assigns to each part the leases that its keys may be attached to.
 func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
 	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
 		if put := op.GetRequestPut(); put.GetLease() != 0 {
@@ -224,7 +224,8 @@ func (x *parallelTxn) evaluate() {
 	}
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
-		// The registration may only have been forgotten. The anchor commit finds out.
+		// The lease may exist and only its registration may have been dropped. Fall back to the
+		// anchor commit, which checks that.
 		x.Abandon(pipeline.ErrNotStaged)
 	case err != nil:
 		x.Abandon(err)

@@ -22,29 +22,27 @@ import (
 //
 // # The protocol
 //
-// A coordinator (package router) latches all spans of a transaction, shard by
-// shard in key order, evaluates it on what it reads under the latches, has every
-// shard but the last write a Prepare with its effects, and then has the last one,
-// the anchor, commit: the anchor's entry carries the revision, its own effects
-// and the transaction's record, and is the commit point. The participants are
-// told afterwards. A shard that only compares or reads prepares like any other:
-// its latches must hold until the commit, whoever owns it by then.
+// A coordinator (package router) latches all spans of a transaction, shard by shard in key order,
+// and evaluates the transaction under those latches. Every shard except the last then logs a
+// Prepare with its effects. The last shard, the anchor, commits: its entry holds the revision, its
+// own effects and the transaction's record, and is the commit point. The participants are notified
+// afterward. A shard that the transaction only compares or reads also prepares, because its latches
+// must hold until the commit, even if its owner changes.
 //
 // # Invariants
 //
-//  1. Prepare and commit need the latches of their evaluation, granted in this
-//     tenure: they are taken once, and never for a second time under the same
-//     transaction id. So once an anchor's latch is gone without a commit, the
-//     transaction can never commit.
+//  1. Prepare and commit need the latches under which the transaction was evaluated, granted in
+//     this tenure. Latches are never granted twice for the same transaction ID. So once an anchor's
+//     latch is released without a commit, the transaction can never commit.
 //  2. From a Prepare to the apply of its decision its latches are held. They
 //     belong to the replicated state: a new tenure takes them before it serves.
 //  3. A Prepare goes into the log behind every write that has asked for a revision. While one is
 //     undecided, no write or anchor commit of this shard requests a revision. Other Prepares
 //     continue, or two transactions could wait for each other. A commit waits only for transactions
 //     whose anchor is further right, so there is no cycle.
-//  4. Decisions are applied in the order of their revisions. A revision is asked for after all
-//     parts are prepared, so a part's revision lies above every one that was learned here before it
-//     was prepared: its floor. A decision is sent once no undecided part has a floor below its
+//  4. Decisions are applied in revision order. A revision is requested after all parts are
+//     prepared, so a part's revision is above its floor: the highest revision learned here before
+//     the part was prepared. A decision is sent once no undecided part has a floor below its
 //     revision. That check and the queuing of the decision happen under one lock.
 //  5. A transaction without a record is aborted only by an entry in the anchor's log, and only if
 //     its commit is not in the pipeline.
@@ -74,7 +72,7 @@ import (
 // prevents a deadlock between held queues.
 type txnParts struct {
 	t *tenure
-	// applied is the replicated state. Only the goroutine that applies may look at it.
+	// applied is the replicated state. Only the apply goroutine may access it.
 	applied *shardstate.TxnTable
 	// forgotten belongs to the replica, and outlives the tenure.
 	forgotten *forgottenCommits
@@ -87,16 +85,16 @@ type txnParts struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// dismissed means that no coordinator is granted latches any more.
+		// dismissed is set once the tenure no longer grants latches to coordinators.
 		dismissed bool
 		byID      map[string]*txnPart
-		// learned is the largest revision that was learned by a decision.
+		// learned is the highest revision in any decision so far.
 		learned int64
-		// records are outcomes of transactions anchored here that are not forgotten.
+		// records holds the outcomes of transactions anchored here, until a Forget removes them.
 		records map[string]*settling
-		// surrendered are the keys that the right neighbor has given up; nil for none.
+		// surrendered is the span that the right neighbor has given up in a merge, or nil.
 		surrendered *keyspace.Span
-		// recovering: the goroutine of recover runs.
+		// recovering is set while the recover goroutine is running.
 		recovering bool
 	}
 }
@@ -134,7 +132,8 @@ type txnPart struct {
 	// floor.
 	hold  pipeline.Hold
 	floor int64
-	// decided: the outcome is known. sent: its decision is in the pipeline. lazy: as a lazy step.
+	// decided is set once the outcome is known, and sent once the decision is in the pipeline. lazy
+	// is set if the decision is a lazy step.
 	decided, sent, lazy bool
 	revision            int64
 	waiting             []*Request
@@ -155,15 +154,15 @@ type settling struct {
 	since  time.Time
 }
 
-// partPatience is how long an unprepared part keeps its latches without a message from its
-// coordinator. Coordinators send several keep-alives within this time.
+// partPatience is the timeout after which an unprepared part releases its latches if its
+// coordinator is silent. Coordinators send several keep-alives within this time.
 const partPatience = 3 * time.Second
 
 // maxTxnID bounds the ids of transactions, in bytes.
 const maxTxnID = 64
 
-// init takes over what is prepared and recorded in the replicated state. It runs
-// on the apply goroutine, before the tenure does anything.
+// init loads the prepared parts and transaction records from the replicated state. It runs on the
+// apply goroutine, before the tenure starts.
 func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Span) {
 	x.t, x.applied, x.forgotten = t, state, &t.r.fsm.forgotten
 	x.began = time.Now()
@@ -256,7 +255,7 @@ func (x *txnParts) latchedLocked(req *Request) *txnPart {
 	return p
 }
 
-// take removes a latched part, whose latches are then the caller's to release.
+// take removes a latched part from the table. The caller must release its latches.
 func (x *txnParts) take(req *Request) *txnPart {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -314,7 +313,7 @@ func (p *txnPart) stopWaiting() {
 	}
 }
 
-// doLatch begins a part.
+// doLatch handles a coordinator's latch request, which creates the part.
 func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	p := &txnPart{x: x, id: string(req.Part.GetTxn()), latch: l, req: req}
 	p.w = holder{first: x.t, t: x.t, req: req}
@@ -367,7 +366,8 @@ func (p *txnPart) acquire() {
 
 func (p *txnPart) latchWaitCanceled(err error) { p.refuse(err) }
 
-// add puts a new part into the table, unless its transaction has had one.
+// add inserts a new part into the table. It returns false if the tenure has ended, or if the
+// transaction already has a part or a record.
 func (x *txnParts) add(p *txnPart) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -378,7 +378,7 @@ func (x *txnParts) add(p *txnPart) bool {
 	return true
 }
 
-// refuse ends a part that never held its latches.
+// refuse fails a part that never acquired its latches.
 func (p *txnPart) refuse(err error) {
 	p.x.remove(p)
 	p.w.t.pipeline.Discharge(p.w.out.Size)
@@ -395,7 +395,7 @@ func (p *txnPart) Latched(_ *latch.Guard, ok bool) {
 	p.granted()
 }
 
-// granted goes on under the latches, on a goroutine that may read the disk.
+// granted continues once the part holds its latches, on a goroutine that may read from disk.
 func (p *txnPart) granted() { p.w.first.cfg.Workers.Go(p.begin) }
 
 // begin responds to the latch request with the requested values.

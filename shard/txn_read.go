@@ -19,7 +19,7 @@ const maxScanPage = 512 << 10
 // others if it needs them.
 const maxLatchValues = 2 << 20
 
-// read answers the reads and heads of a latch request, under the latches.
+// read fetches the values and key metadata that a latch request asks for, under the latches.
 func (p *txnPart) read(reply *kvdpb.PartReply) error {
 	reader := latchedReader{t: p.w.t}
 	defer reader.close()

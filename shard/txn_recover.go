@@ -53,7 +53,7 @@ func (x *txnParts) recover() {
 	})
 }
 
-// idleLocked reports whether nothing is prepared and nothing recorded.
+// idleLocked reports whether there are no prepared parts and no transaction records.
 func (x *txnParts) idleLocked() bool {
 	if len(x.mu.records) > 0 {
 		return false
@@ -66,7 +66,7 @@ func (x *txnParts) idleLocked() bool {
 	return true
 }
 
-// recovered ends the goroutine if there is nothing to do.
+// recovered reports whether recovery has no work left, and then marks its goroutine as stopped.
 func (x *txnParts) recovered() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -77,7 +77,8 @@ func (x *txnParts) recovered() bool {
 	return false
 }
 
-// recoverOnce asks for the outcomes that are overdue, and settles old records.
+// recoverOnce queries the outcomes of overdue parts, and resends the outcomes of old records to
+// their participants.
 func (x *txnParts) recoverOnce() {
 	now := time.Now()
 	var questions []*kvdpb.Prepared
@@ -120,8 +121,8 @@ func (x *txnParts) recoverOnce() {
 	x.t.pipeline.Kick()
 }
 
-// neighbourSurrendered aborts the parts that are anchored in a span, now and from now on
-// (invariant 7).
+// neighbourSurrendered aborts all current and future parts that are anchored in a span (invariant
+// 7).
 func (x *txnParts) neighbourSurrendered(span keyspace.Span) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

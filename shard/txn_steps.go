@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// decision is an outcome on its way to a participant's log; part is nil where
-// the transaction is not known in this tenure.
+// decision is a transaction's outcome that is about to be logged on a participant. part is nil if
+// this tenure does not know the transaction.
 type decision struct {
 	txn      string
 	revision int64
@@ -26,7 +26,7 @@ type decision struct {
 	waiting  []*Request
 }
 
-// inquiry is a question to the anchor about a transaction that it does not know.
+// inquiry is a pending query to the anchor about a transaction for which it has no record.
 type inquiry struct {
 	record *kvdpb.TxnRecord
 	req    *Request

@@ -14,7 +14,7 @@ import (
 )
 
 // Concurrent decisions enter the log in revision order, whichever goroutine runs first.
-func TestDecisionsLearnedTogetherKeepTheirOrder(t *testing.T) {
+func TestConcurrentDecisionsAreLoggedInRevisionOrder(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	await(t, call(r, putReq("x", "0")))
 	step := func(txn string, p *kvdpb.PartRequest) *Request {

@@ -19,17 +19,17 @@ type Workers struct {
 	mu struct {
 		sync.Mutex
 		running int
-		// tasks wait in the order in which they came. Their number is bounded by
-		// what the replicas admit (Limits).
+		// tasks is a FIFO queue. The replicas' admission limits (Limits) bound its length.
 		tasks []func()
 	}
 }
 
-// workersPerCore is the default of NewWorkers: tasks may wait for the disk.
+// workersPerCore sets the default limit of NewWorkers. It is above one because tasks may wait for
+// the disk.
 const workersPerCore = 8
 
-// NewWorkers returns workers of at most limit goroutines; zero means a number
-// that suits the machine.
+// NewWorkers returns a pool of at most limit goroutines. Zero selects a default based on the number
+// of cores.
 func NewWorkers(limit int) *Workers {
 	if limit <= 0 {
 		limit = workersPerCore * runtime.GOMAXPROCS(0)
@@ -37,7 +37,7 @@ func NewWorkers(limit int) *Workers {
 	return &Workers{limit: limit}
 }
 
-// Go runs the task on some goroutine, soon.
+// Go queues the task to run on a worker goroutine.
 func (w *Workers) Go(task func()) {
 	w.mu.Lock()
 	if w.mu.running >= w.limit {

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// write is a client's request that may have effects, on its way through a tenure: latches,
-// evaluation, then the pipeline, or the answer if there are no effects.
+// write is a client request that may have effects. It acquires its latches, is evaluated, and then
+// enters the pipeline. If it has no effects, it gets its response directly.
 type write struct {
 	holder
 	// oneSpan and one are inline storage that saves two allocations per put.
@@ -32,7 +32,7 @@ type write struct {
 	chainable, waited bool
 	bounds            eval.Bounds
 	result            *eval.Result
-	// began is when the request came, queued when it was evaluated.
+	// began is when the request arrived, and queued is when its evaluation ended.
 	began, queued time.Time
 }
 
@@ -81,7 +81,7 @@ func (w *write) begin(heavy bool) {
 	w.acquire(heavy)
 }
 
-// prepare finds what the request touches and reports whether its evaluation may take long.
+// prepare computes the request's spans, and reports whether its evaluation may be slow.
 func (w *write) prepare() (heavy bool) {
 	if p := w.req.Put; p != nil {
 		w.oneSpan[0] = keyspace.UserSpan(p.Key, nil)
@@ -137,7 +137,7 @@ func (w *write) Latched(_ *latch.Guard, ok bool) {
 	w.first.cfg.Workers.Go(w.evaluate)
 }
 
-// evaluate computes the effects under the latches, and sends the write on.
+// evaluate computes the effects under the latches, and passes the write to the pipeline.
 func (w *write) evaluate() {
 	reader := latchedReader{t: w.t}
 	err := w.beginEvaluation()
@@ -233,7 +233,7 @@ func (w *write) checkConfirmed(g ownership.Grant, err error) error {
 	return err
 }
 
-// succeed answers the request.
+// succeed sends the successful response, unless the request already has one.
 func (w *write) succeed(index uint64) {
 	if !w.firstAnswer() {
 		return
