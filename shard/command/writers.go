@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// run is a number of transactions in a row that have one writer.
+// run is a sequence of consecutive transactions with the same writer.
 type run struct {
 	txns   int
 	writer []byte
@@ -33,7 +33,7 @@ func (b *Batch) findRuns() {
 	}
 }
 
-// runsSize bounds the bytes that runs take.
+// runsSize returns an upper bound on the encoded size of the runs.
 func runsSize(runs []run) int {
 	size := 1 + binary.MaxVarintLen64
 	for i := range runs {
@@ -42,7 +42,8 @@ func runsSize(runs []run) int {
 	return size
 }
 
-// appendRuns begins a batch of Version4, unless there are no runs.
+// appendRuns appends the Version4 prefix with the runs of writers. It appends nothing if there are
+// no runs.
 func appendRuns(dst []byte, runs []run) []byte {
 	if len(runs) == 0 {
 		return dst
@@ -57,7 +58,7 @@ func appendRuns(dst []byte, runs []run) []byte {
 	return dst
 }
 
-// decodeRuns takes the writers off the front of a batch, if it has them.
+// decodeRuns decodes the runs of writers at the start of a batch, if it has any.
 func (b *Batch) decodeRuns(cmd []byte) (rest []byte, err error) {
 	b.runs = b.runs[:0]
 	if cmd[0] != Version4 {
