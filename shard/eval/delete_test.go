@@ -89,7 +89,7 @@ func TestBulkDeletesEqualNamedDeletes(t *testing.T) {
 }
 
 // All keys of a response count toward one budget, however they are spread over its operations.
-func TestResponseIsCounted(t *testing.T) {
+func TestWholeResponseCountsTowardMemoryBudget(t *testing.T) {
 	h, value := newHistory(), make([]byte, 10<<10)
 	var gets, puts, deletes, firsts []*pb.RequestOp
 	for i := range byte(40) {

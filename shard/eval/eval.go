@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Reader is a consistent view of a shard's keys. Keys are encoded (package
-// keyspace); a revision of zero means the newest. *mvcc.Snapshot is one.
+// Reader is a consistent view of a shard's keys. Keys are encoded (package keyspace), and revision
+// 0 means the newest. *mvcc.Snapshot implements it.
 type Reader interface {
 	Head(key []byte) (mvcc.Head, error)
 	Get(key []byte, rev int64) (*mvccpb.KeyValue, error)
@@ -29,8 +29,8 @@ type Attacher interface {
 	Attachable(lease int64, key []byte) bool
 }
 
-// Bounds are the revisions that a transaction's ranges may name. They matter
-// only where NeedsBounds says so.
+// Bounds is the range of revisions that a transaction may read. It is used only if NeedsBounds
+// returns true.
 type Bounds struct {
 	// Current is the newest revision of the store.
 	Current int64
@@ -52,8 +52,7 @@ func (b Bounds) check(rev int64) error {
 
 // Result is an evaluated request: its effects and its response.
 type Result struct {
-	// Effects in the order in which the request makes them; none means that
-	// the request is a read.
+	// Effects are in execution order. A request without effects is a read.
 	Effects []mvcc.Effect
 
 	// Exactly one response is set.
@@ -66,7 +65,8 @@ type Result struct {
 	// effect. Headers in before get the previous revision, and headers in after get the request's
 	// revision.
 	before, after []*pb.ResponseHeader
-	// own are values written by this request and shown in its response.
+	// own holds the KeyValues in the response that this request wrote, whose revisions Finish fills
+	// in.
 	own []*mvccpb.KeyValue
 }
 
@@ -95,7 +95,7 @@ func (res *Result) Finish(rev int64) {
 	}
 }
 
-// header makes a header whose revision Finish fills in.
+// header returns a response header whose revision Finish fills in.
 func (res *Result) header() *pb.ResponseHeader {
 	h := &pb.ResponseHeader{}
 	if len(res.Effects) > 0 {
@@ -106,7 +106,7 @@ func (res *Result) header() *pb.ResponseHeader {
 	return h
 }
 
-// headerOfWhole makes the header that shows the revision of the whole request.
+// headerOfWhole returns a response header that gets the revision of the whole request.
 func (res *Result) headerOfWhole() *pb.ResponseHeader {
 	h := &pb.ResponseHeader{}
 	res.after = append(res.after, h)

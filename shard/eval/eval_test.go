@@ -219,7 +219,7 @@ func TestTxnSeesItsOwnWritesButComparesTheStateBefore(t *testing.T) {
 	require.Equal(t, "old", string(resp.Responses[3].GetResponseDeleteRange().PrevKvs[0].Value))
 }
 
-func TestFailedCompareTakesNoEffect(t *testing.T) {
+func TestFailedCompareHasNoEffects(t *testing.T) {
 	h := newHistory()
 	mustPut(t, h, put("a", "1"))
 	res, err := Txn(t.Context(), h, &pb.TxnRequest{
@@ -232,7 +232,7 @@ func TestFailedCompareTakesNoEffect(t *testing.T) {
 	require.False(t, res.Txn.Succeeded)
 }
 
-func TestCompares(t *testing.T) {
+func TestComparesOfSingleKeysAndRanges(t *testing.T) {
 	h := newHistory()
 	mustPut(t, h, put("a", "1"))
 	mustPut(t, h, put("b", "1"))
@@ -260,7 +260,7 @@ func TestCompares(t *testing.T) {
 	}
 }
 
-func TestTxnChecksComeFirst(t *testing.T) {
+func TestInvalidOperationFailsWholeTxn(t *testing.T) {
 	h := newHistory()
 	mustPut(t, h, put("a", "1"))
 	for _, c := range []struct {
@@ -281,15 +281,14 @@ func TestTxnChecksComeFirst(t *testing.T) {
 	require.False(t, NeedsBounds(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{})}}))
 }
 
-func TestOneKeyPutTwiceIsRefused(t *testing.T) {
+func TestPuttingAKeyTwiceIsRejected(t *testing.T) {
 	h := newHistory()
 	_, err := Txn(t.Context(), h, &pb.TxnRequest{Success: []*pb.RequestOp{opPut(put("a", "1")), opPut(put("a", "2"))}}, Bounds{Current: 1})
 	require.Equal(t, rpctypes.ErrGRPCDuplicateKey, err)
 }
 
-// TestTxnDeletesPutsAndDeletesOneKey: a transaction may delete a key, put it again as a new one,
-// and delete that.
-func TestTxnDeletesPutsAndDeletesOneKey(t *testing.T) {
+// A transaction may delete a key, recreate it, and delete it again.
+func TestTxnMayDeleteRecreateAndDeleteAKey(t *testing.T) {
 	h := newHistory()
 	mustPut(t, h, &pb.PutRequest{Key: []byte("a"), Value: []byte("old")})
 	mustPut(t, h, put("b", "old"))

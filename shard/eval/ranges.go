@@ -88,7 +88,7 @@ func scanLimit(req *pb.RangeRequest) int64 {
 	return req.Limit + 1
 }
 
-// keyOrder is the order in which to scan: the request's, if it is by key.
+// keyOrder returns the scan direction, which follows the request if it sorts by key.
 func keyOrder(req *pb.RangeRequest) pb.RangeRequest_SortOrder {
 	if req.SortTarget != pb.RangeRequest_KEY {
 		return pb.RangeRequest_ASCEND
@@ -109,9 +109,9 @@ func Matches(req *pb.RangeRequest, kv *mvccpb.KeyValue) bool {
 		(req.MinCreateRevision == 0 || kv.CreateRevision >= req.MinCreateRevision)
 }
 
-// Arrange sorts filtered values as the request asks, cuts them at its limit and
-// drops values that were fetched for sorting only. The values must be sorted
-// by key, in the order of the request where that is by key.
+// Arrange sorts the filtered KeyValues as requested, applies the limit, and removes values that
+// were fetched only for sorting. The input must be sorted by key, in the requested direction if the
+// request sorts by key.
 func Arrange(req *pb.RangeRequest, resp *pb.RangeResponse) {
 	if order := valueOrder(req); order != nil {
 		slices.SortStableFunc(resp.Kvs, order)
@@ -172,7 +172,7 @@ func (ev *evaluation) txnRange(req *pb.RangeRequest) (*pb.RangeResponse, error) 
 	return resp, nil
 }
 
-// overlay shows the state before a transaction with its effects laid over it.
+// overlay is a Reader that shows a transaction's effects on top of the state before it.
 type overlay struct{ ev *evaluation }
 
 func (o overlay) Head(key []byte) (mvcc.Head, error) {

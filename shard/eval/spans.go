@@ -12,10 +12,10 @@ type Touch struct {
 	Write bool
 }
 
-// Spans lists what a request touches in any of its branches, in no order, for
-// latches and for routing. Ranges at an old revision are listed as reads, since
-// they must be routed, though they would need no latch. req is one of the four
-// etcd request messages; any other touches nothing.
+// Spans returns the spans that any branch of a request may touch, in no particular order. They are
+// used for latches and routing. A range at an old revision needs no latch, but is listed as a read
+// because it must be routed. The result is empty unless req is a Range, Put, DeleteRange or Txn
+// request.
 func Spans(req any) []Touch {
 	switch r := req.(type) {
 	case *pb.RangeRequest:

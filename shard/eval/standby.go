@@ -16,7 +16,7 @@ import (
 type Past struct {
 	Revision int64
 	Effects  []mvcc.Effect
-	// Subs number the effects.
+	// Subs holds the sub-revision of each effect.
 	Subs []int64
 }
 

@@ -14,17 +14,17 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// branch is a transaction whose compares are decided: the operations that run,
-// with the branches of nested transactions.
+// branch holds the operations that a transaction's compares have selected, including the branches
+// of nested transactions.
 type branch struct {
 	succeeded bool
 	ops       []*pb.RequestOp
-	// nested holds the branch of ops[i] where that is a transaction.
+	// nested[i] is the selected branch of ops[i], if that operation is a transaction.
 	nested []*branch
 }
 
-// choose decides the compares of a transaction and of those nested in the
-// branch it takes.
+// choose evaluates the compares of a transaction, and of the nested transactions in the selected
+// branch.
 func (ev *evaluation) choose(req *pb.TxnRequest) (*branch, error) {
 	b := &branch{succeeded: true, ops: req.Success}
 	for _, c := range req.Compare {
@@ -50,7 +50,7 @@ func (ev *evaluation) choose(req *pb.TxnRequest) (*branch, error) {
 	return b, nil
 }
 
-// check does the checks of every operation that will run, before any runs.
+// check validates all selected operations before any of them runs.
 func (b *branch) check(ev *evaluation) error {
 	for i, op := range b.ops {
 		var err error
@@ -200,7 +200,7 @@ func (ev *evaluation) keep(kv *mvccpb.KeyValue) error {
 	return ev.kept.AddCopied(len(kv.Key), len(kv.Value))
 }
 
-// now shows the keys as the request sees them now.
+// now returns a view of the keys that includes the request's effects so far.
 func (ev *evaluation) now() Reader {
 	if len(ev.res.Effects) == 0 {
 		return ev.Reader
@@ -208,7 +208,7 @@ func (ev *evaluation) now() Reader {
 	return overlay{ev}
 }
 
-// previous is the value of a key as the request sees it now.
+// previous returns a key's value, including the request's effects so far.
 func (ev *evaluation) previous(key []byte) (*mvccpb.KeyValue, error) {
 	if e := ev.effectOn(key); e != nil {
 		if e.Tombstone {
@@ -219,8 +219,7 @@ func (ev *evaluation) previous(key []byte) (*mvccpb.KeyValue, error) {
 	return ev.Get(key, 0)
 }
 
-// ownValue shows an effect of this request as a value; Finish fills in its
-// revisions.
+// ownValue converts an effect of this request to a KeyValue. Finish fills in its revisions.
 func (ev *evaluation) ownValue(e *mvcc.Effect, keysOnly bool) *mvccpb.KeyValue {
 	kv := &mvccpb.KeyValue{Key: e.Key, CreateRevision: e.Create, ModRevision: pending, Version: e.Version, Lease: e.Lease}
 	if e.Create == 0 {
@@ -233,7 +232,7 @@ func (ev *evaluation) ownValue(e *mvcc.Effect, keysOnly bool) *mvccpb.KeyValue {
 	return kv
 }
 
-// userKV turns the encoded key of a value into the client's.
+// userKV replaces the encoded key in a KeyValue with the user key.
 func userKV(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	if kv == nil {
 		return nil
