@@ -7,7 +7,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// absorption is an Absorb in the pipeline.
+// absorption is a queued or in-flight Absorb command, which completes a merge.
 type absorption struct {
 	attempt  uint64
 	launched bool
@@ -28,7 +28,7 @@ func (p *Pipeline) Absorb(attempt uint64) bool {
 	return true
 }
 
-// absorbsLocked reports whether it is an Absorb's turn.
+// absorbsLocked reports whether a queued Absorb may be proposed now.
 func (p *Pipeline) absorbsLocked() bool {
 	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
 }

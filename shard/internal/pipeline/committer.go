@@ -45,9 +45,9 @@ type GroupCommitter struct {
 		// waiting are the pipelines with writes to send. running is true while the goroutine runs.
 		waiting []*Pipeline
 		running bool
-		// cross are the cross-shard writes that wait, in the order of their arrival. recheck makes
-		// the goroutine look at them even if no pipeline waits. expiring is true while a timer runs
-		// for them.
+		// cross holds the waiting cross-shard writes, in order of arrival. recheck makes the
+		// goroutine check them even if no pipeline is waiting. expiring is true while their timer
+		// runs.
 		cross             []*CrossWrite
 		recheck, expiring bool
 		delay             decisionDelay

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// silent is a tenure whose proposals have no outcome until the test drops them.
+// silent is a fake tenure whose proposals get no outcome until the test drops them.
 type silent struct {
 	Tenure
 	over atomic.Bool

@@ -20,7 +20,7 @@ import (
 // A waiting CrossWrite never delays single-shard writes. It delays only later cross-shard writes
 // that share a pipeline with it, so that it cannot starve, and only for maxCrossWait.
 type CrossWrite struct {
-	// Sender is told if the write is not staged. The write then holds no revision in any log.
+	// Sender is notified if the write is not staged. The write then has no revision in any log.
 	Sender interface{ Abandon(error) }
 	// Ctx is the client's context, and Auth the auth version that the write was checked under.
 	Ctx   context.Context
@@ -89,7 +89,7 @@ func (c *GroupCommitter) recheckLocked() {
 	c.startLocked()
 }
 
-// expireLaterLocked makes the committer look at the waiting writes regularly, while there are any.
+// expireLaterLocked makes the committer check the waiting writes periodically, while there are any.
 func (c *GroupCommitter) expireLaterLocked() {
 	if c.mu.expiring || len(c.mu.cross) == 0 {
 		return
@@ -140,7 +140,8 @@ func (c *GroupCommitter) stageGroup(plain int) {
 		a.p.env.Observe(grant.Stamp)
 		a.batch = a.p.launchStaged(steps[a.p], a.ticket)
 	}
-	// Before the proposal, or the group's own decision could come first and then wait too long.
+	// Do this before the proposal. Otherwise the group's own decision could be queued first, and
+	// would wait too long.
 	c.extendDelay()
 	c.propose(participants)
 }
@@ -260,7 +261,7 @@ func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 		return nil
 	}
 	defer p.mu.Unlock()
-	// Unhold discharges the part.
+	// Count the part as an admitted write. Unhold releases that admission.
 	p.mu.admitted++
 	return p.launchStepsLocked(append(p.takeStepsLocked(p.leadingLazyLocked()), prepare), ticket)
 }

@@ -2,7 +2,7 @@ package pipeline
 
 import "github.com/kvd-io/kvd/shard/command"
 
-// Flight are writes that were in flight as one command when their tenure ended.
+// Flight holds the writes of one command that was still in flight when its tenure ended.
 type Flight struct {
 	Writes []*Write
 	cmd    []byte
@@ -31,8 +31,8 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 // Relaunch puts writes of the previous epoch in flight with this epoch's sequence numbers. The
 // writes must hold their latches in this tenure.
 func (p *Pipeline) Relaunch(f Flight) error {
-	// The effects come from the command, not from the requests: a client that
-	// was told "ambiguous" may have taken its request back.
+	// Use the effects from the command, because a client that got an ambiguous result may have
+	// reused its request.
 	var c command.Batch
 	if err := c.Decode(f.cmd); err != nil {
 		return err

@@ -30,12 +30,13 @@ type Pipeline struct {
 
 	mu struct {
 		sync.Mutex
-		// admitted counts writes from arrival to their end, and their bytes.
+		// admitted counts the writes that have arrived and not finished. Their total size is
+		// tracked too.
 		admitted, admittedBytes int
 		queue                   []*Write
 		queueBytes              int
-		// steps wait for their place in the log. lazy counts those of them that are lazy, and
-		// lazyDecision reports whether one of these is a decision.
+		// steps holds the queued transaction steps. lazy counts the lazy ones, and lazyDecision is
+		// set if one of those is a decision.
 		steps        []Step
 		lazy         int
 		lazyDecision bool
@@ -73,7 +74,7 @@ type Pipeline struct {
 	}
 }
 
-// batch is a group of writes that got its revisions, or of steps that need none.
+// batch is the content of one command: writes that have their revisions, or steps that need none.
 type batch struct {
 	ticket, seq uint64
 	writes      []*Write
@@ -167,7 +168,7 @@ const (
 	maxPassed  = 1000
 )
 
-// placeLocked is where an evaluated write belongs in the queue.
+// placeLocked returns the position at which to insert a write into the queue.
 func (p *Pipeline) placeLocked(w *Write) int {
 	at := len(p.mu.queue)
 	if w.Bytes >= largeWrite || w.Foreign != nil {
@@ -284,7 +285,7 @@ func (p *Pipeline) Run() {
 	}
 }
 
-// pause schedules a retry of what was rejected or lost.
+// pause makes the pipeline back off, and then retry the rejected or lost attempt.
 func (p *Pipeline) pause() {
 	p.mu.Lock()
 	p.mu.paused = true
@@ -292,7 +293,8 @@ func (p *Pipeline) pause() {
 	p.Kick()
 }
 
-// paused reports whether there is a pause, and whether something applied since the last one.
+// paused reports whether the pipeline is backing off, and whether a batch has applied since the
+// last backoff.
 func (p *Pipeline) paused() (paused, moved bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -353,7 +355,7 @@ func pollOutcome(p Proposal) (o multiraft.Outcome, over bool) {
 	}
 }
 
-// Resend proposes again everything in flight.
+// Resend proposes all batches in flight again.
 func (p *Pipeline) Resend() {
 	p.mu.Lock()
 	p.dropProposalsLocked()
@@ -381,7 +383,7 @@ func (p *Pipeline) OldestSeq() (seq uint64, ok bool) {
 	return p.mu.inflight[0].seq, true
 }
 
-// Backlog counts what waits in a pipeline.
+// Backlog holds the lengths of a pipeline's queues.
 type Backlog struct {
 	// Queued counts the writes that have not requested a revision, Steps the queued transaction
 	// steps, and Batches the batches that are requesting revisions or are in flight.
@@ -391,10 +393,10 @@ type Backlog struct {
 	Absorbing       bool
 }
 
-// Empty reports whether nothing is on its way into the log.
+// Empty reports whether nothing is queued or in flight.
 func (b Backlog) Empty() bool { return b.Queued+b.Steps+b.Batches == 0 }
 
-// Backlog reports what waits now.
+// Backlog returns the current queue lengths.
 func (p *Pipeline) Backlog() Backlog {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -47,7 +47,7 @@ func (p *Pipeline) propose(b *batch) bool {
 	proposal, err := p.env.Propose(b.cmd)
 	if err != nil {
 		if errors.Is(err, multiraft.ErrTooLarge) {
-			// Requests are bounded well below this.
+			// The limits on request size should make this impossible.
 			p.env.Log.Error("batch is too large for the log", zap.Int("bytes", len(b.cmd)), zap.Error(err))
 			p.failBatch(b)
 		}
@@ -82,8 +82,8 @@ func (p *Pipeline) unproposed() *batch {
 	return nil
 }
 
-// gather takes the next batch off the queue, without those whose clients have
-// gone, and marks it as asking. It also reports whether a lazy decision has to be sent now.
+// gather takes the next batch off the queue, skipping canceled writes, and records that the batch
+// is requesting revisions. It also reports whether a lazy decision must be sent now.
 func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	l := &p.env.Limits
 	var gone []*Write
@@ -119,8 +119,8 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	return writes, ticket, decisionDue
 }
 
-// launch puts writes in flight that have their revisions. It returns nil if the tenure ended
-// meanwhile.
+// launch puts writes in flight once they have their revisions. It returns nil if the tenure has
+// ended.
 func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()

@@ -21,8 +21,8 @@ type Step struct {
 	// Lazy lets a Decision or Forget wait for the shard's next entry (lazy.go). A lazy Decision
 	// names the Hold of its part.
 	Lazy bool
-	// Done is called with nil on the goroutine that applied it, or with an error if it did not get
-	// into the log or that is not known.
+	// Done is called with nil on the apply goroutine once the step has applied. It gets an error if
+	// the step was not logged or its outcome is unknown.
 	Done func(error)
 }
 
@@ -78,7 +78,8 @@ func (p *Pipeline) EnqueueDecisions(due []Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.stopped {
-		// The caller holds a lock that their Done takes.
+		// Fail the steps on another goroutine, because their Done takes a lock that the caller
+		// holds.
 		go failSteps(due, p.env.NotOwner())
 		return
 	}
@@ -90,8 +91,8 @@ func (p *Pipeline) EnqueueDecisions(due []Step) {
 	}
 }
 
-// launchSteps puts the steps that wait in flight as one command, the next of the
-// epoch's sequence. It returns nil where there are none.
+// launchSteps puts the queued steps in flight as one command, with the epoch's next sequence
+// number. It returns nil if there are none.
 func (p *Pipeline) launchSteps() *batch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
