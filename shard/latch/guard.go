@@ -4,18 +4,17 @@ package latch
 type Status uint8
 
 const (
-	// Granted: there was nothing to wait for. The waiter is not called.
+	// Granted means that the request did not have to wait. The waiter is not called.
 	Granted Status = iota
-	// Queued: the waiter will be called.
+	// Queued means that the request is waiting. The waiter will be called.
 	Queued
-	// Closed: the manager is closed; nothing was acquired. The waiter is not called.
+	// Closed means that the manager is closed and nothing was acquired. The waiter is not called.
 	Closed
 )
 
-// Waiter is called back when a queued guard's turn has come (ok), or when the
-// manager was closed before that (not ok). The call comes from the goroutine
-// that released the last blocker or closed the manager, with no lock held, and
-// must not block.
+// Waiter is called when a queued guard is granted (ok is true), or when the manager is closed first
+// (ok is false). It runs, without locks, on the goroutine that released the last blocker or closed
+// the manager. It must not block.
 type Waiter interface {
 	Latched(g *Guard, ok bool)
 }

@@ -20,7 +20,7 @@ func range1(start, end string, write bool) Latch {
 	return Latch{Span: keyspace.UserSpan([]byte(start), []byte(end)), Write: write}
 }
 
-// recorder notes the calls of its guard.
+// recorder is a Waiter that records its calls.
 type recorder struct {
 	guard Guard
 	calls int
@@ -33,7 +33,7 @@ func (r *recorder) acquire(m *Manager, latches ...Latch) Status {
 	return m.Acquire(&r.guard, latches, r)
 }
 
-func TestFirstComeFirstServed(t *testing.T) {
+func TestConflictingLatchesAreGrantedInArrivalOrder(t *testing.T) {
 	m := New()
 	var w1, w2, r1, r2, other recorder
 	require.Equal(t, Granted, w1.acquire(m, point1("a", true)))
@@ -52,7 +52,7 @@ func TestFirstComeFirstServed(t *testing.T) {
 	require.True(t, w2.ok)
 }
 
-func TestReadOfRangeMeetsWriteOfKey(t *testing.T) {
+func TestRangeReadConflictsWithPointWrite(t *testing.T) {
 	m := New()
 	var list, put, outside recorder
 	require.Equal(t, Granted, list.acquire(m, range1("a", "c", false)))
@@ -93,7 +93,7 @@ func TestCancelledWaiterKeepsTheOrder(t *testing.T) {
 
 // A read waits for the writer that holds the key, not for those that queue
 // behind it.
-func TestWaitWriters(t *testing.T) {
+func TestWaitWritersIgnoresQueuedWriters(t *testing.T) {
 	m := New()
 	span := []keyspace.Span{keyspace.UserSpan([]byte("a"), []byte("c"))}
 	var w1, w2, del, r1, r2, r3 recorder
@@ -159,8 +159,8 @@ func (t *twin) conflict(a, b *twinRequest) bool {
 	return false
 }
 
-// settle grants what can be granted, in order, and removes cancelled requests
-// whose turn has come.
+// settle grants all requests that no longer conflict, in order, and removes canceled requests that
+// would have been granted.
 func (t *twin) settle() {
 	for again := true; again; {
 		again = false
@@ -196,7 +196,7 @@ type twinWait struct {
 	holders map[*twinRequest]bool
 }
 
-func TestManagerAgainstSortedSlice(t *testing.T) {
+func TestManagerMatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m, tw := New(), &twin{}
 		var waits []*twinWait

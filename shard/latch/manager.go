@@ -18,8 +18,7 @@ type Latch struct {
 	Write bool
 }
 
-// Manager keeps the latches of one ownership of a shard. It is safe for
-// concurrent use.
+// Manager holds a shard's latches for one period of ownership. It is safe for concurrent use.
 type Manager struct {
 	// writers counts the held write latches. It is raised before a writer
 	// learns that it holds them.
@@ -61,9 +60,9 @@ func New() *Manager {
 	return m
 }
 
-// Acquire puts g at the end of the order with the given latches, which may
-// overlap each other; empty spans are ignored. The bytes of the spans are not
-// kept. Where the status is Queued, w is called once the latches are held.
+// Acquire requests the given latches for g, behind all earlier requests. The latches may overlap
+// each other, and empty spans are ignored. Acquire does not retain the spans' bytes. If it returns
+// Queued, w is called once the latches are held.
 func (m *Manager) Acquire(g *Guard, latches []Latch, w Waiter) (status Status) {
 	if invariants.Enabled {
 		defer stallIfQueued(&status)
@@ -92,9 +91,8 @@ func (m *Manager) Acquire(g *Guard, latches []Latch, w Waiter) (status Status) {
 	return m.grantOrQueueLocked(g)
 }
 
-// WaitWriters makes g wait for the guards that at this moment hold a write
-// latch overlapping one of the spans. g holds nothing afterwards, and is not
-// to be released.
+// WaitWriters makes g wait for the guards that currently hold a write latch on any key of the
+// spans. g acquires no latches, and must not be released.
 func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) (status Status) {
 	if invariants.Enabled {
 		defer stallIfQueued(&status)
@@ -161,8 +159,7 @@ func (m *Manager) Cancel(g *Guard) bool {
 	return true
 }
 
-// Release gives up the latches of a guard that holds them and calls the waiters
-// whose turn has come.
+// Release releases a guard's latches, and calls the waiters that are no longer blocked.
 func (m *Manager) Release(g *Guard) {
 	m.mu.Lock()
 	var granted []*Guard
@@ -175,8 +172,8 @@ func (m *Manager) Release(g *Guard) {
 	}
 }
 
-// Close refuses all further latches and calls all waiters with ok false. Guards
-// that hold latches need not be released any more.
+// Close rejects all further requests, and calls all waiters with ok set to false. Guards that hold
+// latches no longer need to be released.
 func (m *Manager) Close() {
 	m.mu.Lock()
 	var closed []*Guard
@@ -247,7 +244,7 @@ func (p *point) block(g *Guard, write bool) {
 	}
 }
 
-// blockedBy makes g wait for blocker, once however many of their latches conflict.
+// blockedBy makes g wait for blocker. It counts the blocker once, even if several latches conflict.
 func blockedBy(g, blocker *Guard) {
 	if n := len(blocker.blocked); n > 0 && blocker.blocked[n-1] == g {
 		return
@@ -276,7 +273,7 @@ func (m *Manager) insertLocked(g *Guard, l *Latch) {
 	}
 	switch {
 	case p.last == g:
-		// A request that reads what it also writes.
+		// The request also has a write latch on this key, which covers the read.
 		return
 	case l.Write:
 		p.last = g
@@ -341,8 +338,8 @@ func (m *Manager) grantLocked(g *Guard) {
 	}
 }
 
-// releaseLocked takes the latches of g out of the order and appends to granted
-// the guards whose turn has come. Ghosts among them release themselves.
+// releaseLocked removes g's latches, and appends the guards that are no longer blocked to granted.
+// Canceled guards (ghosts) among those are released in turn.
 func (m *Manager) releaseLocked(g *Guard, granted []*Guard) []*Guard {
 	if invariants.Enabled {
 		m.countReadsLocked(g, -1)

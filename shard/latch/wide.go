@@ -10,7 +10,7 @@ import (
 // request.
 const wideFrom = 16
 
-// Coverage is the keys that a request latches.
+// Coverage is the set of keys that a request has latched.
 type Coverage struct {
 	all, written spanset.Set
 }
