@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// split is a call of Split.
+// split tracks a running call of Split, so that it can be canceled.
 type split struct {
 	shard uint64
 	key   []byte

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Raft is what the manager needs of the node host. *multiraft.Host is one.
+// Raft is the manager's interface to the Raft host. *multiraft.Host implements it.
 type Raft interface {
 	StartReplica(rc multiraft.ReplicaConfig, create func() multiraft.StateMachine) error
 	StopReplica(ctx context.Context, shard, replica uint64) error
@@ -28,11 +28,12 @@ type Raft interface {
 	RequestSnapshot(ctx context.Context, shard uint64, override bool, overhead uint64) error
 }
 
-// Placement is what the manager needs of this member's placement node.
+// Placement is the manager's interface to this member's placement node.
 type Placement interface {
-	// Shards lists all descriptors, those of children in seeding included.
+	// Shards returns all descriptors, including those of split children that are still being
+	// seeded.
 	Shards() []*kvdpb.Descriptor
-	// Sequencer is the member that is the sequencer, zero if unknown.
+	// Sequencer returns the ID of the sequencer's member, or zero if it is unknown.
 	Sequencer() uint64
 	// OwnersFollow reports whether ownerships move to the sequencer's member.
 	OwnersFollow() bool
@@ -66,7 +67,8 @@ type Config struct {
 	Heads *shard.Heads
 	// Standby reports whether lease expiry is suspended (see shard.Config). It may be nil.
 	Standby func() bool
-	// Level is the cluster's level; nil for the newest that this build knows.
+	// Level returns the cluster compatibility level. If it is nil, the newest level of this build
+	// is used.
 	Level func() version.Level
 	// Alive reports whether another member is connected. If nil, all are.
 	Alive func(member uint64) bool
@@ -76,7 +78,7 @@ type Config struct {
 	// Strained reports whether raft is so overloaded that a hand-over would fail and leave the
 	// shard without an owner. Hand-overs that are not urgent wait. It may be nil.
 	Strained func() bool
-	// Fitness reports which members are able to own shards; nil for all.
+	// Fitness reports which members are able to own shards. If it is nil, all are.
 	Fitness Fitness
 	// Ask requests the status of a member's replica of a shard.
 	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)

@@ -53,7 +53,7 @@ func TestADamagedReplicaIsReplaced(t *testing.T) {
 }
 
 // A corrupt replica is kept if too few others are alive, and repeated replacements back off.
-func TestADamagedReplicaStays(t *testing.T) {
+func TestDamagedReplicaIsKeptWithoutQuorumOrDuringBackoff(t *testing.T) {
 	up := map[uint64]bool{10: true}
 	m, p := damagedManager(t, func(id uint64) bool { return up[id] }, descriptor(2, 0, live))
 	m.harm(replicaID{2, 2}, errors.New("broke"))

@@ -8,29 +8,31 @@ import (
 
 // observed is the state of this member's replica of a shard.
 type observed struct {
-	// running: the replica is started.
+	// running is set if the replica has been started.
 	running bool
-	// broken: it is damaged and takes no part in its group. It waits to be replaced.
+	// broken is set if the replica is corrupt and does not take part in its group. It is waiting to
+	// be replaced.
 	broken bool
-	// hasSeed: its directory with a whole store exists.
+	// hasSeed is set if the replica's directory exists and has a complete store.
 	hasSeed bool
-	// hasLog: the raft log knows the replica.
+	// hasLog is set if the replica has a Raft log.
 	hasLog bool
-	// started, removed: the durable marks.
+	// started and removed are the durable marks of the replica (marks.go).
 	started, removed bool
-	// other: another replica of the shard is still running here.
+	// other is set if a different replica of the same shard is still running on this member.
 	other bool
-	// busy: a step of the shard is in progress, and nothing else is known.
+	// busy is set if a step of the shard is in progress. No other field is set then.
 	busy bool
 
-	// prepared: the parent's replica here was made ready for the split (prepare).
+	// prepared is set once the parent's local store has been flushed for the split (see prepare).
 	prepared bool
 
 	// The remaining fields are set only for a running replica.
 
-	// pending is the child of a split that its state shows, zero if none.
+	// pending is the child of the replica's pending split, or zero.
 	pending uint64
-	// serving: this member owns the shard and serves it, in epoch.
+	// serving is set if this member is the shard's serving owner. epoch is the epoch of that
+	// ownership.
 	serving bool
 	epoch   uint64
 	// proposed is the child whose split this process proposed in epoch
@@ -38,27 +40,27 @@ type observed struct {
 	proposed, proposedIn uint64
 }
 
-// kind is what to do next for a shard.
+// kind is the type of a shard's next step.
 type kind string
 
 const (
-	// prepare: flush the parent's store before the shard is split off, so that little is
-	// left to be flushed while keys wait for the seed.
+	// prepare flushes the parent's store ahead of a split, so that little remains to be flushed
+	// while requests wait for the seed.
 	prepare kind = "prepare"
-	// seed: make the seed of the shard from its parent, and confirm it.
+	// seed builds the shard's initial store from its parent, and confirms it to placement.
 	seed kind = "seed"
-	// confirm: tell placement of a seed that exists.
+	// confirm reports an existing seed to placement.
 	confirm kind = "confirm"
-	// start: start the replica.
+	// start starts the replica.
 	start kind = "start"
-	// done: log SplitDone of the shard's pending child.
+	// done logs SplitDone for the shard's pending child.
 	done kind = "done"
-	// abort: give up a reserved child whose split can no longer apply.
+	// abort cancels the reservation of a child whose split can no longer apply.
 	abort kind = "abort"
-	// retire: stop a replica that placement no longer lists, and remove its data.
+	// retire stops a replica that placement no longer lists, and removes its data.
 	retire kind = "retire"
-	// lost: the replica cannot start, because its raft log, its store or the source of its seed is
-	// gone. It must be replaced.
+	// lost means that the replica cannot start, because its raft log, its store or the source of
+	// its seed is gone. It must be replaced.
 	lost kind = "lost"
 )
 
@@ -68,13 +70,13 @@ type action struct {
 	shard uint64
 	// replica is this member's replica id, for prepare, seed, confirm, start, retire and lost.
 	replica uint64
-	// child is the shard that done and abort are about.
+	// child is the split's child shard, for done and abort.
 	child uint64
-	// first: start for the first time, with the initial list.
+	// first is set for a replica's first start, which uses the shard's initial replica list.
 	first bool
-	// join: start for the first time, in a group that runs already.
+	// join is set if that first start joins a running group instead.
 	join bool
-	// campaign: this member owned the parent, and should lead the child.
+	// campaign is set if this member owned the parent, and so should lead the child.
 	campaign bool
 }
 
@@ -83,7 +85,7 @@ type situation struct {
 	member uint64
 	shards []*kvdpb.Descriptor
 	local  map[uint64]observed
-	// here are the replicas that this member runs or has on its disk.
+	// here lists the replicas that are running or stored on this member.
 	here []replicaID
 }
 

@@ -22,7 +22,7 @@ func TestCollectedRevisionWhileAReplicaStarts(t *testing.T) {
 
 // Ownership moves from a corrupt replica to an available intact one, even if the corrupt replica is
 // the preferred owner.
-func TestCorruptReplicasOwnNothing(t *testing.T) {
+func TestOwnershipMovesOffCorruptReplica(t *testing.T) {
 	p := &fakePlacement{sequencer: 10, corrupt: map[replicaID]bool{}}
 	dead := map[uint64]bool{}
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] }, Leaves: none}}
@@ -50,7 +50,7 @@ func TestCorruptReplicasOwnNothing(t *testing.T) {
 
 // A handover may run some time after it was decided, so it must check that its target has not been
 // removed or replaced in the meantime.
-func TestWhoLeavesIsHandedNothing(t *testing.T) {
+func TestNoHandOverToRemovedReplica(t *testing.T) {
 	all := replicas(10, 20, 30)
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: all}}}
 	m := &Manager{cfg: Config{Member: 10, Placement: p}}
@@ -62,7 +62,7 @@ func TestWhoLeavesIsHandedNothing(t *testing.T) {
 }
 
 // While raft is overloaded, ownership moves only to a preferred owner.
-func TestOwnersStayWhileRaftIsBehind(t *testing.T) {
+func TestOptionalHandOversWaitWhileRaftIsOverloaded(t *testing.T) {
 	strained := true
 	p := &fakePlacement{sequencer: 20}
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}}
@@ -90,7 +90,7 @@ func TestOwnersStayWhileRaftIsBehind(t *testing.T) {
 func none(uint64) bool { return false }
 
 // A stopping member is chosen neither as a shard's desired owner nor as a successor during Drain.
-func TestWhoStopsIsHandedNothing(t *testing.T) {
+func TestNoHandOverToStoppingMember(t *testing.T) {
 	p := &fakePlacement{sequencer: 20}
 	dead, leaves := map[uint64]bool{}, map[uint64]bool{}
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
@@ -123,6 +123,6 @@ func TestWhoStopsIsHandedNothing(t *testing.T) {
 }
 
 // A shard that a merge has removed has no descriptor, and therefore no successors.
-func TestADescriptorThatIsGone(t *testing.T) {
+func TestMergedAwayShardHasNoSuccessors(t *testing.T) {
 	require.Empty(t, (&Manager{cfg: Config{Leaves: none}}).successors(nil))
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// Manager keeps this member's replicas. Methods are safe for concurrent use.
+// Manager starts, stops and changes this member's replicas. Its methods are safe for concurrent
+// use.
 type Manager struct {
 	cfg     Config
 	log     *zap.Logger
@@ -33,8 +34,8 @@ type Manager struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	wake   chan struct{}
-	// starting bounds the replicas that are opened and started at once, seeding the seeds that are
-	// made.
+	// starting limits the replicas that are being opened and started concurrently, and seeding
+	// limits the seeds that are being built.
 	starting, seeding chan struct{}
 	// damaged maps the replicaID of each corrupt store to its *damage. anyDamage means that it ever
 	// had an entry. It may be written with any lock held.
@@ -46,9 +47,9 @@ type Manager struct {
 		closed bool
 		// records holds the in-memory state of each shard.
 		records map[uint64]*record
-		// splits are those of this process that can still be cancelled.
+		// splits holds this process's splits that can still be canceled.
 		splits map[*split]bool
-		// found are the replicas that were on the disk at the start.
+		// found holds the replicas that were on disk at startup.
 		found map[replicaID]bool
 		// changed is closed and replaced by Wake.
 		changed chan struct{}
@@ -164,7 +165,7 @@ func (m *Manager) Replica(id uint64) (*shard.Replica, bool) {
 	return l.Replica, true
 }
 
-// Each calls fn with every running replica, in no order, until it returns false.
+// Each calls fn with every running replica, in no particular order, until fn returns false.
 func (m *Manager) Each(fn func(*shard.Replica) bool) {
 	for _, l := range *m.replicas.Load() {
 		if !fn(l.Replica) {

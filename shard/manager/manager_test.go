@@ -14,7 +14,7 @@ import (
 type fakePlacement struct {
 	shards   []*kvdpb.Descriptor
 	commands chan *kvdpb.PlacementCommand
-	// corrupt holds shards and members.
+	// corrupt holds the corrupt replicas, by shard and member.
 	corrupt   map[replicaID]bool
 	sequencer uint64
 }
@@ -31,7 +31,7 @@ func (p *fakePlacement) Update(_ context.Context, c *kvdpb.PlacementCommand) (*k
 	return &kvdpb.PlacementResult{}, nil
 }
 
-// noRaft knows no replica.
+// noRaft is a fake Raft host that has no replicas.
 type noRaft struct{ Raft }
 
 func (noRaft) StartReplica(multiraft.ReplicaConfig, func() multiraft.StateMachine) error { return nil }
@@ -55,7 +55,7 @@ func TestStaleDecisionDoesNotAbortSplit(t *testing.T) {
 
 // A member that restarts during a merge decides to start the right shard, and then learns that the
 // merge has removed it.
-func TestStepsSkipAShardThatHasGone(t *testing.T) {
+func TestStepsSkipMergedAwayShard(t *testing.T) {
 	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}})
 	require.NoError(t, err)
 	for _, a := range []action{{kind: start}, {kind: start, first: true}, {kind: lost}, {kind: seed}} {

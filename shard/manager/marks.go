@@ -79,8 +79,7 @@ func replicaOf(name string) (p replicaID, ok bool) {
 	return p, err == nil && n == 2 && filepath.Base(StoreDir("", p.shard, p.replica)) == name
 }
 
-// removeStore removes a replica's store. A crash may leave some of it, which the
-// next start finds.
+// removeStore removes a replica's store. The next start finds any files that a crash leaves behind.
 func (d *disk) removeStore(shard, replica uint64) error {
 	if err := os.RemoveAll(d.store(shard, replica)); err != nil {
 		return fmt.Errorf("remove the store of replica %d of shard %d: %w", replica, shard, err)

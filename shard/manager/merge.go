@@ -23,36 +23,36 @@ import (
 type mergeStep string
 
 const (
-	// mergeBegin: the left shard starts an empty copy.
+	// mergeBegin makes the left shard start an empty copy of the right shard.
 	mergeBegin mergeStep = "begin"
-	// mergeCopyAhead: the left shard copies the right one, which is served meanwhile.
+	// mergeCopyAhead copies the right shard's data while that shard is still serving.
 	mergeCopyAhead mergeStep = "copy ahead"
-	// mergeFreeze: the right shard stops serving.
+	// mergeFreeze makes the right shard stop serving.
 	mergeFreeze mergeStep = "freeze"
-	// mergeCopy: the left shard copies what is left of the right one.
+	// mergeCopy copies the rest of the frozen right shard.
 	mergeCopy mergeStep = "copy"
-	// mergeSurrender: the right shard gives its keys up.
+	// mergeSurrender makes the right shard give up its keys irrevocably.
 	mergeSurrender mergeStep = "surrender"
-	// mergeTellSurrendered: report the surrender to placement.
+	// mergeTellSurrendered reports the surrender to placement.
 	mergeTellSurrendered mergeStep = "tell surrendered"
-	// mergeAbsorb: the left shard makes the copy its own.
+	// mergeAbsorb makes the copy part of the left shard.
 	mergeAbsorb mergeStep = "absorb"
-	// mergeTellDone: report to placement that the left shard has absorbed the copy.
+	// mergeTellDone reports to placement that the left shard has absorbed the copy.
 	mergeTellDone mergeStep = "tell done"
-	// mergeUnfreeze: the right shard serves again.
+	// mergeUnfreeze makes the right shard serve again after an abort.
 	mergeUnfreeze mergeStep = "unfreeze"
-	// mergeDiscard: the left shard throws its copy away.
+	// mergeDiscard makes the left shard discard its copy after an abort.
 	mergeDiscard mergeStep = "discard"
-	// mergeTellAborted: report to placement that both shards have rolled back.
+	// mergeTellAborted reports to placement that both shards have rolled back.
 	mergeTellAborted mergeStep = "tell aborted"
 )
 
-// mergeSituation is what one member knows of a merge.
+// mergeSituation is the state of a merge as one member sees it.
 type mergeSituation struct {
 	merge *kvdpb.Merge
-	// ownsLeft and ownsRight: this member owns the shard, and its epoch is serving.
+	// ownsLeft and ownsRight are set if this member is the serving owner of that shard.
 	ownsLeft, ownsRight bool
-	// left and right are what its replicas have applied.
+	// left and right are the merge states that this member's replicas have applied.
 	left, right shardstate.MergeState
 }
 
@@ -102,8 +102,8 @@ func decideMerge(v mergeSituation) mergeStep {
 }
 
 const (
-	// MergeLimit bounds what a merge copies, in bytes: it goes through the log of the
-	// left shard.
+	// MergeLimit is the maximum number of bytes that a merge copies. The limit exists because the
+	// copy goes through the left shard's Raft log.
 	MergeLimit = 1 << 30
 	// A merge is aborted if copying ahead takes longer than copyAheadTimeout, freezing longer than
 	// mergeFreezeTimeout, or the shard stays frozen for longer than frozenTimeout.
@@ -199,7 +199,7 @@ func mergeRetry(err error) time.Duration {
 	return mergePause
 }
 
-// mergeOnce makes the next step of the merge into a shard.
+// mergeOnce runs the next step of the merge into a shard.
 func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 	g := m.described(left).GetMerge()
 	if g == nil || g.Left != left {
@@ -215,7 +215,8 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 	case step == mergeCopyAhead:
 		timeout = copyAheadTimeout
 	case g.Phase == kvdpb.Merge_COPYING:
-		// The right shard may be frozen meanwhile, or become so.
+		// Use the shorter timeout, because the right shard is or may become frozen, which blocks
+		// its requests.
 		timeout = m.cfg.scaled(frozenTimeout)
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, timeout)
@@ -276,8 +277,8 @@ func (m *Manager) abortMerge(ctx context.Context, g *kvdpb.Merge, reason string)
 		AbortMerge: &kvdpb.AbortMerge{Left: g.Left, Attempt: g.Attempt, Reason: reason}}})
 }
 
-// mergeStep carries out a step. Those that put something into a log fail on a member
-// that does not own the shard any more.
+// mergeStep executes a step. A step that writes to a shard's log fails if this member no longer
+// owns the shard.
 func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep) error {
 	left, _ := m.Replica(g.Left)
 	right, _ := m.Replica(g.Right)

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-func TestDecideMerge(t *testing.T) {
+func TestDecideNextMergeStep(t *testing.T) {
 	const (
 		copying     = kvdpb.Merge_COPYING
 		aborting    = kvdpb.Merge_ABORTING
@@ -21,7 +21,7 @@ func TestDecideMerge(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		phase       kvdpb.Merge_Phase
-		owns        string // l, r or both
+		owns        string // the shards that the member owns: l, r or both
 		left, right shardstate.MergeState
 		want        mergeStep
 	}{
@@ -72,7 +72,7 @@ func TestDecideMerge(t *testing.T) {
 	}
 }
 
-func TestMergeRetry(t *testing.T) {
+func TestMergeRetryDelayDependsOnError(t *testing.T) {
 	require.Equal(t, freezePause, mergeRetry(fmt.Errorf("freeze: %w: %w", shard.ErrFreezeAborted, context.DeadlineExceeded)))
 	require.Equal(t, mergePause, mergeRetry(fmt.Errorf("freeze: %w", context.DeadlineExceeded)))
 }

@@ -22,7 +22,7 @@ func (p *twin) edit(id uint64, change func(d *kvdpb.Descriptor)) {
 	p.shards[id] = d
 }
 
-// newest gives a shard's next replica id.
+// newest returns the ID for a shard's next replica.
 func (p *twin) newest(d *kvdpb.Descriptor) uint64 {
 	id := max(d.NextReplica, 1)
 	for _, r := range slices.Concat(d.Initial, d.Replicas) {
@@ -74,7 +74,7 @@ func (p *twin) drop(id, replica uint64) {
 	})
 }
 
-// rebuild begins a rebuild, or takes it back before the replica leaves.
+// rebuild starts or cancels a rebuild, unless the replica is already leaving.
 func (p *twin) rebuild(id, replica uint64, begin bool) {
 	p.edit(id, func(d *kvdpb.Descriptor) {
 		if r := d.ReplicaByID(replica); r != nil && !r.Leaving {

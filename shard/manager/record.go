@@ -14,25 +14,28 @@ type record struct {
 	resignAgain time.Time
 	// busy, reshaping and merging mean that a step, a replica change or a merge step is running.
 	busy, reshaping, merging bool
-	// proposed is the last split of the shard that this process has begun.
+	// proposed is the last split of the shard that this process has started.
 	proposed proposal
-	// prepared: the parent's replica here was made ready for the split that makes this shard.
+	// prepared is set once the parent's local store has been flushed for the split that creates
+	// this shard.
 	prepared bool
 	// merge records when this member first saw each phase of a merge into this shard.
 	merge mergeTime
 	// repaired counts the damaged replicas that were replaced.
 	repaired repairs
-	// awayFrom is when the shard was first seen to be owned here while the sequencer is elsewhere.
+	// awayFrom is when this member first saw that it owns the shard while the sequencer is on
+	// another member.
 	awayFrom time.Time
 	// failed records the failed hand-overs since the last successful one.
 	failed failedHandOver
-	// opening is a replica that is started and not published yet: its sink may ask for its store.
+	// opening is a replica that is starting and not yet published. Its sink may already need its
+	// store.
 	opening *shard.Replica
-	// event is a leader event of such a replica.
+	// event is the last leader event that arrived while the replica was opening.
 	event *multiraft.LeaderEvent
 }
 
-// recordLocked returns the record of a shard, made if there is none.
+// recordLocked returns a shard's record, and creates it if necessary.
 func (m *Manager) recordLocked(id uint64) *record {
 	r := m.mu.records[id]
 	if r == nil {
@@ -45,7 +48,7 @@ func (m *Manager) recordLocked(id uint64) *record {
 	return r
 }
 
-// note changes the record of a shard.
+// note calls change with a shard's record, under the lock.
 func (m *Manager) note(id uint64, change func(r *record)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

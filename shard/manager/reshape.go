@@ -21,32 +21,32 @@ import (
 // the descriptor and raft's membership, both read linearizably before each step. So a new owner
 // continues where the previous one stopped, and a repeated step is rejected or has no effect.
 
-// change is the next step towards what the descriptor says of a shard's replicas.
+// change is a step that brings a shard's Raft membership closer to its descriptor.
 type change string
 
 const (
-	// changeAdd: add the replica to the raft group as non-voting.
+	// changeAdd adds the replica to the raft group as non-voting.
 	changeAdd change = "add"
-	// changeAsk: query the replica's applied index.
+	// changeAsk queries the replica's applied index.
 	changeAsk change = "ask"
-	// changePromote: make the replica a voter.
+	// changePromote makes the replica a voter.
 	changePromote change = "promote"
-	// changeTellPromoted: tell placement that it votes.
+	// changeTellPromoted reports to placement that the replica is a voter.
 	changeTellPromoted change = "tell promoted"
-	// changeGiveUp: abandon a replica that can never catch up.
+	// changeGiveUp abandons a replica that can never catch up.
 	changeGiveUp change = "give up"
-	// changeHandOver: this replica is to leave, another must own the shard.
+	// changeHandOver transfers the ownership, because the owner's own replica is being removed.
 	changeHandOver change = "hand over"
-	// changeLetGo: report to placement that the replica under rebuild can be removed, because the
+	// changeLetGo reports to placement that the replica under rebuild can be removed, because the
 	// others have a quorum without it.
 	changeLetGo change = "let go"
-	// changeRemove: take the replica out of the raft group.
+	// changeRemove removes the replica from the raft group.
 	changeRemove change = "remove"
-	// changeTellDropped: report to placement that the replica was removed from the group.
+	// changeTellDropped reports to placement that the replica was removed from the group.
 	changeTellDropped change = "tell dropped"
 )
 
-// progress is what is known of a replica that is to catch up.
+// progress is the catch-up status of a joining replica.
 type progress uint8
 
 const (
@@ -138,8 +138,7 @@ func survives(g multiraft.Membership, r *kvdpb.Replica, alive func(uint64) bool)
 // reshapePause is the delay before a blocked replica change is checked again.
 const reshapePause = 250 * time.Millisecond
 
-// reshapeAll begins a step for each shard that is served here and whose replicas
-// change.
+// reshapeAll starts a step for each locally served shard that has a replica change in progress.
 func (m *Manager) reshapeAll(v situation) {
 	for _, d := range v.shards {
 		if v.local[d.Shard].serving && d.Changing() != nil {
@@ -148,7 +147,7 @@ func (m *Manager) reshapeAll(v situation) {
 	}
 }
 
-// reshape makes one step in the background, unless one is in progress.
+// reshape runs one step in the background, unless one is already running.
 func (m *Manager) reshape(id uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +171,7 @@ func (m *Manager) reshape(id uint64) {
 	})
 }
 
-// reshapeOnce makes the next step of a shard's change.
+// reshapeOnce runs the next step of a shard's replica change.
 func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err error) {
 	r, ok := m.Replica(id)
 	if !ok || !r.Serving() {
@@ -209,7 +208,7 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 	return true, nil
 }
 
-// ask compares another replica with what the owner has applied now.
+// ask reports whether another replica has caught up with the owner's current applied index.
 func (m *Manager) ask(ctx context.Context, owner *shard.Replica, r *kvdpb.Replica) progress {
 	applied, _ := owner.Applied()
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(askTimeout))
@@ -226,7 +225,7 @@ func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, inde
 		case err != nil:
 			return behind // it is down, or has not started its replica yet
 		case status.GetReplica() != r.Replica:
-			return behind // its former replica, which it has not removed yet
+			return behind // the member still runs its previous replica
 		case status.GetPhase() == string(shard.PhaseUnfed):
 			return unfed
 		case status.GetAppliedIndex() >= index:

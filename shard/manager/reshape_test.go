@@ -11,9 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Each phase of a move is resumed from what the descriptor and raft say, whoever
-// owns the shard.
-func TestDecideChange(t *testing.T) {
+// Any owner can resume a move in any phase, from the descriptor and the Raft membership alone.
+func TestDecideNextStepOfReplicaChange(t *testing.T) {
 	shape := func(edit func(rs []*kvdpb.Replica)) *kvdpb.Descriptor {
 		d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30, 40)}
 		edit(d.Replicas)
@@ -92,7 +91,7 @@ func TestDecideChange(t *testing.T) {
 	}
 }
 
-func TestDecideJoiners(t *testing.T) {
+func TestDecideStepsOfJoiningReplica(t *testing.T) {
 	d := descriptor(2, 1, live, 10, 20, 30)
 	d.Replicas = append([]*kvdpb.Replica{{Member: 10, Replica: 1}, {Member: 30, Replica: 3}},
 		&kvdpb.Replica{Member: 20, Replica: 4, NonVoting: true, Joining: true})
@@ -124,7 +123,7 @@ func TestFormerReplicaProgressIsIgnored(t *testing.T) {
 func TestRebuildWaitsForQuorumToCatchUp(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		applied uint64 // by replica 3; the owner is at 50
+		applied uint64 // replica 3's applied index; the owner's is 50
 		corrupt uint64
 		spare   bool
 	}{

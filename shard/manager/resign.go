@@ -43,7 +43,8 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	if time.Now().Before(m.remembered(d.Shard).resignAgain) {
 		return true
 	}
-	// The shard's home comes first. Then the lowest id, which is also where the sequencer goes.
+	// Prefer the shard's desired owner (see home), and then the lowest ID, which is also where the
+	// sequencer moves.
 	home, _ := m.home(d)
 	rank := func(h *kvdpb.Replica) uint64 {
 		if h.Member == home {

@@ -47,30 +47,31 @@ func TestMergesResumeFromEveryPhase(t *testing.T) {
 	}
 }
 
-// mergeWorld is three members with replicas of two neighbors, one of which is merged into the other
-// as decideMerge says, one effect at a time.
+// mergeWorld models three members with replicas of two adjacent shards. It executes the steps from
+// decideMerge one effect at a time.
 type mergeWorld struct {
 	t    *testing.T
 	name string
 	up   [3]bool
-	// left and right are what the logs say.
+	// left and right are the replicated states of the two shards.
 	left, right mergeLog
 	merge       *kvdpb.Merge
 	done        bool
-	// acked counts the writes to the right shard's keys; copied those in the copy, and ahead those
-	// up to its mark.
+	// acked counts the acknowledged writes to the right shard's keys. copied counts those in the
+	// left shard's copy, and ahead those up to the copy's mark.
 	acked, copied, ahead int
 
 	effects, crashAt, victim, abortAt int
 }
 
-// mergeLog is a shard: its state, how many writes are in it, and its owner.
+// mergeLog models a shard: its merge state, the number of writes that it holds, and its owner.
 type mergeLog struct {
 	state shardstate.MergeState
 	holds int
 	owner int
 	epoch uint64
-	// stopped is the epoch whose owner has stopped serving, frozenIn the one of Freeze.
+	// stopped is the epoch whose owner has stopped serving, and frozenIn is the epoch that logged
+	// Freeze.
 	stopped, frozenIn uint64
 	dead              bool
 }
@@ -111,7 +112,7 @@ func (w *mergeWorld) elect() {
 	}
 }
 
-// write is a client that writes wherever the keys are served.
+// write simulates a client write to whichever shard currently serves the keys.
 func (w *mergeWorld) write() {
 	switch {
 	case w.done:
@@ -150,7 +151,7 @@ func (w *mergeWorld) settle() {
 	w.t.Fatalf("%s: never comes to rest: %+v %+v %v", w.name, w.left, w.right, w.merge)
 }
 
-// log is an effect on a log by its owner, in the epoch in which the step began.
+// log applies a change to a shard's log, if the member still owns the shard in the given epoch.
 func (w *mergeWorld) log(l *mergeLog, member int, epoch uint64, do func()) bool {
 	return w.effect(member, func() {
 		if l.owner == member && l.epoch == epoch {
@@ -159,7 +160,7 @@ func (w *mergeWorld) log(l *mergeLog, member int, epoch uint64, do func()) bool 
 	})
 }
 
-// perform is Manager.mergeStep.
+// perform models Manager.mergeStep.
 func (w *mergeWorld) perform(member int, step mergeStep) {
 	l, r, attempt := &w.left, &w.right, w.merge.Attempt
 	leftEpoch, rightEpoch := l.epoch, r.epoch
@@ -177,7 +178,7 @@ func (w *mergeWorld) perform(member int, step mergeStep) {
 			w.write()
 			_ = w.log(l, member, leftEpoch, func() {
 				if open() {
-					w.copied = seen // all that the chunk and those before it bring
+					w.copied = seen // the writes in this chunk and all earlier ones
 				}
 			}) && w.log(l, member, leftEpoch, func() {
 				if open() {

@@ -23,8 +23,8 @@ func TestOperationsResumeFromEveryPhase(t *testing.T) {
 	for _, op := range []struct {
 		name  string
 		begin func(*world)
-		// done reports whether the operation has come to its end; lost is the member that counted
-		// as lost, zero for none.
+		// done reports whether the operation has finished. lost is the member that was declared
+		// lost, or zero.
 		done func(w *world, lost uint64) bool
 	}{
 		{"move of a follower's replica", func(w *world) { w.ask(func() { w.placed.add(2, 40, 2) }) },
@@ -107,7 +107,7 @@ type machine struct {
 	prepared map[uint64]bool
 }
 
-// group is what raft knows of a shard.
+// group is a shard's Raft membership.
 type group struct {
 	voters, nonVoting map[uint64]uint64
 	// gone has the removed replicas, and data the replicas that hold the acknowledged writes.
@@ -160,7 +160,7 @@ func (w *world) crash() {
 
 func (w *world) crashedIn(member uint64) bool { return w.crashAt > 0 && w.victim == member }
 
-// split is what Manager.Split does at the owner of shard 2.
+// split models Manager.Split on the owner of shard 2.
 func (w *world) split() {
 	g := w.groups[2]
 	owner := g.owner
@@ -180,7 +180,8 @@ func (w *world) settle() {
 				continue
 			}
 			for _, a := range decide(w.look(id)) {
-				// As in Manager: the step before may have changed what is to be done.
+				// Decide again, as Manager does, because the previous step may have changed the
+				// situation.
 				again := w.look(id)
 				again.shards = related(again.shards, a.shard)
 				if w.machines[id].up && slices.Contains(decide(again), a) {
@@ -225,7 +226,7 @@ func (w *world) elect() {
 	}
 }
 
-// look is Manager.look.
+// look models Manager.look.
 func (w *world) look(member uint64) situation {
 	m := w.machines[member]
 	v := situation{member: member, local: map[uint64]observed{}}
@@ -257,7 +258,7 @@ func (w *world) look(member uint64) situation {
 	return v
 }
 
-// perform is Manager.perform.
+// perform models Manager.perform.
 func (w *world) perform(member uint64, a action) {
 	m, at := w.machines[member], replicaID{a.shard, a.replica}
 	switch a.kind {
@@ -336,7 +337,7 @@ func (w *world) reached(id uint64, r *kvdpb.Replica) progress {
 	return caughtUp
 }
 
-// change is Manager.reshapeOnce at the owner. It is false if there is nothing to do.
+// change models Manager.reshapeOnce on the owner. It returns false if there is nothing to do.
 func (w *world) change(id uint64) bool {
 	g, d := w.groups[id], w.placed.shards[id]
 	if g.owner == 0 || d.Changing() == nil {
@@ -408,7 +409,7 @@ func (w *world) giveUps() (acted bool) {
 	return acted
 }
 
-// rebuilt reports whether a member has another replica of the shard than it had.
+// rebuilt reports whether a member's replica of the shard was replaced by a new one.
 func (w *world) rebuilt(member, former uint64) bool {
 	return w.placed.shards[2].ReplicaOn(member).GetReplica() > former
 }

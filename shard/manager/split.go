@@ -76,7 +76,7 @@ func (m *Manager) notOwner(id uint64, r *shard.Replica) error {
 	return &shard.NotOwnerError{Shard: id, Owner: owner, Epoch: epoch}
 }
 
-// holder returns the live descriptor that holds a key.
+// holder returns the descriptor of the live shard that contains a key.
 func (m *Manager) holder(key []byte) *kvdpb.Descriptor {
 	for _, d := range m.cfg.Placement.Shards() {
 		if d.Phase == kvdpb.Descriptor_LIVE && (keyspace.Span{Start: d.Start, End: d.End}).Contains(key) {
@@ -86,7 +86,7 @@ func (m *Manager) holder(key []byte) *kvdpb.Descriptor {
 	return nil
 }
 
-// described returns the descriptor of a shard; nil if placement has none.
+// described returns a shard's descriptor from placement, or nil if there is none.
 func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 	for _, d := range m.cfg.Placement.Shards() {
 		if d.Shard == id {
@@ -96,8 +96,8 @@ func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 	return nil
 }
 
-// reserve waits until no step and no split of the shard is in progress, and keeps others out until
-// the returned function is called.
+// reserve waits until the shard has no step or split in progress, and blocks new ones until release
+// is called.
 func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
 	for {
 		changed := m.next()

@@ -32,7 +32,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	defer func() { <-m.starting }()
 	if _, running := m.Replica(a.shard); running {
-		return nil // decided before the last step of the shard had ended
+		return nil // a stale decision from before the shard's last step ended
 	}
 	rc := multiraft.ReplicaConfig{Shard: a.shard, Replica: a.replica, QuickFirstElection: a.campaign}
 	desc := m.described(a.shard)
@@ -99,7 +99,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	return m.disk.setMark(a.shard, a.replica, markStarted)
 }
 
-// replica makes a replica that is to be started.
+// replica creates a replica without starting it.
 func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, error) {
 	return shard.New(shard.Config{
 		Member: m.cfg.Member, Incarnation: m.cfg.Incarnation,

@@ -53,7 +53,7 @@ func (m *Manager) step() {
 func (m *Manager) look(only uint64) (situation, error) {
 	v := situation{member: m.cfg.Member, shards: m.cfg.Placement.Shards(), local: map[uint64]observed{}}
 	if len(v.shards) == 0 {
-		return v, nil // nothing of placement is known yet
+		return v, nil // the placement state is not known yet
 	}
 	running := *m.replicas.Load()
 	busy := map[uint64]bool{}
@@ -148,7 +148,7 @@ func (m *Manager) background(id uint64, run func(ctx context.Context)) {
 	})
 }
 
-// free ends the reservation of a shard for one step.
+// free marks a shard as no longer busy after a step, and wakes the manager.
 func (m *Manager) free(id uint64) {
 	m.note(id, func(r *record) { r.busy = false })
 	m.Wake()
