@@ -46,7 +46,7 @@ func TestReleaseOnlyAfterServing(t *testing.T) {
 	require.True(t, s.MustWait)
 }
 
-func TestReleaseSparesTheSuccessor(t *testing.T) {
+func TestSuccessorNeedNotWaitAfterRelease(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.Equal(t, None, s.ApplyServing(1))
@@ -67,7 +67,7 @@ func TestStaleClaimIsRejected(t *testing.T) {
 	require.Equal(t, before, s)
 }
 
-func TestDirectSuccessor(t *testing.T) {
+func TestOnlyConsecutiveClaimsOfOneProcessAreDirectSuccessors(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.True(t, mustClaim(t, &s, 1, 10))
@@ -75,7 +75,7 @@ func TestDirectSuccessor(t *testing.T) {
 	require.False(t, mustClaim(t, &s, 1, 10))
 }
 
-func TestWriteSequence(t *testing.T) {
+func TestWritesNeedCurrentEpochAndNextSequenceNumber(t *testing.T) {
 	var s State
 	require.Equal(t, WrongEpoch, s.CheckWrite(0, 0), "a group without owner takes no write")
 	mustClaim(t, &s, 1, 10)
@@ -104,7 +104,7 @@ func at(seqEpoch uint64, ms int) Stamp {
 	return Stamp{SeqEpoch: seqEpoch, Reading: time.Duration(ms) * time.Millisecond}
 }
 
-func TestLeaseCovers(t *testing.T) {
+func TestReadLeaseCoversOnlyItsEpochAndDuration(t *testing.T) {
 	l := Lease{Epoch: 5, SeqEpoch: 2, Begin: 1000 * time.Millisecond}
 	require.True(t, l.Covers(at(2, 1399), 5))
 	require.False(t, l.Covers(at(2, 1400), 5))
@@ -113,7 +113,7 @@ func TestLeaseCovers(t *testing.T) {
 	require.False(t, Lease{}.Covers(at(0, 0), 0), "the zero lease covers nothing")
 }
 
-func TestWaitOutByTime(t *testing.T) {
+func TestWaitOutEndsAfterLeaseDuration(t *testing.T) {
 	w := NewWaitOut(true)
 	require.False(t, w.Answer(at(2, 100)))
 	require.False(t, w.Answer(at(2, 499)))
@@ -122,7 +122,7 @@ func TestWaitOutByTime(t *testing.T) {
 	require.True(t, NewWaitOut(false).Ready())
 }
 
-func TestWaitOutByProof(t *testing.T) {
+func TestWaitOutEndsEarlyIfSequencerChangedAfterClaim(t *testing.T) {
 	w := NewWaitOut(true)
 	w.NotYetServing(3)
 	require.False(t, w.Answer(at(2, 100)), "late answer of the lost sequencer")
@@ -161,7 +161,7 @@ func TestLeaseEndsBeforeSuccessorServes(t *testing.T) {
 
 // Once Spares is true, it stays true until the next claim. A member may therefore propose Serving
 // together with its claim.
-func TestSpares(t *testing.T) {
+func TestPermissionToSkipWaitOutLastsUntilNextClaim(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s State
 		number := func() uint64 { return rapid.Uint64Range(1, 3).Draw(t, "number") }

@@ -6,21 +6,21 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Rejection says why a command does not apply. It is decided from the
-// replicated state and the command alone, so all replicas decide alike.
+// Rejection is the reason why a command has no effect. It depends only on the replicated state and
+// the command, so all replicas reach the same result.
 type Rejection uint8
 
 const (
-	// None: the command applies.
+	// None means that the command applies.
 	None Rejection = iota
-	// WrongEpoch: the command's epoch is not the current one.
+	// WrongEpoch means that the command's epoch is not the current one.
 	WrongEpoch
-	// OutOfSequence: an earlier command of the epoch is missing, or this one
-	// was applied before.
+	// OutOfSequence means that an earlier command of the epoch is missing, or that this one is a
+	// duplicate.
 	OutOfSequence
-	// NotServing: the epoch has not logged Serving yet.
+	// NotServing means that the epoch has not logged Serving yet.
 	NotServing
-	// Released: the epoch has logged Release.
+	// Released means that the epoch has logged Release.
 	Released
 )
 
@@ -43,11 +43,11 @@ func (r Rejection) String() string {
 // State is the replicated record of a group's ownership. The zero value is a
 // group that never had an owner.
 type State struct {
-	// Epoch is the number of the ownership; it never falls.
+	// Epoch numbers the periods of ownership. It never decreases.
 	Epoch uint64
-	// Member, Replica and Incarnation name the owner of the epoch.
+	// Member, Replica and Incarnation identify the owner of the epoch.
 	Member, Replica, Incarnation uint64
-	// Serving is set once the owner has waited out its predecessors.
+	// Serving is set once the owner has waited for its predecessors' read leases to expire.
 	Serving bool
 	// Released is set once the owner has stopped permanently.
 	Released bool
@@ -61,7 +61,7 @@ type State struct {
 	ReadLeaseMillis, PriorLeaseMillis uint32
 }
 
-// FromProto reads a state from its message; nil is the zero state.
+// FromProto converts a protobuf message to a State. nil gives the zero State.
 func FromProto(p *kvdpb.Ownership) State {
 	return State{
 		Epoch:       p.GetEpoch(),
@@ -102,9 +102,9 @@ func (s State) IsOwner(member, replica, incarnation uint64) bool {
 
 // ApplyClaim makes the claimant the owner if the epoch that it succeeds is still current.
 //
-// directSuccessor is true when the claim follows directly on an epoch of the same process: whatever
-// of that epoch has not applied by now never will, so its owner may propose it again in the new
-// epoch with the same revisions.
+// directSuccessor is true if the same process owned the previous epoch. Writes of that epoch that
+// have not applied by now never will, so the owner may propose them again in the new epoch with the
+// same revisions.
 func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor bool) {
 	if c.GetPreviousEpoch() != s.Epoch {
 		return WrongEpoch, false
@@ -142,7 +142,7 @@ func (s *State) Spares(member uint64) bool {
 	return s.Epoch == 0 || (s.Serving && (s.Released || s.Member == member))
 }
 
-// ApplyServing records that the owner of the epoch has waited out.
+// ApplyServing records that the owner of the epoch has finished its wait-out.
 func (s *State) ApplyServing(epoch uint64) Rejection {
 	switch {
 	case s.Epoch == 0 || epoch != s.Epoch:
@@ -189,5 +189,5 @@ func (s *State) CheckWrite(epoch, seq uint64) Rejection {
 	return None
 }
 
-// ApplyWrite advances the sequence after a write that CheckWrite let pass.
+// ApplyWrite advances the sequence number after a write that CheckWrite has accepted.
 func (s *State) ApplyWrite() { s.NextSeq++ }
