@@ -37,8 +37,8 @@ func (s *State) Apply(c *kvdpb.ShardCommand) (direct bool) {
 	return direct
 }
 
-// applySplit shrinks the shard and remembers the child. Nothing else happens:
-// the frozen span stays in the store until SplitDone.
+// applySplit shrinks the shard and records the child. The child's data stays in the store until
+// SplitDone.
 func (s *State) applySplit(c *kvdpb.ShardSplit) {
 	child := cloneDescriptor(c.GetChild())
 	child.Generation = c.GetGeneration()

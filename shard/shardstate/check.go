@@ -10,14 +10,14 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Rejection says why a command has no effect. It is decided from the replicated
-// state and the command alone, on all replicas alike. Its number travels in the
-// outcome of a proposal.
+// Rejection is the reason why a command has no effect. It depends only on the replicated state and
+// the command, so all replicas reach the same result. The proposer gets its numeric value in the
+// proposal's outcome.
 type Rejection uint8
 
-// The first numbers are package ownership's.
+// The first values match those of ownership.Rejection.
 const (
-	// Accepted: the command applies.
+	// Accepted means that the command applies.
 	Accepted = Rejection(ownership.None)
 	// WrongEpoch, OutOfSequence, NotServing, Released: see package ownership.
 	WrongEpoch    = Rejection(ownership.WrongEpoch)
@@ -27,35 +27,34 @@ const (
 )
 
 const (
-	// NotInitialized: the group has not applied its Init yet.
+	// NotInitialized means that the group has not applied its Init yet.
 	NotInitialized Rejection = 32 + iota
-	// AlreadyInitialized: the group has applied an Init before.
+	// AlreadyInitialized means that the group has already applied an Init.
 	AlreadyInitialized
-	// RevisionNotIncreasing: a write carries a revision that is not above the
-	// shard's last one. It never happens unless the sequencer or an owner is
-	// broken, and raises an alarm.
+	// RevisionNotIncreasing means that a write's revision is not above the shard's last one. It
+	// indicates a bug in the sequencer or an owner, and raises an alarm.
 	RevisionNotIncreasing
-	// OutsideSpan: a write touches a key that the shard does not hold.
+	// OutsideSpan means that a write touches a key outside the shard.
 	OutsideSpan
-	// SplitPending: the shard has a split that is not done.
+	// SplitPending means that the shard has an unfinished split.
 	SplitPending
-	// BadSplit: the child does not fit the shard as it is now.
+	// BadSplit means that the child does not match the shard's current descriptor.
 	BadSplit
-	// NoSuchSplit: the split is done already, or never was.
+	// NoSuchSplit means that the split has already finished, or never started.
 	NoSuchSplit
-	// Frozen: the shard is being merged away, and nothing of it changes.
+	// Frozen means that the shard is being merged into its left neighbor, and accepts no changes.
 	Frozen
-	// MergePending: the shard is already in a merge, or its copy is already sealed.
+	// MergePending means that the shard is already in a merge, or that its copy is already sealed.
 	MergePending
-	// MergeOver: the attempt to merge is over.
+	// MergeOver means that the merge attempt has already ended.
 	MergeOver
-	// NoSuchMerge: the shard is not in the required phase of that merge attempt.
+	// NoSuchMerge means that the shard is not in the required phase of that merge attempt.
 	NoSuchMerge
-	// BadMerge: what is to be absorbed does not fit the shard.
+	// BadMerge means that the neighbor or the data to absorb is invalid for this shard.
 	BadMerge
-	// Unsettled: a cross-shard transaction is not settled here.
+	// Unsettled means that the shard has an unfinished cross-shard transaction.
 	Unsettled
-	// Surrendered: the shard has given its keys up permanently.
+	// Surrendered means that the shard has permanently given up its keys in a merge.
 	Surrendered
 )
 

@@ -14,7 +14,7 @@ import (
 // A lease's record is a local record in the store of the shard that holds the lease's key, so
 // writing it uses no revision. The owner's lessor decides each change, and apply only stores it.
 
-// leaseRecords begins the names of lease records.
+// leaseRecords is the name prefix of lease records.
 var leaseRecords = []byte("lease/")
 
 // leaseRecord names the local record of a lease.
@@ -22,7 +22,7 @@ func leaseRecord(id int64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, len(leaseRecords)+8), leaseRecords...), uint64(id))
 }
 
-// StageLeases adds an owner's decisions to the store's batch.
+// StageLeases adds the owner's changes of lease records to the store's batch.
 func StageLeases(staged *mvcc.Batch, c *kvdpb.ShardLeases) error {
 	for _, l := range c.GetSet() {
 		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(l)
@@ -37,12 +37,12 @@ func StageLeases(staged *mvcc.Batch, c *kvdpb.ShardLeases) error {
 	return nil
 }
 
-// localRecords are a store, or a snapshot of one.
+// localRecords reads the local records of a store or a snapshot.
 type localRecords interface {
 	ScanLocal(prefix []byte, fn func(name, value []byte) error) error
 }
 
-// ScanLeases calls fn with the records of leases whose keys lie in a span.
+// ScanLeases calls fn with each lease record whose key is in the span.
 func ScanLeases(store localRecords, span keyspace.Span, fn func(name, record []byte) error) error {
 	if !span.Overlaps(keyspace.Leases()) {
 		return nil

@@ -58,12 +58,13 @@ import (
 //     dropping a span never deletes live data.
 //
 // machine.checkMerge in package shard asserts what one log can show of these. The order between the
-// two logs (5 to 7) is covered by TestMergeGame in that package and by tests/model/merge.pml.
+// two logs (5 to 7) is covered by TestMergeLosesNoWritesUnderRandomInterleavings in that package
+// and by tests/model/merge.pml.
 
 // MergeState is the progress of a shard's merges, as applied by one replica.
 type MergeState struct {
-	// Over is the largest attempt that is over here: absorbed or discarded in the
-	// left shard, unfrozen in the right one.
+	// Over is the number of the last merge attempt that has ended here: by Absorb or Discard in the
+	// left shard, or by Unfreeze in the right shard.
 	Over uint64
 	// Frozen is the attempt that the shard is frozen for, or zero. Surrendered means that the merge
 	// can no longer be aborted. Spared means that the shard surrendered in the epoch that froze it,
@@ -74,9 +75,9 @@ type MergeState struct {
 	// copy is complete.
 	Absorbing uint64
 	Sealed    bool
-	// Ready says that little is missing in the copy, so that the right shard may freeze.
+	// Ready is set once the copy is nearly complete, so that the right shard may freeze.
 	Ready bool
-	// Splitting says that a split is not done.
+	// Splitting is set while a split is unfinished.
 	Splitting bool
 }
 
@@ -96,7 +97,7 @@ func (v *View) Merge() MergeState {
 	return m
 }
 
-// checkMerge decides about the commands of merges.
+// checkMerge accepts or rejects a merge command.
 func (s *State) checkMerge(c *kvdpb.ShardCommand) (r Rejection, ok bool) {
 	switch cmd := c.GetCommand().(type) {
 	case *kvdpb.ShardCommand_Freeze:
@@ -117,8 +118,8 @@ func (s *State) checkMerge(c *kvdpb.ShardCommand) (r Rejection, ok bool) {
 	return Accepted, false
 }
 
-// frozenOut reports whether a command has no effect because the shard is frozen: everything that
-// would change what it holds.
+// frozenOut reports whether a command is rejected because the shard is frozen. That applies to
+// every command that would change the shard's data.
 func (s *State) frozenOut(c *kvdpb.ShardCommand) bool {
 	if s.Frozen == nil {
 		return false
@@ -224,7 +225,7 @@ func (s *State) checkAbsorbChunk(c *kvdpb.ShardAbsorbChunk) Rejection {
 	return Accepted
 }
 
-// withChunk is the state of a copy with a chunk added.
+// withChunk returns the state of a copy after a chunk was added.
 func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardAbsorbing {
 	n := &kvdpb.ShardAbsorbing{Begin: a.Begin, Pass: c.GetPass(), Next: c.GetIndex() + 1, Seal: c.GetSeal(),
 		Newest: a.Newest, Mark: a.Mark, From: a.From, Bytes: a.Bytes}

@@ -7,8 +7,8 @@ import (
 const (
 	// ChunkBytes bounds a chunk, unless a single version is larger.
 	ChunkBytes = 512 << 10
-	// AheadPasses bounds the passes of a CopyAhead: a shard that is written faster than it
-	// is copied is frozen with more left to copy than a chunk.
+	// AheadPasses limits the passes of CopyAhead. A shard that is written faster than it is copied
+	// is then frozen with more than one chunk left to copy.
 	AheadPasses = 4
 	// versionOverhead is the size of a version in bytes, excluding its key and value.
 	versionOverhead = 32

@@ -16,7 +16,7 @@ import (
 var (
 	// StateRecord holds a kvdpb.ShardState; it is written when it changes.
 	StateRecord = []byte("shard")
-	// ProgressRecord holds what every batch of writes changes.
+	// ProgressRecord holds the fields that change with every batch of writes.
 	ProgressRecord = []byte("shard-progress")
 )
 
@@ -53,7 +53,7 @@ type State struct {
 	MergeFloor uint64
 }
 
-// SpanOf returns the keys that a descriptor names.
+// SpanOf returns a descriptor's key range.
 func SpanOf(d *kvdpb.Descriptor) keyspace.Span {
 	return keyspace.Span{Start: d.GetStart(), End: d.GetEnd()}
 }
@@ -61,7 +61,7 @@ func SpanOf(d *kvdpb.Descriptor) keyspace.Span {
 // Record encodes the value of StateRecord.
 func (s *State) Record() ([]byte, error) {
 	o := s.Ownership.Proto()
-	// The sequence is part of the progress.
+	// The sequence number is stored in ProgressRecord instead.
 	o.NextSeq = 0
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&kvdpb.ShardState{
 		Descriptor_:     s.Desc,

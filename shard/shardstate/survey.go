@@ -12,21 +12,21 @@ import (
 
 // Survey is what a stopped replica's store and log show about its shard, for --force-new-cluster.
 type Survey struct {
-	// Begun: the store holds the shard's state. Where it does not, that is still to
-	// be read from the log.
+	// Begun is set if the store has the shard's state. Otherwise the state must be read from the
+	// log.
 	Begun bool
-	// Revision is at least the largest revision that the replica holds or will hold
-	// once it has applied its log, Compacted the largest compaction revision.
+	// Revision is an upper bound on the replica's last revision once it has applied its whole log.
+	// Compacted is the highest compaction revision.
 	Revision, Compacted int64
-	// Children are the shards that splits cut off, as far as store and log tell.
+	// Children lists the shards that were split off, according to the store and the log.
 	Children []uint64
-	// Surrendered: the shard has given its keys up to its left neighbor.
+	// Surrendered is set if the shard has given up its keys to its left neighbor.
 	Surrendered bool
 
 	batch command.Batch
 }
 
-// SurveyStore begins a survey with what a store holds.
+// SurveyStore returns the initial survey, from the contents of a store.
 func SurveyStore(store *mvcc.Store) (*Survey, error) {
 	record, err := store.GetLocal(StateRecord)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// A survey takes the largest revisions of all that the log holds.
-func TestSurveyOfALog(t *testing.T) {
+// A survey reports the highest revisions that occur anywhere in the log.
+func TestSurveyFindsHighestRevisionsInLog(t *testing.T) {
 	s := &Survey{Revision: 5, Compacted: 2}
 	encoded := func(c *kvdpb.ShardCommand) []byte {
 		b, err := proto.Marshal(c)

@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Local records of cross-shard transactions, by transaction id: parts that are prepared and not
-// decided here, and outcomes of those anchored here.
+// The name prefixes of cross-shard transaction records, which the transaction ID follows. One is
+// for undecided prepared parts, and one for the outcomes of transactions anchored in this shard.
 var (
 	preparedPrefix  = []byte("txn-prepared/")
 	txnRecordPrefix = []byte("txn-record/")
@@ -34,12 +34,12 @@ func TxnRecordName(txn []byte) []byte {
 	return append(append([]byte(nil), txnRecordPrefix...), txn...)
 }
 
-// localScanner reads local records by prefix. *mvcc.Store is one.
+// localScanner reads local records by prefix. *mvcc.Store implements it.
 type localScanner interface {
 	ScanLocal(prefix []byte, fn func(name, value []byte) error) error
 }
 
-// Load reads what the store holds.
+// Load reads the prepared parts and transaction records from the store.
 func (x *TxnTable) Load(store localScanner) error {
 	*x = TxnTable{Prepared: map[string]*kvdpb.Prepared{}, Records: map[string]*kvdpb.TxnRecord{}}
 	err := store.ScanLocal(preparedPrefix, func(name, value []byte) error {

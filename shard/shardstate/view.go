@@ -23,7 +23,7 @@ type View struct {
 	MergeFloor  uint64
 }
 
-// View shows the state as of the command at index.
+// View returns a view of the state after the command at index.
 func (s *State) View(index uint64) *View {
 	return &View{
 		Index:       index,
@@ -48,11 +48,11 @@ func (v *View) State() State {
 	}
 }
 
-// Generation of the shard's descriptor; 0 before there is one.
+// Generation returns the generation of the shard's descriptor, or 0 if there is none yet.
 func (v *View) Generation() uint64 { return v.Desc.GetGeneration() }
 
-// Moving reports whether a span outside the shard's own is on its way to a child whose split
-// applied but is not done.
+// Moving reports whether a span belongs to the child of a split that has applied but is not
+// finished.
 func (v *View) Moving(s keyspace.Span) bool {
 	if v.Pending == nil {
 		return false
