@@ -3,26 +3,26 @@ package main
 import "math"
 
 const (
-	// closeEnough is how far apart the largest number that was carried and the smallest that was
-	// not may be in the end.
+	// closeEnough ends the search: it is the accepted ratio between the smallest load that failed
+	// and the largest load that passed.
 	closeEnough = 1.1
-	// opinions is how many tries in a row have to fail before a number counts as too many: one may
-	// fail because of something else that the machine does.
+	// opinions is the number of consecutive failures after which a load counts as too high. A
+	// single failure may be caused by other work on the machine.
 	opinions = 2
 )
 
-// capacity searches the largest number of something that a system carries: it doubles the number
-// until that is too many, and then narrows the gap.
+// capacity searches for the highest load that a system can sustain. It doubles the load until a run
+// fails, and then bisects between the last success and that failure.
 type capacity struct {
-	next             int // the number to be tried
-	carried, tooMany int // 0 until there is one
-	failed           int // tries of next that failed
+	next             int // the load to try next
+	carried, tooMany int // highest pass and lowest failure; 0 if none yet
+	failed           int // consecutive failed runs at next
 	most             int
 }
 
 func newCapacity(first, most int) *capacity { return &capacity{next: first, most: most} }
 
-// tried takes the outcome of a try of next, and chooses the next one.
+// tried records whether the system sustained the load c.next, and chooses the next load.
 func (c *capacity) tried(carried bool) {
 	if !carried {
 		if c.failed++; c.failed < opinions {
@@ -43,7 +43,7 @@ func (c *capacity) tried(carried bool) {
 	}
 }
 
-// known tells that the search is over.
+// known reports whether the search has finished.
 func (c *capacity) known() bool {
 	return c.next <= c.carried || c.tooMany > 0 && float64(c.tooMany) <= closeEnough*float64(c.carried)
 }

@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestCapacityIsFound(t *testing.T) {
+func TestCapacitySearchConvergesDespiteSporadicFailures(t *testing.T) {
 	for _, truth := range []int{1, 700, 4000, 9100, 50_000, 1_000_000} {
 		c := newCapacity(4000, 60_000)
 		tries := 0
@@ -10,7 +10,7 @@ func TestCapacityIsFound(t *testing.T) {
 			if tries > 50 {
 				t.Fatalf("%d: no end after %+v", truth, c)
 			}
-			// Every sixth try fails for some other reason.
+			// Every sixth run fails regardless of the load, as on a noisy machine.
 			c.tried(c.next <= truth && tries%6 != 0)
 		}
 		want := min(truth, 60_000)

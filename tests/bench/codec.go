@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// serverCodec is what a well-tuned server would use: the hot messages are written straight into
-// pooled buffers and read without reflection, everything else goes through protobuf. Fields that
-// the load never sets are skipped on reading.
+// serverCodec is the codec of the empty server, tuned as a fast server's would be. It encodes the
+// frequent messages directly into pooled buffers and decodes them without reflection, skipping
+// fields that the load generator never sets. All other messages use the protobuf library.
 type serverCodec struct{}
 
 func (serverCodec) Name() string { return "proto" }

@@ -7,9 +7,9 @@ import (
 	"strconv"
 )
 
-// document is the value of key n where the room on disk is measured: text like the JSON of an
-// inventory, cut to size bytes. It depends on n and size alone, so that all systems store the same.
-// Names repeat, identifiers and times do not: it compresses about as much as real documents do.
+// document returns the value of key n for benchmarks that measure disk usage: JSON-like text,
+// truncated to size bytes. It depends only on n and size, so all systems store the same data. Names
+// repeat while IDs and timestamps do not, so it compresses about as well as real documents.
 func document(n, size int) []byte {
 	rng := rand.New(rand.NewPCG(uint64(n), 15))
 	pick := func(words []string) string { return words[rng.IntN(len(words))] }
@@ -43,9 +43,9 @@ func document(n, size int) []byte {
 	return b[:size]
 }
 
-// objects are values like those that Kubernetes stores, to choose from. Half of each is text like a
-// document, where names repeat, the other half is like certificates, digests and packed releases:
-// base64 of random bytes. That leaves something to gain for who compresses, but not much.
+// objects returns a pool of values that resemble Kubernetes objects. Half of each value is document
+// text with repeated names. The other half is base64 of random bytes, like certificates, digests
+// and compressed releases. A store therefore gains a little from compression.
 func objects(size int) [][]byte {
 	const (
 		piece = 128
@@ -80,8 +80,8 @@ var (
 	}
 )
 
-// packed is the share of their size that values, the n-th of which value returns, have left after
-// compression, many together, as a store compresses its blocks.
+// packed returns the compressed size of a sample of values as a fraction of their original size.
+// value returns the n-th value. The values are compressed together, as in a store's blocks.
 func packed(value func(n int) []byte) (float64, error) {
 	const block = 32 << 10
 	var plain []byte

@@ -20,7 +20,7 @@ func TestDocumentsAreTheSameForAllSystems(t *testing.T) {
 	}
 }
 
-// JSON that has identifiers and times in every record packs to about a quarter of its size.
+// JSON with IDs and timestamps in every record compresses to about a quarter of its size.
 func TestDocumentsCompressAsJSONDoes(t *testing.T) {
 	for _, size := range []int{100, 256, 1000, 10_000} {
 		share, err := packed(func(n int) []byte { return document(n, size) })
@@ -39,8 +39,8 @@ func BenchmarkDocument(b *testing.B) {
 	}
 }
 
-// Half of what an object holds does not pack, however large it is.
-func TestObjectsPackToAHalf(t *testing.T) {
+// Half of each object is incompressible, whatever the object's size.
+func TestObjectsCompressToHalfTheirSize(t *testing.T) {
 	for _, size := range []int{256, 1000, 12_000} {
 		all := objects(size)
 		share, err := packed(func(n int) []byte { return all[n%len(all)] })

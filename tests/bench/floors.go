@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// The floors that -gate enforces. Each is a ratio to etcd, with a margin for noise below what
-// docs/performance.md reports.
+// Floors are the performance limits that -gate enforces. Each is a ratio to etcd, and is looser
+// than the result in docs/performance.md to allow for noise.
 
 // sizeFloors are the lowest throughputs of puts by value size, where they differ from etcd's.
 var sizeFloors = map[string]float64{"12 kB": 1.1, "1.4 MB": 0.95}
@@ -28,9 +28,9 @@ var rateFloors = map[string]float64{"put, per second": 1.2, "txn-put, per second
 // hasFloors reports whether a system's speed is enforced.
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
 
-// floor reports whether a line has a floor, and whether it keeps that floor. Unless a table above
-// says otherwise, kvd needs etcd's throughput with 100 clients or more, and etcd's p50 with one
-// client.
+// floor reports whether a result line has a floor, and whether it meets that floor. Unless a table
+// above says otherwise, kvd must match etcd's throughput with 100 clients or more, and etcd's p50
+// with one client.
 func (l line) floor() (checked, kept bool) {
 	if limit, ok := memoryFloors[l.system]; l.cell.memory {
 		return ok && l.rssToEtcd > 0, l.rssToEtcd <= limit

@@ -47,8 +47,7 @@ func (h *histogram) merge(o *histogram) {
 	h.n += o.n
 }
 
-// quantile is the duration that a share q of all counted durations does not exceed; 0 when nothing
-// was counted.
+// quantile returns the q-quantile of the recorded durations, or 0 if there are none.
 func (h *histogram) quantile(q float64) time.Duration {
 	if h.n == 0 {
 		return 0

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestHistogramAgainstSorting compares quantiles with those of a sorted slice.
-func TestHistogramAgainstSorting(t *testing.T) {
+// TestHistogramQuantilesMatchSortedSlice compares quantiles with those of a sorted slice.
+func TestHistogramQuantilesMatchSortedSlice(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var h, parts histogram
 	var all []time.Duration

@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// idleTime is the least time over which idle members are watched.
+// idleTime is the minimum duration of an idle measurement.
 const idleTime = 5 * time.Second
 
 // idleSample is the CPU that idle members used, in thousandths of a core.
 type idleSample struct{ each, busiest float64 }
 
-// measureIdle measures what members cost that have no clients.
+// measureIdle measures the CPU use of members that have no clients.
 func measureIdle(ctx context.Context, o *options, r *report, members int) error {
 	real := *o
 	real.systems = o.stores()
-	real.direct, real.stock = false, true // no client asks anything
+	real.direct, real.stock = false, true // there are no client requests
 	systems, err := startAll(ctx, &real, members)
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func measureIdle(ctx context.Context, o *options, r *report, members int) error 
 	return nil
 }
 
-// idle waits until the members are at rest and watches them for a while.
+// idle waits until the members have finished their background work, and then samples their CPU use.
 func (s *system) idle(ctx context.Context, window time.Duration) (out idleSample, err error) {
 	if err := s.settle(ctx); err != nil {
 		return out, err

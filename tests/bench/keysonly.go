@@ -14,8 +14,8 @@ const (
 	// keysOnlyValueBytes is the size of the values that the requests of the keys-only cell do not
 	// need.
 	keysOnlyValueBytes = 12_000
-	// Each round deletes one in deletedShare of the keys, and revokes a lease that has one in
-	// leasedShare.
+	// Each round deletes 1/deletedShare of the keys, and revokes a lease to which 1/leasedShare of
+	// the keys are attached.
 	deletedShare = 5
 	leasedShare  = 50
 	leasedPrefix = "leased/"
@@ -34,7 +34,7 @@ type keysOnlySample struct {
 // measureKeysOnly measures requests that need no values, over keys with large values.
 func measureKeysOnly(ctx context.Context, o *options, r *report, members int) error {
 	big := *o
-	// Keys that were overwritten show whether old versions get in the way.
+	// Overwrite the keys, to show whether old versions slow down these requests.
 	big.load.valueBytes, big.load.values, big.load.versions = keysOnlyValueBytes, objects(keysOnlyValueBytes), max(2, o.load.versions)
 	big.systems = o.stores()
 	systems, err := startAll(ctx, &big, members)

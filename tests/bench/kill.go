@@ -14,13 +14,13 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// killTry is the deadline of one attempt while a cluster is without the member that was killed:
-// longer than an answer takes, and short enough that it does not hide when the cluster is back.
+// killTry is the timeout of one request during a failover. It is longer than a normal response
+// time, but short enough that a stuck request does not inflate the measured failover time.
 const killTry = 300 * time.Millisecond
 
-// measureKill measures how long clients of the other members are without answers after kill -9 of
-// the member that leads everything: of etcd the leader, of kvd the one that has the sequencer and
-// owns every shard.
+// measureKill measures the failover time: how long clients of the surviving members get no
+// responses after kill -9 of the leading member. For etcd that is the Raft leader. For kvd it is
+// the member that runs the sequencer and owns every shard.
 func measureKill(ctx context.Context, o *options, r *report, members int) error {
 	if members < 3 {
 		return nil
@@ -62,7 +62,7 @@ func measureKill(ctx context.Context, o *options, r *report, members int) error 
 	return nil
 }
 
-// own makes kvd's first member the owner of every shard, for good.
+// own makes kvd's first member the permanent preferred owner of every shard.
 func (s *system) own(ctx context.Context, o *options) error {
 	if s.kind != kindKvd {
 		return nil
@@ -79,7 +79,8 @@ func (s *system) own(ctx context.Context, o *options) error {
 	return nil
 }
 
-// killLeader makes the first member lead, kills it, measures, and starts it again.
+// killLeader makes the first member the leader, kills it, and returns the failover time. It
+// restarts the member before it returns.
 func (s *system) killLeader(ctx context.Context, o *options) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
@@ -122,8 +123,8 @@ func (s *system) killLeader(ctx context.Context, o *options) (time.Duration, err
 	return gap, first.WaitHealthy(ctx)
 }
 
-// everyShard waits until a put and a get of one key of each shard were answered, all tried beside
-// each other.
+// everyShard waits until a put and a get have succeeded on each shard. It tries all shards
+// concurrently.
 func (s *system) everyShard(ctx context.Context, cli *clientv3.Client, keys int) error {
 	shards := max(1, s.shards)
 	errs := make([]error, shards)
@@ -144,7 +145,7 @@ func (s *system) everyShard(ctx context.Context, cli *clientv3.Client, keys int)
 	return errors.Join(errs...)
 }
 
-// retry tries fn with deadlines of killTry until it succeeds or ctx ends.
+// retry calls fn, with the timeout killTry for each attempt, until it succeeds or ctx ends.
 func retry(ctx context.Context, fn func(context.Context) error) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -159,7 +160,7 @@ func retry(ctx context.Context, fn func(context.Context) error) error {
 	}
 }
 
-// lead waits until a member leads, and of kvd owns every shard.
+// lead makes m the leader. For kvd, it also waits until m owns every shard.
 func (s *system) lead(ctx context.Context, o *options, m *cluster.Member) error {
 	to, err := s.cluster.Client(m)
 	if err != nil {
@@ -190,7 +191,7 @@ func (s *system) lead(ctx context.Context, o *options, m *cluster.Member) error 
 	})
 }
 
-// moveLeader asks every member, of whom the leader answers.
+// moveLeader sends a MoveLeader request to each member in turn, because only the leader accepts it.
 func (s *system) moveLeader(ctx context.Context, to uint64) error {
 	var all error
 	for _, m := range s.cluster.Members {

@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// apiServers is how many there are; each has a connection for every kind, to one member.
+	// apiServers is the number of simulated API servers. Each has one connection per object kind.
 	apiServers = 3
-	// pageKeys is how many objects an API server asks for at a time when it lists a kind.
+	// pageKeys is the page size, in objects, with which an API server lists a kind.
 	pageKeys = 500
-	// askEvery is how often an API server asks for the progress of a watch, that of one kind after
-	// the other.
+	// askEvery is the interval between an API server's watch progress requests, which rotate over
+	// the kinds.
 	askEvery = 100 * time.Millisecond
 )
 
-// apiServer is the part of an API server that its store sees.
+// apiServer simulates the etcd client of a Kubernetes API server.
 type apiServer struct {
 	conns   [len(kinds)]*grpc.ClientConn
 	kv      [len(kinds)]etcdserverpb.KVClient
@@ -34,13 +34,13 @@ type apiServer struct {
 // kindWatch is a watch over all objects of a kind.
 type kindWatch struct {
 	stream grpc.ClientStream
-	// seen is the revision up to which it has shown everything.
+	// seen is the revision up to which the watch has delivered all events.
 	seen atomic.Int64
-	// events is how many it has shown.
+	// events counts the delivered events.
 	events atomic.Int64
 }
 
-// connectAPIServers connects them to the members.
+// connectAPIServers creates the API servers and connects them to the system's members.
 func connectAPIServers(s *system) (all []*apiServer, closeAll func(), err error) {
 	conns, closeAll, err := s.connect(s.cluster.Endpoints(), apiServers*len(kinds))
 	if err != nil {
@@ -57,8 +57,8 @@ func connectAPIServers(s *system) (all []*apiServer, closeAll func(), err error)
 	return all, closeAll, nil
 }
 
-// follow opens watches over every kind and keeps them up to date until ctx ends. failed is told
-// when one ends earlier.
+// follow opens a watch on each kind and consumes its events until ctx ends. It calls failed if a
+// watch ends earlier.
 func (a *apiServer) follow(ctx context.Context, wg *sync.WaitGroup, failed func(error)) error {
 	for k := range kinds {
 		stream, err := openStream(ctx, a.conns[k])
@@ -89,14 +89,14 @@ func (a *apiServer) follow(ctx context.Context, wg *sync.WaitGroup, failed func(
 				return
 			}
 			if err := a.watches[n%len(kinds)].stream.SendMsg(progressFrame); err != nil {
-				return // the receiver tells why
+				return // the receiving goroutine reports the error
 			}
 		}
 	})
 	return nil
 }
 
-// created waits until the watch is there.
+// created waits until the server confirms that the watch was created.
 func (w *kindWatch) created() error {
 	batch := watchBatch{event: func(int64, []byte) {}}
 	for !batch.created {
@@ -121,8 +121,8 @@ func (w *kindWatch) receive() error {
 	}
 }
 
-// caughtUp waits until all watches of an API server have shown everything up to a revision, and
-// checks that it was as many events as there were writes.
+// caughtUp waits until all of the API server's watches have reached revision, and checks that each
+// has delivered exactly one event per write.
 func (a *apiServer) caughtUp(ctx context.Context, revision int64, writes *[len(kinds)]atomic.Int64) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -165,7 +165,7 @@ func (a *apiServer) list(ctx context.Context, k int) (objects int, err error) {
 	}
 }
 
-// page is what a lister has to know of an answer.
+// page holds the fields of a range response that are needed to request the next page.
 type page struct {
 	revision int64
 	keys     int
@@ -173,7 +173,7 @@ type page struct {
 	more     bool
 }
 
-// decode skims an etcdserverpb.RangeResponse.
+// decode extracts the page's fields from an encoded etcdserverpb.RangeResponse.
 func (p *page) decode(b []byte) error {
 	var last []byte
 	err := fields(b, func(num protowire.Number, n uint64, data []byte) error {
@@ -216,8 +216,8 @@ func pageFrame(key, end []byte, revision int64) *frame {
 	return &frame{bytes: appendInt(f.bytes, 4, revision)}
 }
 
-// kindWatchFrame encodes the WatchRequest of an API server, which wants to be told of progress and
-// of what was there before.
+// kindWatchFrame encodes an API server's WatchRequest, with progress notifications and previous
+// values enabled.
 func kindWatchFrame(k *kind) *frame {
 	create, _, _ := rangeFrame([]byte(k.prefix), k.end())
 	create.bytes = appendInt(create.bytes, 4, 1) // progress_notify

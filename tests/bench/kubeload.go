@@ -14,42 +14,43 @@ import (
 )
 
 const (
-	// renewEvery is how often a node renews its lease, changeEvery how often it writes its state,
-	// and how often one of its pods is replaced.
+	// renewEvery is how often a node renews its lease. changeEvery is how often it writes its
+	// status, and also how often one of its pods is replaced.
 	renewEvery  = 10 * time.Second
 	changeEvery = 5 * time.Minute
-	// renewLimit is the p99 of renewals up to which a store carries its nodes.
+	// renewLimit is the highest p99 latency of lease renewals at which a run still passes.
 	renewLimit = 100 * time.Millisecond
-	// inFlight is how many writes an API server has under way at a time.
+	// inFlight limits the concurrent writes of one API server.
 	inFlight = 64
-	// catchUp is how long watches may take to show the last write.
+	// catchUp is how long the watches may take to deliver the last write.
 	catchUp = 10 * time.Second
 )
 
-// errTooMany ends a run early in which more than one of a hundred renewals was late.
+// errTooMany means that more than 1% of the lease renewals were late. It ends a run early.
 var errTooMany = errors.New("too many renewals are late")
 
-// errWrong is what a store answers that does not agree with what was written, however busy it is.
+// errWrong means that a response contradicts what was written. Overload does not excuse that.
 var errWrong = errors.New("wrong answer")
 
-// job is something that nodes do, each in its turn.
+// job is a periodic task that the nodes perform in round-robin order.
 type job struct {
 	every time.Duration
 	do    func(r *kubeRun, ctx context.Context, a *apiServer, node int) error
-	node  int // the last one that did it
+	node  int // the node that ran the job last
 	next  time.Time
 }
 
-// kubeRun is a run of some minutes or seconds of a simulated Kubernetes on one system.
+// kubeRun is one run of the simulated Kubernetes workload against one system.
 type kubeRun struct {
 	world *world
 	nodes int
 	win   window
 	apis  []*apiServer
-	// writes are those that every watch has to show, last is the revision of the newest.
+	// writes counts the writes of each kind, which every watch of that kind must deliver. last is
+	// the revision of the newest write.
 	writes [len(kinds)]atomic.Int64
 	last   atomic.Int64
-	// late renewals took longer than renewLimit.
+	// late counts the renewals that took longer than renewLimit. The run stops above lateMost.
 	late, lateMost int64
 	stop           context.CancelCauseFunc
 	mu             struct {
@@ -59,18 +60,18 @@ type kubeRun struct {
 	}
 }
 
-// kubeSample is how a system did under so many nodes. Its cores are those of all members, and of
-// the generator.
+// kubeSample is the result of one run with a given number of nodes. cores is the CPU use of all
+// members together, and generator that of the load generator.
 type kubeSample struct {
 	nodes             int
 	p50, p99, longest time.Duration
 	cores, generator  float64
 	foreign           float64
-	problem           error // why the nodes were not carried
+	problem           error // why the run failed, or nil
 }
 
-// runKubernetes has the nodes of a world do what they do, and measures it. Unless the whole run is
-// wanted, it ends as soon as the nodes are too many.
+// runKubernetes runs the workload of all nodes in w and measures it. Unless whole is set, the run
+// stops as soon as too many renewals have been late.
 func runKubernetes(ctx context.Context, s *system, w *world, cfg loadConfig, whole bool) (out kubeSample, err error) {
 	apis, closeAll, err := connectAPIServers(s)
 	if err != nil {
@@ -141,9 +142,9 @@ func runKubernetes(ctx context.Context, s *system, w *world, cfg loadConfig, who
 	return out, nil
 }
 
-// jobs has every node do its jobs until the window closes. Nodes do not wait for each other: what
-// is due is handed to the node's API server, and a write that has to wait there is late from then
-// on.
+// jobs schedules the nodes' jobs until the measurement window closes. The load is open-loop: a due
+// job is queued at the node's API server without waiting for earlier jobs, and its time in that
+// queue counts as latency.
 func (r *kubeRun) jobs(ctx context.Context) {
 	type due struct {
 		job  *job
@@ -159,7 +160,7 @@ func (r *kubeRun) jobs(ctx context.Context) {
 				for d := range queues[i] {
 					err := d.job.do(r, ctx, a, d.node)
 					if err != nil {
-						r.stop(err) // later ones do nothing
+						r.stop(err) // the remaining jobs fail immediately
 					} else if d.job.every == renewEvery {
 						r.renewed(d.at)
 					}
@@ -197,13 +198,13 @@ func (r *kubeRun) jobs(ctx context.Context) {
 	workers.Wait()
 }
 
-// wait chooses when the next node does the job: nodes know nothing of each other, so the gaps are
-// as uneven as chance makes them.
+// wait sets the time at which the next node runs the job. Nodes are independent, so the intervals
+// are exponentially distributed.
 func (j *job) wait(nodes int) {
 	j.next = j.next.Add(time.Duration(rand.ExpFloat64() * float64(j.every) / float64(nodes)))
 }
 
-// renewed counts a renewal that was due at a time.
+// renewed records the latency of a finished renewal, measured from the time at which it was due.
 func (r *kubeRun) renewed(due time.Time) {
 	took := time.Since(due)
 	if !r.win.holds(due) {
@@ -228,8 +229,8 @@ func (r *kubeRun) report(ctx context.Context, a *apiServer, node int) error {
 	return r.put(ctx, a, stateKind, node, 0)
 }
 
-// replacePod ends a pod of a node and starts another one: it is marked, removed and made anew, and
-// its state is written when it has a node, and when it runs.
+// replacePod replaces one of a node's pods with five writes, as Kubernetes does: it marks the pod
+// for deletion, deletes it, recreates it, and updates it when it is scheduled and when it runs.
 func (r *kubeRun) replacePod(ctx context.Context, a *apiServer, node int) error {
 	i := rand.IntN(kinds[podKind].each)
 	err := r.put(ctx, a, podKind, node, i)
@@ -261,8 +262,8 @@ func (r *kubeRun) write(ctx context.Context, a *apiServer, k, node, i int, op fu
 	return nil
 }
 
-// chores are what API servers do beside, once in each run: each lists another kind, and one
-// compacts the past up to where it was at the last compaction.
+// chores runs the API servers' occasional tasks, once per run. Each API server lists a different
+// kind, and the first one compacts up to the revision that was current at the previous compaction.
 func (r *kubeRun) chores(ctx context.Context) {
 	length := r.win.end.Sub(r.win.start)
 	for i := range 2 * len(kinds) {

@@ -11,17 +11,18 @@ import (
 
 const (
 	leastNodes, mostNodes = 100, 100_000
-	// searchRounds is how many numbers of nodes are tried at most.
+	// searchRounds limits the rounds of the search for the highest node count.
 	searchRounds = 14
 )
 
-// measureKubernetes searches how many nodes of a simulated Kubernetes each store carries, all in
-// turns, and then compares them under the largest number that all carry.
+// measureKubernetes searches for the number of simulated Kubernetes nodes that each store can
+// sustain, alternating between the stores. It then compares the stores at the highest node count
+// that all of them sustain.
 //
-// Every node renews its lease every 10 s, writes its state of 10 to 15 KB every 5 minutes, and has
-// one of its pods replaced as often. Three API servers write for them, as transactions on condition
-// that nothing else has changed the object, watch every kind and ask for progress. Once in a run,
-// which is much more often than in life, each kind is listed in pages and the past is compacted.
+// Every node renews its lease every 10 s. Every 5 minutes it writes a status of 10 to 15 KB and has
+// one pod replaced. Three API servers make these writes as compare-and-swap transactions, watch
+// every kind and request progress notifications. Once per run, which is far more often than in
+// production, they list each kind in pages and compact the history.
 func measureKubernetes(ctx context.Context, o *options, r *report, members int) error {
 	real := *o
 	real.systems = o.stores()
@@ -34,7 +35,7 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 	defer closeAll(systems)
 	worlds := make([]*world, len(systems))
 	searches := make([]*capacity, len(systems))
-	spared := make([]int, len(systems)) // tries that failed while other programs were busy
+	spared := make([]int, len(systems)) // failed runs ignored because other programs were busy
 	for i := range systems {
 		worlds[i], searches[i] = newWorld(), newCapacity(o.nodes, mostNodes)
 	}
@@ -96,7 +97,8 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 	return nil
 }
 
-// populate gives a store so many nodes, and waits until it is at rest again.
+// populate adds or removes objects until the store has the given number of nodes, and waits for its
+// background work to finish.
 func (s *system) populate(ctx context.Context, w *world, nodes int) error {
 	if w.nodes == nodes {
 		return nil

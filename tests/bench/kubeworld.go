@@ -10,12 +10,12 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// kind is a sort of object that API servers store.
+// kind is a type of Kubernetes object.
 type kind struct {
 	prefix string
-	// least and most are the sizes of its values.
+	// least and most are the minimum and maximum value size in bytes.
 	least, most int
-	// each is how many a node has.
+	// each is the number of such objects per node.
 	each int
 }
 
@@ -31,29 +31,31 @@ var kinds = [...]kind{
 	podKind:   {"/registry/pods/default/", 2_000, 6_000, 2},
 }
 
-// end is the end of the range of all objects of the kind.
+// end returns the range end that covers all objects of the kind.
 func (k *kind) end() []byte { return []byte(k.prefix[:len(k.prefix)-1] + "0") }
 
-// key is the i-th object of a node. The order of keys is not that of nodes, so that any number of
-// nodes is spread evenly over the keys.
+// key returns the key of a node's i-th object. The node number is hashed, so that any number of
+// nodes is spread evenly over the key range.
 func (k *kind) key(node, i int) []byte {
 	return fmt.Appendf(nil, "%snode-%08x-%d", k.prefix, uint32(node)*2_654_435_761, i)
 }
 
-// kubeCut is the key below which a share of all objects lies, counted by kind.
+// kubeCut returns a split key that has the given fraction of the key space below it. Each kind
+// counts as an equal part of the key space.
 func kubeCut(share float64) string {
 	at := share * float64(len(kinds))
 	return fmt.Sprintf("%snode-%08x", kinds[int(at)].prefix, uint32((at-float64(int(at)))*(1<<32)))
 }
 
-// world is what one system stores of a simulated Kubernetes.
+// world tracks the simulated Kubernetes objects that one system stores.
 type world struct {
 	nodes int
-	// revisions are those at which API servers know the objects, 0 if they know that there is none.
+	// revisions holds each object's ModRevision as the API servers know it, or 0 if the object does
+	// not exist.
 	revisions [len(kinds)][]int64
-	// values are to choose from, as large as they may become.
+	// values is a pool of values for each kind, all of the kind's maximum size.
 	values [len(kinds)][][]byte
-	// compacted is the revision at which the next compaction is.
+	// compacted is the target revision of the next compaction.
 	compacted int64
 }
 
@@ -65,24 +67,24 @@ func newWorld() *world {
 	return w
 }
 
-// value is a new value for an object.
+// value returns a random value for an object of kind k.
 func (w *world) value(k int) []byte {
 	v := w.values[k][rand.IntN(len(w.values[k]))]
 	return v[:kinds[k].least+rand.IntN(1+kinds[k].most-kinds[k].least)]
 }
 
-// known is where the revision of an object is kept.
+// known returns a pointer to an object's entry in revisions.
 func (w *world) known(k, node, i int) *int64 { return &w.revisions[k][node*kinds[k].each+i] }
 
 const (
-	// nodesInTxn is how many nodes are made or removed in one transaction: with some hundred
-	// objects it stays below what members take.
+	// nodesInTxn is the number of nodes that one transaction creates or deletes. That is about a
+	// hundred objects, which stays within the members' transaction limits.
 	nodesInTxn = 25
-	// resizers is how many transactions are under way at a time.
+	// resizers is the number of concurrent transactions in resize.
 	resizers = 8
 )
 
-// resize adds nodes to what is stored, or removes some.
+// resize creates or deletes objects until the store has the given number of nodes.
 func (w *world) resize(ctx context.Context, kv etcdserverpb.KVClient, nodes int) error {
 	first, last := min(nodes, w.nodes), max(nodes, w.nodes)
 	for k := range kinds {
@@ -110,7 +112,8 @@ func (w *world) resize(ctx context.Context, kv etcdserverpb.KVClient, nodes int)
 	return all
 }
 
-// place makes or removes all objects of some nodes.
+// place creates all objects of the nodes in [from, to) if there is true, and otherwise deletes
+// them.
 func (w *world) place(ctx context.Context, kv etcdserverpb.KVClient, from, to int, there bool) error {
 	var txn etcdserverpb.TxnRequest
 	var known []*int64
@@ -149,8 +152,8 @@ func getOp(key []byte) *etcdserverpb.RequestOp {
 	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: key}}}
 }
 
-// write changes an object as API servers do: only if it is still as they know it; otherwise they
-// learn how it is now, and try again. It returns the revision of the change.
+// write changes an object by compare-and-swap, as API servers do. If the object's revision differs
+// from *known, it updates *known and retries. It returns the revision of the change.
 func write(ctx context.Context, kv etcdserverpb.KVClient, key []byte, known *int64, op *etcdserverpb.RequestOp) (int64, error) {
 	for {
 		resp, err := kv.Txn(ctx, &etcdserverpb.TxnRequest{

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// largeSteps are what -large-steps may name.
+// largeSteps lists the valid values of -large-steps.
 var largeSteps = map[string]func(*largeRun, context.Context) error{
 	"list":    (*largeRun).list,
 	"restart": (*largeRun).restart,

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestMemorySize(t *testing.T) {
+func TestParseMemoryLimit(t *testing.T) {
 	for text, want := range map[string]int64{"": 0, "512MiB": 512 << 20, "1GiB": 1 << 30, "100000000": 100_000_000} {
 		if got, err := memorySize(text); err != nil || got != want {
 			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
@@ -20,7 +20,7 @@ func TestMemorySize(t *testing.T) {
 	}
 }
 
-func TestKills(t *testing.T) {
+func TestParseOOMKillCount(t *testing.T) {
 	for events, want := range map[string]int{
 		"low 0\nhigh 0\nmax 91\noom 2\noom_kill 1\noom_group_kill 0\n": 1,
 		"oom_kill_disable 0\nunder_oom 0\noom_kill 3\n":                3,
@@ -32,7 +32,7 @@ func TestKills(t *testing.T) {
 	}
 }
 
-// machine lays out files as a kernel would show them.
+// machine creates a fake file tree with the kernel's control group files.
 func machine(t *testing.T, files map[string]string) string {
 	root := t.TempDir()
 	for name, content := range files {
@@ -47,7 +47,7 @@ func machine(t *testing.T, files map[string]string) string {
 	return root
 }
 
-func TestFindGroupTree(t *testing.T) {
+func TestFindControlGroupHierarchy(t *testing.T) {
 	const (
 		unified = "26 22 0:24 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw\n"
 		legacy  = "35 31 0:32 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n33 31 0:30 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n"

@@ -10,24 +10,25 @@ import (
 )
 
 const (
-	// listLimit is how many keys a range of the list cell returns: a page of Kubernetes' clients.
+	// listLimit is the range limit in the list cell. It matches the page size of Kubernetes
+	// clients.
 	listLimit = 500
-	// listTimes is how many ranges a median is taken of.
+	// listTimes is the number of ranges from which a median is computed.
 	listTimes = 100
 	// listPause is the time between the ranges right after a restart and the last ones.
 	listPause = 10 * time.Second
 )
 
-// listSample is what one system did in one round of the list cell.
+// listSample is the result of one system in one round of the list cell.
 type listSample struct {
-	disk int64 // of all members
+	disk int64 // disk usage of all members, in bytes
 	// first is the latency of the first range after the restart, next the median of those that
 	// follow, later the median after listPause.
 	first, next, later time.Duration
 }
 
-// measureList loads many keys and measures the room that they take on disk, and how quickly the
-// first of them are listed when all members have just been started again.
+// measureList loads many keys, and measures their disk usage and the latency of listing the first
+// page after a restart of all members.
 func measureList(ctx context.Context, o *options, r *report, members int) error {
 	big := *o
 	big.load.keys, big.load.bulk = o.restartKeys, true
@@ -79,7 +80,8 @@ func (s *system) list(ctx context.Context, keys int) (out listSample, err error)
 		return out, err
 	}
 	defer cli.Close()
-	// The restart has asked for this key as well: what is new is the connection.
+	// Establish the connection before measuring. The restart has already read this key, so the read
+	// warms no cache.
 	if _, err := cli.Get(ctx, string(benchKey(0))); err != nil {
 		return out, err
 	}
@@ -98,7 +100,7 @@ func (s *system) list(ctx context.Context, keys int) (out listSample, err error)
 	return out, err
 }
 
-// listOften is the median latency of listTimes ranges, one after the other.
+// listOften returns the median latency of listTimes sequential ranges.
 func listOften(ctx context.Context, cli *clientv3.Client, keys int) (time.Duration, error) {
 	var all []time.Duration
 	for range listTimes {
@@ -111,8 +113,8 @@ func listOften(ctx context.Context, cli *clientv3.Client, keys int) (time.Durati
 	return median(all), nil
 }
 
-// listOnce asks for the first keys of all, as clients do that read a large directory in pages. The
-// answer also tells how many keys there are.
+// listOnce times a request for the first page of all keys, as a paginating client sends it. The
+// response also includes the total key count.
 func listOnce(ctx context.Context, cli *clientv3.Client, keys int) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

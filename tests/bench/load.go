@@ -25,21 +25,20 @@ import (
 // rangeKeys is the number of keys that one request of the range cells reads.
 const rangeKeys = 1000
 
-// watchWriters is the number of puts under way at a time in the watch cells with more than one
-// watcher.
+// watchWriters is the number of concurrent puts in the watch cells with more than one watcher.
 const watchWriters = 10
 
-// cell is one thing to measure.
+// cell is one benchmark case: an operation with a number of clients, connections and members.
 type cell struct {
 	op      string // put, get, range, watch or one of the transactions
-	clients int    // requests under way at a time; watches in the watch cells
+	clients int    // concurrent requests, or watches in the watch cells
 	conns   int    // connections (HTTP/2) that the clients share, spread evenly over the members
 	members int
-	size    string // of the values, where that is what cells differ in
-	memory  bool   // the cell is judged by its memory
+	size    string // value size, in cells that compare value sizes
+	memory  bool   // the cell measures memory instead of speed
 }
 
-// name is what a cell measures.
+// name returns the cell's name in reports.
 func (c cell) name() string {
 	if c.memory {
 		return "memory"
@@ -51,27 +50,28 @@ func (c cell) String() string {
 	return fmt.Sprintf("%s, %d clients on %d connections, %d members", c.name(), c.clients, c.conns, c.members)
 }
 
-// loadConfig is what all cells have in common.
+// loadConfig holds the load settings that all cells share.
 type loadConfig struct {
 	keys       int
 	valueBytes int
-	// values are what is loaded and put, all of valueBytes; without any it is the same byte over
-	// and over that is loaded, and random bytes that are put.
+	// values is the pool of values to load and put, each of valueBytes. If it is empty, the loaded
+	// values repeat one byte, and puts write random bytes.
 	values [][]byte
 	// versions is how often each key was written before anything is measured.
 	versions int
-	// cut is the key below which a share of all keys lies, where they are not benchKeys.
+	// cut returns the split key that has the given fraction of all keys below it. It is nil if the
+	// keys come from benchKey.
 	cut func(share float64) string
-	// bulk is for stores with very many keys: large transactions load them into shards that were
-	// cut before, and the values are documents, so that what they take on disk means something.
+	// bulk is set for stores with very many keys. Large transactions load the keys into pre-split
+	// shards, and the values are JSON-like documents, so that disk usage is realistic.
 	bulk     bool
 	warmup   time.Duration
 	duration time.Duration
-	// rate is how many requests a second there are for each member; 0 is as many as are answered.
+	// rate is the number of requests per second and member, or 0 for no limit.
 	rate int
 }
 
-// every is the time from one request of a client to the next; 0 without a rate.
+// every returns the interval between the requests of one client, or 0 if there is no rate limit.
 func (l loadConfig) every(c cell) time.Duration {
 	if l.rate == 0 {
 		return 0
@@ -79,16 +79,16 @@ func (l loadConfig) every(c cell) time.Duration {
 	return time.Duration(c.clients) * time.Second / time.Duration(l.rate*c.members)
 }
 
-// result is what the generator itself saw.
+// result holds the measurements taken by the load generator.
 type result struct {
 	ops     int64
 	errors  int64
-	err     error // the first one
+	err     error // the first error
 	elapsed time.Duration
 	hist    histogram
 }
 
-// window tells workers which operations count: those that end inside it.
+// window is the measurement period. Only operations that finish inside it are counted.
 type window struct{ start, end time.Time }
 
 func (w window) holds(t time.Time) bool { return !t.Before(w.start) && t.Before(w.end) }
@@ -157,7 +157,7 @@ func merge(results []result, cfg loadConfig) *result {
 	return sum
 }
 
-// connector opens connections to the members, n in all.
+// connector opens a total of n connections to the members.
 type connector func(endpoints []string, n int) (conns []*grpc.ClientConn, closeAll func(), err error)
 
 // dial opens connections of stock clients, each to one member.
@@ -171,8 +171,8 @@ func dial(secure *tls.Config) connector {
 	}
 }
 
-// dialDirect opens connections of clients that ask the owners of keys directly. Each is connected
-// to all members.
+// dialDirect opens clients of package direct, which send each request to the owner of its key. Each
+// client connects to all members.
 func dialDirect(secure *tls.Config) connector {
 	return func(endpoints []string, n int) ([]*grpc.ClientConn, func(), error) {
 		return dialEach(direct.New, secure, slices.Repeat([][]string{endpoints}, max(1, n/len(endpoints))))
@@ -210,21 +210,23 @@ func dialEach(connect func(clientv3.Config) (*clientv3.Client, error), secure *t
 	return conns, closeAll, nil
 }
 
-// worker is one client: it has one request under way at a time.
+// worker is one client, with one request in flight at a time.
 type worker struct {
 	conn    *grpc.ClientConn
 	method  string
 	request *frame
 	keyAt   int
 	endAt   int
-	// values are what is put in turn, at valueAt; none if it is always the same.
+	// values is the pool from which each put copies a value into the request, at offset valueAt. It
+	// is empty if the value never changes.
 	values  [][]byte
 	valueAt int
-	// more are places of further keys, each step keys after the one before.
+	// more holds the offsets of a transaction's further keys in the request. Each key number is
+	// step above the previous one.
 	more    []int
 	step    int
-	picks   int // how many first keys there are to choose from
-	atLeast int // a shorter answer is an error
+	picks   int // number of choices for the first key
+	atLeast int // minimum size of a valid response, in bytes
 	rng     *rand.Rand
 	// zipf picks the keys if they are not equally likely.
 	zipf *rand.Zipf
@@ -269,8 +271,8 @@ func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *w
 	return w
 }
 
-// txnCells are transactions that put several keys: next to each other, which with kvd are keys of
-// one shard, or spread over the whole store.
+// txnCells are the transactions that put several keys. The keys are either adjacent, and so in one
+// shard of kvd, or spread over the whole store (far).
 var txnCells = map[string]struct {
 	keys int
 	far  bool
@@ -319,7 +321,7 @@ func (w *worker) run(ctx context.Context, win window, every time.Duration, r *re
 		}
 		if len(w.values) > 0 {
 			copy(w.request.bytes[w.valueAt:], w.values[w.rng.IntN(len(w.values))])
-			now = time.Now() // a large one takes a while to copy
+			now = time.Now() // do not time the copy of a large value
 		}
 		began := now
 		err := w.conn.Invoke(ctx, w.method, w.request, &reply, codec)
@@ -360,8 +362,8 @@ func setKey(b []byte, n int) {
 	}
 }
 
-// What the value of a put begins with in the watch cells: when it was put (nanoseconds since base),
-// by whom, and in which run.
+// In the watch cells, each value begins with a header: the time of the put (nanoseconds since
+// fanout.base), the writer's number and the run's ID. These are the offsets of those fields.
 const (
 	stampAt  = 0
 	writerAt = 8
@@ -369,23 +371,23 @@ const (
 	headSize = 20
 )
 
-// fanout counts who has seen the put that each writer has under way.
+// fanout tracks how many watchers have yet to receive each writer's current put.
 type fanout struct {
 	base    time.Time
 	run     uint64
 	writers []underway
 }
 
-// underway is the put of one writer.
+// underway is one writer's current put.
 type underway struct {
 	missing atomic.Int64 // watchers that have not seen it
 	seen    chan struct{}
 	_       [64]byte // keeps writers on cache lines of their own
 }
 
-// runWatch opens c.clients watches over all keys; writers put random keys, each the next one when
-// every watcher has seen the last. An operation is one event delivered to one watcher, its latency
-// runs from the start of the put.
+// runWatch opens c.clients watches over all keys. Each writer puts a random key and waits until
+// every watcher has received it before the next put. One operation is one event delivered to one
+// watcher, and its latency is measured from the start of the put.
 func runWatch(ctx context.Context, endpoints []string, connect connector, conns []*grpc.ClientConn, c cell, cfg loadConfig,
 	begin, end func() error,
 ) (*result, error) {
@@ -456,7 +458,7 @@ func runWatch(ctx context.Context, endpoints []string, connect connector, conns 
 	return sum, nil
 }
 
-// write is one writer of a watch cell.
+// write runs one writer of a watch cell.
 func (f *fanout) write(ctx context.Context, w *worker, id int, watchers int64, win window, cfg loadConfig) error {
 	codec := grpc.ForceCodecV2(wireCodec{})
 	request, keyAt, valueAt := putFrame(benchKey(0), make([]byte, cfg.valueBytes))
@@ -486,7 +488,7 @@ func (f *fanout) write(ctx context.Context, w *worker, id int, watchers int64, w
 	}
 }
 
-// watchStream is one stream with some watches on it.
+// watchStream is a gRPC stream that carries several watches.
 type watchStream struct {
 	stream grpc.ClientStream
 	fanout *fanout

@@ -15,16 +15,16 @@ import (
 type sample struct {
 	opsPerSecond float64
 	p50, p99     time.Duration
-	cpuPerOp     time.Duration // of all member processes
-	busiest      float64       // share of that which the busiest member has
+	cpuPerOp     time.Duration // total of all member processes
+	busiest      float64       // the busiest member's share of that CPU time
 	rss          int64
 	foreign      float64 // share of the machine's CPU that other programs used in the window
 	errors       int64
 	err          error
 }
 
-// disturbance is the largest share of the machine's CPU that may go to other programs in the
-// window.
+// disturbance is the largest share of the machine's CPU that other programs may use during a
+// measurement. A round above this limit is repeated.
 const disturbance = 0.10
 
 // round holds one sample per system, in the order of the systems.
@@ -105,8 +105,8 @@ func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, er
 	return out, err
 }
 
-// measure takes o.pairs undisturbed rounds of a cell, or the least disturbed ones when o.retries
-// more were not enough.
+// measure runs rounds of a cell until o.pairs of them are undisturbed by other programs. After
+// o.retries extra rounds, it settles for the least disturbed ones.
 func measure(ctx context.Context, o *options, systems []*system, c cell, progress func(string)) ([]round, error) {
 	var rounds []round
 	calm := 0
@@ -137,7 +137,7 @@ func measure(ctx context.Context, o *options, systems []*system, c cell, progres
 	return rounds[:min(o.pairs, len(rounds))], nil
 }
 
-// median of values; they are reordered.
+// median returns the median of v. It sorts v in place.
 func median[T ~int64 | ~float64](v []T) T {
 	slices.Sort(v)
 	n := len(v)
@@ -150,7 +150,7 @@ func median[T ~int64 | ~float64](v []T) T {
 	return (v[n/2-1] + v[n/2]) / 2
 }
 
-// line is what is reported of one system in one cell: medians over the rounds.
+// line is one row of the report: a system's results in one cell, as medians over the rounds.
 type line struct {
 	cell         cell
 	system       string

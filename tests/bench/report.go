@@ -12,7 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// report prints lines as they come and keeps them for the Markdown file.
+// report prints result lines as they arrive, and keeps them for the Markdown file.
 type report struct {
 	out   io.Writer
 	title []string
@@ -154,7 +154,7 @@ func (r *report) markdown(path string) error {
 	return nil
 }
 
-// floorKept tells whether every line that has a floor keeps it, without errors.
+// floorKept reports whether every line that has a floor meets it without errors.
 func (r *report) floorKept() bool {
 	for _, l := range r.lines {
 		if checked, kept := l.floor(); checked && !kept || l.errors > 0 {

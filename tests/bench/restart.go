@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// measureRestart loads many keys and measures how long a cluster takes from its start, after an
-// orderly stop and after kill -9, until every member has answered a linearizable read and calls
-// itself healthy.
+// measureRestart loads many keys and measures the restart time of the whole cluster, after a clean
+// stop and after kill -9. The time ends when every member has served a linearizable read and
+// reports that it is healthy.
 func measureRestart(ctx context.Context, o *options, r *report, members int) error {
 	big := *o
 	big.load.keys = o.restartKeys
@@ -107,7 +107,7 @@ func (s *system) update(ctx context.Context, n int, cfg loadConfig) error {
 	return all
 }
 
-// restart ends all members and starts them again.
+// restart stops all members and starts them again.
 func (s *system) restart(ctx context.Context, keys int, orderly bool) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()

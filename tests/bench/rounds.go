@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// stores are the systems that store something: all but the empty server.
+// stores returns the systems that store data, which excludes the empty server.
 func (o *options) stores() []string {
 	return slices.DeleteFunc(slices.Clone(o.systems), func(s string) bool { return s == kindEmpty })
 }
 
-// takeTurns has each system do its part while the others are frozen. at is its place among the
-// systems; which one begins depends on n.
+// takeTurns calls part for each system while the others are frozen. at is the system's index. The
+// round number n rotates which system goes first.
 func takeTurns(ctx context.Context, systems []*system, n int, part func(at int, s *system) error) error {
 	for i := range systems {
 		at := (i + n) % len(systems)
@@ -30,7 +30,8 @@ func takeTurns(ctx context.Context, systems []*system, n int, part func(at int, 
 	return nil
 }
 
-// sampleRounds takes a sample of each system in every round, and returns those of each system.
+// sampleRounds takes one sample of each system per round, and returns the samples grouped by
+// system.
 func sampleRounds[S any](ctx context.Context, systems []*system, rounds int, sample func(n int, s *system) (S, error)) ([][]S, error) {
 	took := make([][]S, len(systems))
 	for n := range rounds {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestAllocatedCountsBlocksOnce(t *testing.T) {
+func TestDiskUsageCountsEachBlockOnce(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
 	content := make([]byte, 1<<20)
@@ -37,7 +37,7 @@ func TestAllocatedCountsBlocksOnce(t *testing.T) {
 	}
 }
 
-func TestCalm(t *testing.T) {
+func TestIdleDetectionChecksCPUAndDisk(t *testing.T) {
 	before := usage{cpu: time.Minute, disk: 1 << 30}
 	for _, c := range []struct {
 		what string

@@ -10,22 +10,22 @@ import (
 )
 
 const (
-	// sizeClients is how many clients put values at a time in the sizes cells, sizeConns how many
-	// connections they have.
+	// sizeClients and sizeConns are the numbers of concurrent clients and of connections in the
+	// sizes cells.
 	sizeClients = 100
 	sizeConns   = 10
-	// sizesBytes bounds what is loaded before values of one size are put.
+	// sizesBytes limits the data that is loaded before each value size is measured.
 	sizesBytes = 64 << 20
-	// Values of largeBytes have fewer clients, since a hundred of them would wait for seconds in
-	// any store, and are measured largeTimes as long.
+	// Values of at least largeBytes use only largeClients clients, because a hundred clients would
+	// wait for seconds in any store. Their measurement lasts largeTimes as long.
 	largeBytes   = 1 << 20
 	largeClients = 10
 	largeTimes   = 2
-	// mostValueBytes is what a member takes in one request with the settings that it has here.
+	// mostValueBytes is the largest value that fits within the members' request size limit.
 	mostValueBytes = 1_500_000
 )
 
-// valueSizes reads the list that -sizes is given.
+// valueSizes parses the value of the -sizes flag.
 func valueSizes(list string) (all []int, err error) {
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := humanize.ParseBytes(text)
@@ -37,9 +37,9 @@ func valueSizes(list string) (all []int, err error) {
 	return all, nil
 }
 
-// measureSizes measures puts of values of several sizes. Each size has members of its own: what was
-// written in one size would otherwise have to be cleaned up while the next one is measured. What a
-// store puts off within its turn it still has to do in its next one.
+// measureSizes measures puts with several value sizes. Each size gets a fresh cluster, so that
+// background work from one size does not affect the next. Work that a store defers in one round
+// still counts, because it runs in that store's next round.
 func measureSizes(ctx context.Context, o *options, r *report, members int) error {
 	for _, size := range o.sizes {
 		sized := *o

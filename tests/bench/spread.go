@@ -12,11 +12,11 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
-// replicas is how many each shard has, if there are so many members.
+// replicas is the number of replicas per shard, if there are enough members.
 const replicas = 3
 
-// spread gives the members shards in turn: each owns as many as any other, and has as many
-// replicas. The cluster leaves it at that.
+// spread assigns the shards to the members round-robin, so that all members own and replicate
+// equally many. It disables automatic balancing to keep that placement.
 func (s *system) spread(ctx context.Context, o *options) error {
 	for _, setting := range []string{"balance-owners", "balance-replicas", "owners-follow-sequencer"} {
 		if _, err := s.kvctl(ctx, o, "cluster", "settings", "set", setting, "off"); err != nil {
@@ -42,7 +42,8 @@ func (s *system) spread(ctx context.Context, o *options) error {
 	return errors.Join(errs...)
 }
 
-// place gives a shard to member i and its replicas to those that follow, counted in circles.
+// place makes member i the owner of a shard, and puts the other replicas on the following members,
+// wrapping around at the end of the list.
 func (s *system) place(ctx context.Context, o *options, shard cluster.Shard, i int) error {
 	members := s.cluster.Members
 	var want []string

@@ -12,20 +12,20 @@ import (
 	"time"
 )
 
-// A serial stage is what one goroutine, or one lock, does for all requests that pass it: however
-// many cores a machine has, it passes no more than one second's worth of them in a second.
+// A stage is a serial part of the request path: one goroutine or lock that all requests pass
+// through. Its CPU time per request limits the throughput, however many cores the machine has.
 type stage struct {
 	name string
-	// function is one that everything on the stage's goroutines has on its stack.
+	// function matches a function that is on every stack of the stage.
 	function *regexp.Regexp
-	// each reports how many equal goroutines a member with so many others has.
+	// each returns the number of goroutines that run the stage on a member with that many peers.
 	each func(others int) int
 }
 
 func one(int) int         { return 1 }
 func forOthers(n int) int { return max(n, 1) }
 
-// stages are those of a put. The first that matches a stack has it.
+// stages lists the serial stages of a put. A stack counts toward the first stage that matches it.
 var stages = []stage{
 	{"sequencer's answers (one in the cluster)", regexp.MustCompile(`placement/sequencer\.\(\*Sequencer\)`), one},
 	{"revisions and proposals of all shards", regexp.MustCompile(`pipeline\.\(\*GroupCommitter\)`), one},
@@ -38,8 +38,8 @@ var stages = []stage{
 	{"requests and answers from one member", regexp.MustCompile(`peer\.\(\*Mesh\)\.serveIncoming$`), forOthers},
 }
 
-// stageTimes is the CPU time that a profile shows for each of stages. The profile is read by the go
-// command, which builds etcd here as well.
+// stageTimes returns the CPU time of each stage in a profile. It runs "go tool pprof", which is
+// available because the benchmark also needs Go to build etcd.
 func stageTimes(ctx context.Context, profile string) ([]time.Duration, error) {
 	out, err := exec.CommandContext(ctx, "go", "tool", "pprof", "-traces", profile).Output()
 	if err != nil {
@@ -48,7 +48,8 @@ func stageTimes(ctx context.Context, profile string) ([]time.Duration, error) {
 	return sumTraces(out)
 }
 
-// traceValue begins a stack: its time and its first function. Labels come before it.
+// traceValue matches the first line of a stack in pprof's output, which has the sample's time and
+// the innermost function. Label lines may precede it.
 var traceValue = regexp.MustCompile(`^ *([0-9.]+(?:ns|us|µs|ms|s|m|h)) {3}(\S.*)$`)
 
 // sumTraces sums the stacks of "go tool pprof -traces" by stage.
@@ -90,8 +91,7 @@ func sumTraces(traces []byte) ([]time.Duration, error) {
 	return sums, lines.Err()
 }
 
-// showStages prints what the stages of the member that does most there spend for each operation of
-// the cluster.
+// showStages prints each stage's CPU time per operation, on the member where that stage is busiest.
 func showStages(ctx context.Context, what string, profiles []string, ops int64) error {
 	if ops == 0 {
 		return nil

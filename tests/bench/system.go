@@ -15,17 +15,17 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// system is something to measure: one running cluster of etcd, kvd or the empty server.
+// system is a running cluster under test: etcd, kvd or the empty server.
 type system struct {
 	name    string // as printed: etcd, kvd/8, empty
 	kind    string
-	shards  int // of kvd
+	shards  int // number of shards, for kvd only
 	cluster *cluster.Cluster
 	connect connector
 	// tls is nil without -secure.
 	tls *tls.Config
-	// limit is nil without -memory-limit; groups is what the members' control groups have in
-	// common.
+	// limit is nil without -memory-limit. groups is the common path prefix of the members' control
+	// groups.
 	limit  *memoryLimit
 	groups string
 }
@@ -36,7 +36,7 @@ const (
 	kindEmpty = "empty"
 )
 
-// loadingTime is what loading may take for each key.
+// loadingTime is the time allowed for loading one key, from which the startup timeout is computed.
 const loadingTime = 200 * time.Microsecond
 
 // startSystem starts a cluster and fills it with the keys that all cells read and overwrite.
@@ -137,7 +137,7 @@ func (s *system) start(ctx context.Context, o *options) (err error) {
 	if err := s.preload(ctx, o.load); err != nil {
 		return err
 	}
-	// With spread and bulk, the shards were there from the start.
+	// With spread or bulk, --initial-split-keys has already created the shards.
 	if !o.spread && !o.load.bulk {
 		if err := s.split(ctx, o); err != nil {
 			return err
@@ -150,18 +150,17 @@ func (s *system) start(ctx context.Context, o *options) (err error) {
 }
 
 const (
-	// bulkTxn is how many keys a transaction puts at most where many are loaded, bulkBytes how
-	// large it may be: members take requests of 1.5 MiB.
+	// bulkTxn is the maximum number of keys per transaction in a bulk load. bulkBytes keeps a
+	// transaction below the members' request limit of 1.5 MiB.
 	bulkTxn   = 2000
 	bulkBytes = 1 << 20
 
-	// nextVersion is how far apart the values of two versions of a key lie.
+	// nextVersion is the distance in the value pool between consecutive versions of a key.
 	nextVersion = 61
 )
 
-// preload puts all keys in order, a hundred per transaction or many, as far as a request may be so
-// large, and begins again for each further version; it is fastest before the keys lie in several
-// shards.
+// preload writes all keys in order, once for each version. Each transaction has 100 keys, or
+// bulkTxn in a bulk load, up to bulkBytes. Loading is fastest before the store is split.
 func (s *system) preload(ctx context.Context, cfg loadConfig) error {
 	cli, err := s.cluster.Client()
 	if err != nil {
@@ -207,7 +206,7 @@ func (s *system) preload(ctx context.Context, cfg loadConfig) error {
 	return all
 }
 
-// bounds are the keys at which the shards but the first begin.
+// bounds returns the split keys, which are the start keys of all shards except the first.
 func (s *system) bounds(cfg loadConfig) (all []string) {
 	for i := 1; i < s.shards; i++ {
 		if cfg.cut != nil {
@@ -219,7 +218,7 @@ func (s *system) bounds(cfg loadConfig) (all []string) {
 	return all
 }
 
-// split cuts the loaded keys into as many shards as the system is to have.
+// split splits the loaded store into s.shards shards.
 func (s *system) split(ctx context.Context, o *options) error {
 	for _, key := range s.bounds(o.load) {
 		if _, err := s.kvctl(ctx, o, "shard", "split", key); err != nil {
@@ -243,8 +242,8 @@ func (s *system) kvctl(ctx context.Context, o *options, args ...string) ([]byte,
 	return s.cluster.Kvctl(ctx, o.kvctl, append(o.clientFlags(), args...)...)
 }
 
-// thaw lets a frozen system go on and waits until every member answers a linearizable read and a
-// write again.
+// thaw resumes a frozen system, and waits until every member serves a write and a linearizable
+// read.
 func (s *system) thaw(ctx context.Context) error {
 	if err := s.cluster.ResumeAll(); err != nil {
 		return err
@@ -274,7 +273,7 @@ func (s *system) thaw(ctx context.Context) error {
 	return nil
 }
 
-// untilDone tries fn with short deadlines until it succeeds or ctx ends.
+// untilDone calls fn, with a short timeout for each attempt, until it succeeds or ctx ends.
 func untilDone(ctx context.Context, fn func(context.Context) error) error {
 	return poll(ctx, 10*time.Millisecond, func() error {
 		try, cancel := context.WithTimeout(ctx, 3*time.Second)
@@ -301,7 +300,7 @@ func poll(ctx context.Context, pause time.Duration, fn func() error) error {
 
 func (s *system) freeze() error { return s.cluster.PauseAll() }
 
-// close ends the processes and removes what they stored, and their control groups.
+// close stops the members, and removes their data and control groups.
 func (s *system) close() {
 	s.cluster.Close()
 	os.RemoveAll(s.cluster.Dir)

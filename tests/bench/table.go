@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// column is one figure of a table whose rows are systems.
+// column is one metric in a table that has one row per system.
 type column[S any] struct {
 	name  string
 	value func(S) float64
@@ -23,8 +23,8 @@ func (c column[S]) medianRatio(rounds, base []S) float64 {
 	return median(ratios)
 }
 
-// table writes the medians of what each system did in every round, and the medians of the ratios to
-// etcd within the rounds, in Markdown. took has the rounds of each system, in their order.
+// table renders a Markdown table with each system's medians over the rounds, and the medians of its
+// per-round ratios to etcd. took[i] holds the samples of systems[i].
 func table[S any](systems []*system, took [][]S, columns []column[S]) string {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	var b strings.Builder

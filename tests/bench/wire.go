@@ -8,16 +8,15 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The load generator speaks etcd's messages as bytes: requests are encoded once per worker and only
-// their changing part is overwritten, answers are measured or skimmed but not built. That leaves
-// the CPU to the servers.
+// The load generator works on encoded etcd messages, to leave as much CPU as possible to the
+// servers. Each worker encodes its request once and overwrites only the bytes that change.
+// Responses are only measured or partly parsed, and never fully decoded.
 
-// frame is a request that is already encoded. It may be changed again once its call has been
-// answered, not earlier.
+// frame is an encoded request. It must not be modified while its call is in flight.
 type frame struct {
 	bytes []byte
-	// keyAt and endAt are where the key and the end of a range lie, which package direct wants to
-	// know; 0 if there is none, or several.
+	// keyAt and endAt are the offsets of the key and the range end, which package direct needs for
+	// routing. They are 0 if the request has no such field, or several.
 	keyAt, endAt int
 }
 
@@ -34,7 +33,7 @@ func (f *frame) key(at int) []byte {
 	return f.bytes[at : at+keyLen]
 }
 
-// answer keeps the encoded length of a reply, enough to tell a real one from an empty one.
+// answer records only the encoded length of a response, which is enough to detect an empty one.
 type answer struct{ size int }
 
 // watchBatch calls event for every event of a watch response while it is being decoded; value is
@@ -43,14 +42,15 @@ type watchBatch struct {
 	event   func(watchID int64, value []byte)
 	at      time.Time // when it arrived
 	created bool
-	// revision is how far the watches of the stream had come.
+	// revision is the revision in the response's header.
 	revision int64
 	events   int    // puts and deletions
 	reason   string // why the watch was cancelled
 	cancel   bool
 }
 
-// wireCodec is the client's side. Its name stays "proto": it is what goes into the content-type.
+// wireCodec is the load generator's gRPC codec. It is named "proto", because gRPC puts the name
+// into the content-type header.
 type wireCodec struct{}
 
 func (wireCodec) Name() string { return "proto" }
@@ -80,7 +80,7 @@ func (wireCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return fmt.Errorf("wire codec: cannot receive into %T", v)
 }
 
-// decode skims an etcdserverpb.WatchResponse.
+// decode extracts the batch's fields from an encoded etcdserverpb.WatchResponse.
 func (w *watchBatch) decode(b []byte) error {
 	var id int64
 	w.at, w.created, w.cancel, w.reason, w.events = time.Now(), false, false, "", 0
@@ -143,7 +143,7 @@ func fields(b []byte, fn func(num protowire.Number, n uint64, data []byte) error
 	return nil
 }
 
-// putFrame encodes a PutRequest and tells where key and value lie in it.
+// putFrame encodes a PutRequest, and returns the offsets of its key and value.
 func putFrame(key, value []byte) (f *frame, keyAt, valueAt int) {
 	b := protowire.AppendTag(nil, 1, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(len(key)))
@@ -170,7 +170,7 @@ func rangeFrame(key, end []byte) (f *frame, keyAt, endAt int) {
 	return &frame{bytes: b, keyAt: keyAt, endAt: endAt}, keyAt, endAt
 }
 
-// txnFrame encodes a TxnRequest that puts keys, and tells where they lie in it.
+// txnFrame encodes a TxnRequest with one put per key, and returns the offsets of the keys.
 func txnFrame(keys, valueBytes int) (f *frame, keysAt []int) {
 	var b []byte
 	for i := range keys {

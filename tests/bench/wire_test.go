@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// TestFramesAreEtcdsMessages decodes what the generator sends with etcd's own types.
-func TestFramesAreEtcdsMessages(t *testing.T) {
+// TestFramesDecodeAsEtcdRequests decodes what the generator sends with etcd's own types.
+func TestFramesDecodeAsEtcdRequests(t *testing.T) {
 	f, keyAt, valueAt := putFrame([]byte("aaa"), make([]byte, 300))
 	copy(f.bytes[keyAt:], "xyz")
 	copy(f.bytes[valueAt:], "value")
@@ -115,7 +115,7 @@ func TestServerCodecAgreesWithProtobuf(t *testing.T) {
 	}
 }
 
-func TestTxnFrame(t *testing.T) {
+func TestTxnFrameDecodesAsOnePutPerKey(t *testing.T) {
 	f, at := txnFrame(3, 5)
 	for i, k := range at {
 		setKey(f.bytes[k:], 7*i)
