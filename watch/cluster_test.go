@@ -29,9 +29,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// cluster runs hubs as they run in production: the first member holds replicas of
-// all shards, which apply on goroutines of their own and in their own time; the
-// second holds none and follows the first by feeds.
+// cluster runs two hubs with real concurrency, as in production. The first member has replicas of
+// all shards, each with its own apply goroutine. The second has no replicas, and follows the first
+// through feeds.
 type cluster struct {
 	t *testing.T
 
@@ -207,7 +207,7 @@ func (c *cluster) applyNext(id uint64) {
 	}
 }
 
-// write makes a transaction and has it applied.
+// write creates a transaction and queues it for the replicas to apply.
 func (c *cluster) write(changes map[string]*string) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -272,7 +272,7 @@ func (c *cluster) truth(span keyspace.Span, from, to int64) []string {
 	return out
 }
 
-// client is one stream with one watch, and what it got.
+// client is one stream with one watch, and the events that it has received.
 type client struct {
 	span  keyspace.Span
 	start int64
@@ -339,7 +339,7 @@ func (cl *client) take(r *Response) {
 	}
 }
 
-// finish waits until the client has got everything up to rev and checks it.
+// finish waits until the client has received all events up to rev, and checks them.
 func (c *cluster) finish(cl *client, rev int64) {
 	var want []string
 	require.Eventually(c.t, func() bool {
@@ -358,7 +358,7 @@ func (c *cluster) finish(cl *client, rev int64) {
 	cl.stop()
 }
 
-func TestClusterUnderLoad(t *testing.T) {
+func TestWatchesGetAllEventsDuringSplitsAndDisconnects(t *testing.T) {
 	c := newCluster(t, Config{StreamBytes: 4 << 10, RingBytes: 24 << 10, WindowBytes: 2 << 10})
 	defer c.close()
 	c.addShard(1, "", "h")

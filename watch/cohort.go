@@ -151,7 +151,8 @@ func (g *group) readOn(out *outcome) {
 		return
 	}
 	if to = min(to, frontier); to <= pos {
-		// Everything that is resolved was delivered; the segments wake the cohort.
+		// All resolved events were delivered. The segments will wake the cohort when there are
+		// more.
 		return
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, readTimeout)

@@ -73,7 +73,7 @@ type Peers interface {
 
 // Config configures a Hub. Stores, Resolver and Revisions are required.
 type Config struct {
-	// MemberID is this member: feeds are never opened to it.
+	// MemberID is this member's ID. The hub never opens a feed to it.
 	MemberID  uint64
 	Stores    Stores
 	Resolver  Resolver
@@ -102,20 +102,20 @@ type Config struct {
 	// WindowBytes limits the keys and values of one catch-up step. A revision is never split, so
 	// one transaction may exceed it. Default 512 KiB.
 	WindowBytes int
-	// Workers run live delivery, CatchUpWorkers the reading of history. Defaults:
-	// GOMAXPROCS, and 2 to 4.
+	// Workers is the number of goroutines for live delivery, by default GOMAXPROCS. CatchUpWorkers
+	// is the number for reading history, by default 2 to 4.
 	Workers, CatchUpWorkers int
 	// ProgressInterval is etcd's --watch-progress-notify-interval: how long a watch with
 	// progress_notify is idle before it gets a notification. Default 10 minutes, at least 100 ms.
 	ProgressInterval time.Duration
-	// MaxResponseBytes is where a response is cut into fragments for a client
-	// that asked for it. Default etcd's 1.5 MiB + 512 KiB.
+	// MaxResponseBytes is the size above which a response is split into fragments, if the client
+	// has enabled them. The default is etcd's 1.5 MiB + 512 KiB.
 	MaxResponseBytes int
 
-	// Memory is the budget of a tenant, which pays for watches and queued events. It may be nil.
+	// Memory is the tenant's budget, to which watches and queued events are charged. It may be nil.
 	Memory *room.Budget
-	// AwaitTurn is called before each further step of a long catch-up, and returns the function that
-	// ends the step. It lets the tenants of a host share the CPUs, and may be nil.
+	// AwaitTurn is called before each further step of a long catch-up, and returns the function
+	// that ends the step. It lets the tenants of a host share the CPUs, and may be nil.
 	AwaitTurn func(context.Context) (release func(), err error)
 
 	// manual is for tests: no timers are set, tasks run in drain, and goroutines go through spawn.

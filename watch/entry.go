@@ -26,8 +26,8 @@ type entry struct {
 // entryOverhead is the approximate memory of an event without its key and value.
 const entryOverhead = 256
 
-// newEntry builds an entry from what a replica applied or a store holds. ok is
-// false for a key that no client can watch.
+// newEntry builds an entry from an applied or stored event. ok is false for a key that clients
+// cannot watch.
 func newEntry(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) (e *entry, ok bool) {
 	user, ok := keyspace.UserKey(kv.Key)
 	if !ok {
@@ -80,8 +80,7 @@ func (e *entry) setPrev(prev *mvccpb.KeyValue) {
 	})
 }
 
-// before orders entries of different shards: by revision, then by their place in
-// the transaction.
+// before orders entries of different shards by revision, and then by sub-revision.
 func (e *entry) before(o *entry) bool {
 	if e.rev != o.rev {
 		return e.rev < o.rev

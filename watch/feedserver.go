@@ -30,8 +30,8 @@ func feedEventBytes(e *kvdpb.FeedEvent) int {
 	return len(e.Key) + len(e.Value) + len(e.Prev.GetValue()) + 48
 }
 
-// RegisterFeed registers the service by which other members follow the replicas
-// here. It belongs on the peer port.
+// RegisterFeed registers the gRPC service through which other members receive the events of local
+// replicas. Register it on the peer port.
 func (h *Hub) RegisterFeed(r grpc.ServiceRegistrar) { kvdpb.RegisterFeedServer(r, &feedServer{hub: h}) }
 
 type feedServer struct {
@@ -39,8 +39,8 @@ type feedServer struct {
 	hub *Hub
 }
 
-// serving returns the segment that a local replica of the shard feeds and that
-// holds all of span, with the generation of the replica.
+// serving returns the segment that contains span and is fed by the shard's local replica, and that
+// replica's generation.
 func (f *feedServer) serving(id uint64, start, end []byte) (*segment, uint64, keyspace.Span, error) {
 	span := keyspace.Span{Start: start, End: end}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
@@ -145,7 +145,7 @@ func (f *feedServer) coming(id uint64, span keyspace.Span) bool {
 	return false
 }
 
-// cursor is what a follower was sent: all events up to a revision, and an applied raft index.
+// cursor is a follower's position: the revision and the applied raft index that it was last sent.
 type cursor struct {
 	rev     int64
 	applied uint64

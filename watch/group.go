@@ -13,9 +13,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// group delivers to watchers that advance together: at any moment all its active
-// watchers have been handed exactly the events up to the group's position. There
-// are two kinds.
+// group delivers events to watchers that advance together. All of its active watchers have received
+// exactly the events up to the group's position. There are two kinds of group.
 //
 // A live group has the watchers whose ranges touch the same segments. It delivers events from
 // memory in revision order, as far as all its segments are resolved. There is one live group per
@@ -26,25 +25,25 @@ import (
 //
 // Invariants, under mu:
 //
-//  1. The position never falls.
-//  2. An active watcher was handed everything of its span in (its start,
-//     position], and nothing above the position. A future one was handed nothing
-//     above its own, which is larger.
-//  3. A watcher that cannot be handed something leaves the group before the
-//     position moves past it.
+//  1. The position never decreases.
+//  2. An active watcher has received all events of its span in (its start, position], and none
+//     above the position. A future watcher starts above the position, and has received nothing from
+//     its start on.
+//  3. A watcher that cannot accept an event leaves the group before the position moves past that
+//     event.
 //
 // Every build checks 1 (Hub.broken), and assertions check the bounds of 2. That no event is missing
-// (2, 3) is covered by TestHubAgainstTwin and by the story slow in testdata.
+// (2, 3) is covered by TestHubMatchesReferenceModel and by the story slow in testdata.
 //
 // One position per watch behind a global sorter was rejected: every watch would wait for every
 // shard, and the cost of an event would grow with the number of watches.
 type group struct {
 	hub  *Hub
 	live bool
-	// span is the extent of a live group, the watched span of a cohort.
+	// span is a live group's extent, or the span that a cohort watches.
 	span keyspace.Span
 	task *task
-	// pos is the position. It changes under mu only.
+	// pos is the revision up to which events were delivered. It changes only under mu.
 	pos atomic.Int64
 	// bulk is set if a cohort's last read stopped before its end. Only the task uses it.
 	bulk bool
@@ -157,7 +156,8 @@ func (g *group) joinLocked(w *watcher) {
 	clear(g.mu.scanned)
 }
 
-// takeLocked takes a watcher out and sets its next; false if it is not here.
+// takeLocked removes a watcher and sets its next field. It returns false if the watcher is not in
+// the group.
 func (g *group) takeLocked(w *watcher) bool {
 	switch {
 	case w.group.Load() != g:
@@ -201,7 +201,7 @@ func (g *group) activateLocked() {
 	}
 }
 
-// nearestLocked returns the revision below which no future watcher begins.
+// nearestLocked returns a lower bound on the start revisions of the future watchers.
 func (g *group) nearestLocked() int64 {
 	if len(g.mu.futures) == 0 {
 		return math.MaxInt64
@@ -324,7 +324,7 @@ func (g *group) retire() {
 	}
 }
 
-// dieLocked takes the group off the hub's lists. Hub.groups is held.
+// dieLocked removes the group from the hub's lists. The caller holds Hub.groups.
 func (g *group) dieLocked() {
 	if g.mu.dead {
 		return

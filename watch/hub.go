@@ -26,16 +26,16 @@ const firstRevision = 1
 type Hub struct {
 	cfg Config
 	log *zap.Logger
-	// live runs groups, which touch memory only; history runs cohorts, which
-	// read disks and other members.
+	// live runs the live groups, which use only memory. history runs the cohorts, which read from
+	// disk and from other members.
 	live, history *scheduler
 
 	topology  atomic.Pointer[topology]
 	ringLimit atomic.Int64
 	// interest counts groups, cohorts and followers. While it is zero, the ring buffers stay empty.
 	interest atomic.Int64
-	// seen is the largest revision that this member has heard of, compacted the largest compaction
-	// revision.
+	// seen is the highest revision known to this member, and compacted is the highest known
+	// compaction revision.
 	seen, compacted atomic.Int64
 	// feeding is canceled by StopFeeding or Close.
 	feeding     context.Context
@@ -59,7 +59,7 @@ type Hub struct {
 	groups struct {
 		sync.Mutex
 		live map[spanKey]*group
-		// cohorts are the groups that read history, by the span they all watch.
+		// cohorts holds the groups that are reading history, keyed by their span.
 		cohorts map[spanKey][]*group
 	}
 	streams struct {
@@ -106,8 +106,8 @@ func NewHub(cfg Config) *Hub {
 	return h
 }
 
-// Close ends all streams and waits for everything that the hub has in progress. No Sink call may
-// come after it.
+// Close closes all streams and waits for the hub's background work. No Sink method may be called
+// afterward.
 func (h *Hub) Close() {
 	h.mu.Lock()
 	h.mu.closed = true
@@ -319,7 +319,7 @@ func (h *Hub) local(id uint64) *source {
 
 func spanOf(d *kvdpb.Descriptor) keyspace.Span { return keyspace.Span{Start: d.Start, End: d.End} }
 
-// entriesOf builds the entries of the events that lie in span.
+// entriesOf builds the entries for the events whose keys are in span.
 func entriesOf(events []shard.Event, span keyspace.Span) []*entry {
 	out := make([]*entry, 0, len(events))
 	for i := range events {

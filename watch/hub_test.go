@@ -103,7 +103,7 @@ func TestStuckOwnerDoesNotBlockNextRound(t *testing.T) {
 	require.Equal(t, []uint64{3}, <-r.rounds)
 }
 
-// stuckResolver never answers.
+// stuckResolver is a Resolver that never responds.
 type stuckResolver struct{ rounds chan []uint64 }
 
 func (r *stuckResolver) Resolve(ctx context.Context, _ int64, shards []uint64, _ func(shard.Resolved)) {
@@ -140,7 +140,7 @@ func (f resolveFunc) Resolve(ctx context.Context, rev int64, shards []uint64, an
 }
 
 // A client that sends requests but reads no responses is blocked, so its queue stays bounded.
-func TestClientThatDoesNotRead(t *testing.T) {
+func TestClientThatDoesNotReadGetsBackpressure(t *testing.T) {
 	w := newWorld(t, Config{StreamBytes: 10 * itemCost})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -166,8 +166,8 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	require.ErrorIs(t, st.s.Cancel(context.Background(), 1), ErrStreamClosed)
 }
 
-// A send that fails ends Run with its error; what was queued is forgotten.
-func TestSendFails(t *testing.T) {
+// If a send fails, Run returns its error and the queued responses are discarded.
+func TestRunReturnsSendError(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()
@@ -182,7 +182,7 @@ func TestSendFails(t *testing.T) {
 }
 
 // Stats and States report only the streams of clients.
-func TestInnerStreamsDoNotCount(t *testing.T) {
+func TestStatsExcludeInternalStreams(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()
@@ -196,7 +196,7 @@ func TestInnerStreamsDoNotCount(t *testing.T) {
 }
 
 // Closing the hub ends all streams immediately. Streams that are opened later are already closed.
-func TestClosedHub(t *testing.T) {
+func TestClosingHubEndsAllStreams(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	s := h.NewStream()
@@ -214,7 +214,7 @@ func TestClosedHub(t *testing.T) {
 }
 
 // If the sequencer is unreachable, only the first new watch waits for it.
-func TestUnreachableSequencer(t *testing.T) {
+func TestOnlyFirstWatchWaitsForUnreachableSequencer(t *testing.T) {
 	r := &lostSequencer{}
 	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
 	defer h.Close()
@@ -275,7 +275,7 @@ func TestRingIsBounded(t *testing.T) {
 			require.Zero(t, v.entries[0].sub, "a revision was cut")
 		}
 	}
-	// One revision larger than the ring stays until the next comes.
+	// A revision that is larger than the ring buffer stays until the next revision arrives.
 	require.NoError(t, s.append([]*entry{testEntry(2000, 0, "k", make([]byte, 9000))}, 5000))
 	require.Len(t, s.contents().entries, 1)
 	require.Error(t, s.append([]*entry{testEntry(1999, 0, "k", nil)}, 5000))

@@ -24,15 +24,14 @@ type spanKey struct{ start, end string }
 
 func keyOf(s keyspace.Span) spanKey { return spanKey{string(s.Start), string(s.End)} }
 
-// node holds the watchers of one span, gathered by stream so that a stream is
-// locked once per delivery.
+// node holds the watchers of one span, grouped by stream so that a delivery locks each stream once.
 type node struct {
 	span keyspace.Span
 	sets []*streamSet
 	at   map[*Stream]*streamSet
 	// prevs counts the watchers that want previous values.
 	prevs int
-	// pending are the entries that the delivery in progress has for the node.
+	// pending holds the entries of the current delivery that match the node.
 	pending []*entry
 }
 
@@ -209,7 +208,7 @@ func erase(t *branch, n *node) *branch {
 	return t.fix()
 }
 
-// join makes one tree of two, all spans of l being smaller than those of r.
+// join merges two trees. All spans in l must sort before those in r.
 func join(l, r *branch) *branch {
 	switch {
 	case l == nil:

@@ -7,7 +7,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// checkLocked asserts invariant 1 of segment for the newest n entries: they lie in the span, in
+// checkLocked asserts invariant 1 of segment for the newest n entries: they are in the span, in
 // revision order, above the floor and up to the resolved revision.
 func (s *segment) checkLocked(n int) {
 	last := s.mu.floor + 1

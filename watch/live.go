@@ -45,9 +45,9 @@ type outcome struct {
 	movers, behind, blind, refused []*watcher
 	// tooLarge are canceled because their next events do not fit in memory.
 	tooLarge []*watcher
-	// reached are streams that waited for the position.
+	// reached holds the streams that were waiting for the group to reach its new position.
 	reached []*Stream
-	// segments are to be resolved up to want, if that is not 0.
+	// segments must be resolved up to revision want, unless want is 0.
 	segments []*segment
 	want     int64
 }

@@ -24,7 +24,7 @@ const (
 
 func (w *watcher) memory() int64 { return watchBytes + 2*int64(len(w.span.Start)+len(w.span.End)) }
 
-// memory counts the events and their encoding.
+// memory returns the size of the batch's events and of their encoding.
 func (b *Batch) memory() int64 { return 2*int64(b.bytes) + eventBytes*int64(len(b.Events)) }
 
 func (s *Stream) chargeWatch(w *watcher) error {

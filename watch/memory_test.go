@@ -22,7 +22,7 @@ func tenantWorld(t *testing.T) (*world, *room.Budget) {
 }
 
 // Clients that do not read hold no more than the budget, and lose no event.
-func TestQueuedEventsKeepToTheBudget(t *testing.T) {
+func TestQueuedEventsStayWithinMemoryBudget(t *testing.T) {
 	const streams, last = 20, 60
 	w, budget := tenantWorld(t)
 	value := strings.Repeat("v", 200<<10)
@@ -57,7 +57,7 @@ func TestQueuedEventsKeepToTheBudget(t *testing.T) {
 	require.Zero(t, budget.Events.Bytes())
 }
 
-func TestOnlyLongCatchUpsTakeTurns(t *testing.T) {
+func TestOnlyLongCatchUpsWaitInFairQueue(t *testing.T) {
 	var taken, released int
 	w := newWorld(t, Config{WindowBytes: 64 << 10, AwaitTurn: func(context.Context) (func(), error) {
 		taken++
@@ -83,7 +83,7 @@ func TestOnlyLongCatchUpsTakeTurns(t *testing.T) {
 	require.Equal(t, taken, released)
 }
 
-func TestWatchesKeepToTheBudget(t *testing.T) {
+func TestWatchesStayWithinMemoryBudget(t *testing.T) {
 	w, budget := tenantWorld(t)
 	st, key := w.stream("a"), strings.Repeat("k", 100<<10)
 	for id := range int64(20) {
@@ -99,7 +99,7 @@ func TestWatchesKeepToTheBudget(t *testing.T) {
 	require.Zero(t, budget.Bytes())
 }
 
-func TestPreviousValuesKeepToTheBudget(t *testing.T) {
+func TestPreviousValuesStayWithinMemoryBudget(t *testing.T) {
 	const keys = 40 // 20 MiB, of which one revision may have 8
 	value := strings.Repeat("v", 512<<10)
 	for _, oneRevision := range []bool{false, true} {

@@ -28,7 +28,7 @@ func (h *Hub) maxRevisionBytes() int {
 	return int(min(2*h.cfg.Memory.Events.PoolBytes(), math.MaxInt32))
 }
 
-// complete returns an entry with its previous value. For a tenant, a large value goes into a
+// complete returns an entry with its previous value. For a tenant, a large value is stored in a
 // private copy of the entry, which is freed after delivery. It fails once such values exceed
 // maxBytes.
 func (r *prevReader) complete(e *entry, maxBytes int) (*entry, error) {

@@ -44,7 +44,7 @@ type item struct {
 // new events can be merged into a watch's last item while it is still queued.
 type queue struct {
 	items []item
-	// spare is the array that was sent last, to be filled again.
+	// spare is the array that was sent last, kept for reuse.
 	spare []item
 	// first is the number of items[0].
 	first uint64
@@ -90,7 +90,7 @@ func (q *queue) merge(w *watcher, b *Batch, revision int64) bool {
 	return true
 }
 
-// take empties the queue and returns what was in it, valid until the next take.
+// take empties the queue and returns its items, which are valid until the next call.
 func (q *queue) take() []item {
 	out := q.items
 	q.first += uint64(len(out))

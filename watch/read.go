@@ -103,7 +103,7 @@ func complete(es []*entry) bool {
 	return true
 }
 
-// within returns the entries that lie in span. The list is not changed.
+// within returns the entries whose keys are in span. It does not modify the list.
 func within(es []*entry, span, all keyspace.Span) []*entry {
 	if span.Equal(all) {
 		return es
@@ -187,8 +187,8 @@ func (r *prevReader) read(e *entry) error {
 	sn, open := r.snapshots[s]
 	if !open {
 		if !s.source.local {
-			// Feeds bring the previous value along. This event came from a replica
-			// that has left meanwhile.
+			// Events from a feed include their previous value. This one came from a local replica
+			// that has since been removed.
 			return errMoved
 		}
 		v := s.contents()

@@ -19,7 +19,7 @@ func (s *Stream) Recheck(permit func(key, rangeEnd []byte) error) {
 	s.mu.Unlock()
 	for _, w := range all {
 		if err := permit(rangeOf(w.span)); err != nil {
-			// A stream that was closed has no watches any more.
+			// A closed stream has no watches, so the error can be ignored.
 			_ = s.cancel(w.id, err.Error())
 		}
 	}

@@ -30,7 +30,7 @@ type resolver struct {
 	mu  struct {
 		sync.Mutex
 		wanted map[*segment]*want
-		// current is the round that keeps the next one waiting, if any.
+		// current is the running round that blocks the next one, if any.
 		current *round
 		timer   *time.Timer
 		closed  bool

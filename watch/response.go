@@ -8,16 +8,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// InvalidWatchID is the id of responses that concern no watch, or all of them.
+// InvalidWatchID is the watch ID of responses that apply to no watch, or to all watches of a
+// stream.
 const InvalidWatchID int64 = clientv3.InvalidWatchID
 
-// Response is what a stream sends: a pb.WatchResponse whose events are shared
-// with other watches. It is valid during the call of Send only; the batches and
-// what Message returns may be kept.
+// Response is a pb.WatchResponse whose events are shared with other watches. It is valid only
+// during the send callback, but its batches and the result of Message may be retained.
 type Response struct {
 	WatchID int64
-	// Revision is Header.Revision: all events of the watch up to it were sent
-	// with this response or before.
+	// Revision is Header.Revision. This response and earlier ones contain all of the watch's events
+	// up to it.
 	Revision        int64
 	Created         bool
 	Canceled        bool
@@ -29,7 +29,7 @@ type Response struct {
 	Batches []*Batch
 }
 
-// Header is what every response of a member carries beside the revision.
+// Header holds the response header's fields other than the revision.
 type Header struct{ ClusterID, MemberID, RaftTerm uint64 }
 
 // EventCount returns how many events the response carries.
@@ -99,7 +99,7 @@ func appendUint(dst []byte, field protowire.Number, v uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), v)
 }
 
-// uintSize is the size of a field with a number below 16.
+// uintSize returns the encoded size of a varint field whose field number is below 16.
 func uintSize(v uint64) int {
 	if v == 0 {
 		return 0

@@ -17,7 +17,7 @@ func kvOf(key string, value []byte, rev int64) *mvccpb.KeyValue {
 }
 
 // The envelope followed by the encoded batches decodes to the same message as Response.Message.
-func TestEncodedResponseIsTheMessage(t *testing.T) {
+func TestEncodedResponseDecodesToSameMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := &Response{
 			WatchID: rapid.Int64().Draw(t, "id"), Revision: rapid.Int64().Draw(t, "revision"),
@@ -54,7 +54,7 @@ func TestEncodedResponseIsTheMessage(t *testing.T) {
 
 // Fragments stay below the size limit and add up to the response. All but the last have Fragment
 // set.
-func TestFragments(t *testing.T) {
+func TestLargeResponseIsSplitIntoFragments(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var es []*entry
 		for i := range rapid.IntRange(1, 20).Draw(t, "events") {

@@ -23,8 +23,8 @@ const (
 // wake makes the task run soon. It never blocks.
 func (t *task) wake() { t.sched.wake(t) }
 
-// scheduler runs tasks on a few workers, first come first served. A task that
-// has more to do wakes itself and so takes its turn behind the others.
+// scheduler runs tasks on a few workers in FIFO order. A task with more work wakes itself, which
+// puts it at the end of the queue.
 type scheduler struct {
 	mu struct {
 		sync.Mutex
@@ -101,8 +101,8 @@ func (s *scheduler) runNextLocked() {
 	}
 }
 
-// drain runs what is queued, and what that wakes, on the caller's goroutine, at
-// most limit tasks. It reports whether there was anything.
+// drain runs up to limit queued tasks on the caller's goroutine, including tasks that are woken
+// meanwhile. It reports whether it ran any.
 func (s *scheduler) drain(limit int) (ran bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,7 +116,7 @@ func (s *scheduler) drain(limit int) (ran bool) {
 	return ran
 }
 
-// close ends the workers once the tasks that run now have returned.
+// close stops the workers, and waits for the running tasks to return.
 func (s *scheduler) close() {
 	s.mu.Lock()
 	s.mu.closed = true

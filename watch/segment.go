@@ -14,12 +14,12 @@ import (
 //
 // Invariants, under mu:
 //
-//  1. Every event of span with a revision in (floor, resolved] is in entries, in
-//     the order of revisions; older ones are on the source's disk.
-//  2. No event of span at or below resolved can appear later: resolved never
-//     falls, and what is appended lies above it.
-//  3. Once frozen nothing changes any more. Its span goes on in the segments of
-//     a newer topology, which began with its resolved revision.
+//  1. entries holds every event of span with a revision in (floor, resolved], in revision order.
+//     Older events are in the source's store.
+//  2. No event of span at or below resolved can appear later: resolved never decreases, and
+//     appended events are above it.
+//  3. A frozen segment never changes. The segments of a newer topology take over its span, starting
+//     at its resolved revision.
 type segment struct {
 	span   keyspace.Span
 	source *source
@@ -54,8 +54,8 @@ func newSegment(span keyspace.Span, src *source) *segment {
 	return s
 }
 
-// contents is what a segment holds at one instant. The entries are shared: readers
-// must not change the slice.
+// contents is a snapshot of a segment. The entries are shared, so readers must not modify the
+// slice.
 type contents struct {
 	entries         []*entry
 	floor, resolved int64
@@ -197,7 +197,7 @@ func (s *segment) pass(rev int64) {
 	s.wakeLocked()
 }
 
-// trimLocked drops the oldest revisions, whole ones, until the ring keeps to its
+// trimLocked drops the oldest revisions, each as a whole, until the ring buffer is within its
 // limit. The newest revision always stays.
 func (s *segment) trimLocked(limit int) {
 	n := len(s.mu.entries)
@@ -219,8 +219,8 @@ func (s *segment) trimLocked(limit int) {
 	s.mu.entries = s.mu.entries[drop:]
 }
 
-// credit notes that the owner resolved rev and that the source has applied all
-// of it.
+// credit records that the owner has resolved rev, and that the source has applied all events up to
+// it.
 func (s *segment) credit(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -258,7 +258,7 @@ func (s *segment) jump(rev int64) {
 	s.wakeLocked()
 }
 
-// freeze ends the segment and returns what it held.
+// freeze ends the segment and returns its final contents.
 func (s *segment) freeze() contents {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -279,8 +279,8 @@ func (s *segment) resolved() int64 {
 	return s.mu.resolved
 }
 
-// readable returns the revision up to which the segment is resolved and its
-// source's disk holds everything.
+// readable returns the revision up to which the segment is resolved and its source's store is
+// complete.
 func (s *segment) readable() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,9 +8,8 @@ import (
 	"github.com/kvd-io/kvd/internal/notify"
 )
 
-// Run sends the stream's responses by way of send, one at a time and in order,
-// until ctx ends, the stream is closed or send fails. It returns nil if the
-// stream was closed.
+// Run passes the stream's responses to send, one at a time and in order, until ctx ends, the stream
+// is closed or send fails. It returns nil if the stream was closed.
 func (s *Stream) Run(ctx context.Context, send func(*Response) error) error {
 	interval := s.hub.cfg.ProgressInterval
 	// Add jitter, so that streams that started together, as after a restart, do not tick together.

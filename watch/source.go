@@ -11,7 +11,7 @@ import (
 // source feeds segments with a shard's log, from a local replica or from another member's feed.
 type source struct {
 	shard uint64
-	// local says that the replica is here, so that its store can be read.
+	// local is set if the replica is on this member, so that its store can be read.
 	local bool
 	// serial orders the locks of sources of one shard.
 	serial uint64
@@ -23,7 +23,7 @@ type source struct {
 		generation uint64
 		span       keyspace.Span
 		segments   []*segment
-		// applied is the raft index up to which events were handed over.
+		// applied is the raft index up to which the source has delivered events.
 		applied uint64
 		// last is the largest revision known to be applied.
 		last int64

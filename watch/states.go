@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Phase is how a watch gets its events.
+// Phase is the delivery state of a watch.
 type Phase int
 
 const (
@@ -20,7 +20,7 @@ const (
 
 // State describes the progress of a watch.
 type State struct {
-	// Client and User are what the stream was labelled with.
+	// Client and User are the values passed to Stream.Label.
 	Client, User string
 	ID           int64
 	// Key and RangeEnd are as in the client's request.

@@ -9,15 +9,15 @@ type counters struct {
 
 // Stats is a snapshot of the hub's counters.
 type Stats struct {
-	// Streams and Watchers are open now; Slow counts the watches among them that
-	// wait for their client to read.
+	// Streams and Watchers count the open streams and watches. Slow counts the watches that are
+	// waiting for their client to read.
 	Streams, Watchers, Slow int64
-	// PendingEvents wait on streams to be sent; an event counts once per watch.
+	// PendingEvents counts the events in the streams' send queues, once per watch.
 	PendingEvents int64
-	// Cohorts are the catch-ups in progress.
+	// Cohorts counts the groups of watches that are catching up.
 	Cohorts int64
-	// Events counts the events delivered so far, once per watch; Rounds the rounds
-	// of questions to shard owners.
+	// Events counts the events delivered so far, once per watch. Rounds counts the rounds of
+	// queries to shard owners.
 	Events, Rounds int64
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// TestStories runs the data-driven scenarios in testdata, which script difficult interleavings.
-// Commands:
+// TestScriptedInterleavings runs the data-driven scenarios in testdata, which script difficult
+// interleavings. Commands:
 //
 //	shard id=N span=a-m [local]            make a shard over [a, m)
 //	open id=N [applied=I]                  start the local replica
@@ -43,7 +43,7 @@ import (
 //	state                                  the topology
 //
 // After each command the hub runs until it is idle, and its output is printed.
-func TestStories(t *testing.T) {
+func TestScriptedInterleavings(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var st *story
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

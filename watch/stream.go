@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// etcd's texts, which clients see as cancel reasons.
+// etcd's error messages, which clients see as cancel reasons.
 var (
 	errEmptyRange  = errors.New("mvcc: watcher range is empty")
 	errDuplicateID = errors.New("mvcc: duplicate watch ID provided on the WatchStream")
@@ -31,9 +31,9 @@ var (
 // ErrStreamClosed is returned by the methods of a closed stream.
 var ErrStreamClosed = errors.New("watch: stream is closed")
 
-// Stream is one client's Watch call: any number of watches that share an
-// outgoing queue. Create, Cancel and Progress are called by the goroutine that
-// receives the client's requests, Run by the one that sends.
+// Stream is one client's Watch call: any number of watches that share a send queue. The goroutine
+// that receives the client's requests calls Create, Cancel and Progress. The sending goroutine
+// calls Run.
 type Stream struct {
 	hub *Hub
 	// stats points to Hub.stats for a client's stream, and to Hub.inner for an internal one.
@@ -52,7 +52,7 @@ type Stream struct {
 		out          queue
 		// stalled holds the watchers that the full queue rejected. They resume once it has drained.
 		stalled []*watcher
-		// newest is the largest revision of an event handed to the stream.
+		// newest is the highest revision of any event queued on the stream.
 		newest int64
 		// progress is the revision of the pending progress request, or 0. raised counts how often
 		// it was raised.
@@ -71,7 +71,7 @@ type Stream struct {
 	done            chan struct{}
 }
 
-// NewStream begins a stream. It must be closed.
+// NewStream returns a new stream, which the caller must close.
 func (h *Hub) NewStream() *Stream { return h.newStream(&h.stats) }
 
 // NewInnerStream is NewStream for internal users, which Stats and States do not report.
@@ -195,7 +195,7 @@ func (s *Stream) admit(w *watcher, id, revision int64) error {
 	w.id = id
 	s.mu.watchers[id] = w
 	if w.start == 0 {
-		// The client may take the created response for the watch's position.
+		// The client may use the revision of the created response as the watch's position.
 		s.mu.newest = max(s.mu.newest, revision)
 	}
 	s.stats.watchers.Add(1)
@@ -222,7 +222,7 @@ func (s *Stream) Refuse(ctx context.Context, reason string) error {
 	return s.refuse(s.hub.seen.Load(), reason)
 }
 
-// Cancel ends a watch. An id that is not there is ignored, as in etcd.
+// Cancel ends a watch. As in etcd, an unknown ID is ignored.
 func (s *Stream) Cancel(ctx context.Context, id int64) error {
 	if err := s.waitForQueue(ctx); err != nil {
 		return err

@@ -17,12 +17,12 @@ import (
 type topology struct {
 	version  uint64
 	segments []*segment
-	// local says that replicas of this member feed all segments.
+	// local is set if all segments are fed by local replicas.
 	local bool
 }
 
-// covering returns the segments that hold a part of span; it must not be empty.
-// The result aliases the topology.
+// covering returns the segments that overlap span, which must not be empty. The result aliases the
+// topology.
 func (t *topology) covering(span keyspace.Span) []*segment {
 	lo := sort.Search(len(t.segments), func(i int) bool { return bytes.Compare(t.segments[i].span.End, span.Start) > 0 })
 	hi := lo
@@ -32,7 +32,7 @@ func (t *topology) covering(span keyspace.Span) []*segment {
 	return t.segments[lo:hi:hi]
 }
 
-// extent returns the span of all segments that hold a part of span.
+// extent returns the combined span of all segments that overlap span.
 func (t *topology) extent(span keyspace.Span) keyspace.Span {
 	segs := t.covering(span)
 	if len(segs) == 0 {
@@ -46,8 +46,8 @@ func (t *topology) extent(span keyspace.Span) keyspace.Span {
 type claim struct {
 	span       keyspace.Span
 	generation uint64
-	local      *source // nil: a shard that must be fed from elsewhere
-	remote     uint64  // shard id, zero if not even that is known
+	local      *source // nil if the events must come from another member
+	remote     uint64  // shard ID, or zero if it is unknown
 }
 
 func (c claim) sameFeeder(o claim) bool { return c.local == o.local && c.remote == o.remote }

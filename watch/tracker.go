@@ -30,7 +30,7 @@ import (
 type revisionTracker struct {
 	// timeout is how long a group waits for a gap. cooldown is how long none waits after a timeout.
 	timeout, cooldown time.Duration
-	// manual means that the test calls expire.
+	// manual disables the timer, for tests that call expire themselves.
 	manual bool
 	// passed is the largest revision that was not recorded, because there were no watchers or a
 	// replica skipped it. Groups do not wait for revisions up to it.

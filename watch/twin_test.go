@@ -29,16 +29,16 @@ type twin struct {
 	streams int
 	watches map[string]*twinWatch
 	nextID  int64
-	// stale are answers of owners that are no longer the newest.
+	// stale holds outdated responses from owners.
 	stale []shard.Resolved
 	child uint64
 	// compactMax is the largest compaction so far.
 	compactMax int64
-	// dense: no revision is skipped, and most belong to one shard.
+	// dense is set if no revision is skipped and most transactions use a single shard.
 	dense bool
 }
 
-// twinWatch is a watch as its client knows it.
+// twinWatch is the client's view of a watch.
 type twinWatch struct {
 	stream string
 	id     int64
@@ -52,7 +52,7 @@ type twinWatch struct {
 	inside   int64
 	created  bool
 	canceled bool
-	// lost says that a compaction ended it.
+	// lost is set if a compaction has canceled the watch.
 	lost bool
 	// got counts the events received so far in that fragmented response.
 	got int
@@ -60,7 +60,7 @@ type twinWatch struct {
 	revision int64
 }
 
-// wants lists what a watch must see in revisions [from, to].
+// wants returns the events that a watch must receive in revisions [from, to].
 func (tw *twin) wants(x *twinWatch, from, to int64) []change {
 	var out []change
 	lo := sort.Search(len(tw.changes), func(i int) bool { return tw.changes[i].rev >= from })
@@ -127,7 +127,7 @@ func (tw *twin) progress(x *twinWatch, rev int64) {
 	x.next, x.revision = max(x.next, rev+1), rev
 }
 
-// events checks that a response goes on exactly where the watch is.
+// events checks that a response continues exactly at the watch's position.
 func (tw *twin) events(x *twinWatch, r *Response) {
 	require.True(tw.t, x.created && !x.canceled && !x.lost, "events for a watch that is not open: %s", show(r))
 	evs := r.Events()
@@ -353,8 +353,8 @@ func (tw *twin) anyWatch() *twinWatch {
 	return open[rapid.IntRange(0, len(open)-1).Draw(tw.t, "watch")]
 }
 
-// resume cancels a watch, or loses its whole stream, and begins again where the
-// client was.
+// resume cancels a watch or drops its whole stream, and recreates the watch at the client's
+// position.
 func (tw *twin) resume() {
 	x := tw.anyWatch()
 	if x == nil || x.next < 0 || x.inside != 0 {
@@ -438,7 +438,7 @@ func (tw *twin) answer() {
 	}
 }
 
-func TestHubAgainstTwin(t *testing.T) {
+func TestHubMatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cfg := Config{StreamBytes: 1, RingBytes: 1 << 20, WindowBytes: 100, MaxResponseBytes: envelopeSize + 60}
 		if rapid.Bool().Draw(t, "roomy") {
@@ -512,8 +512,8 @@ func TestHubAgainstTwin(t *testing.T) {
 				}
 			},
 			"rewind": func(t *rapid.T) {
-				// A replica that was moved away and back, or rewound in a crash, begins
-				// below what watches have seen.
+				// A replica that was moved away and back, or lost unflushed data in a crash,
+				// restarts below the revision that watches have seen.
 				tw.t = t
 				id := tw.anyShard()
 				if s := tw.w.shards[id]; !s.opened {

@@ -38,18 +38,18 @@ type watcher struct {
 	slot   int
 	future int
 
-	// What follows is guarded by stream.mu.
+	// The remaining fields are guarded by stream.mu.
 
 	// last is the largest revision queued for this watch, in events or in a progress notification.
 	last int64
 	// tail is the sequence number of the last queued item with events.
 	tail uint64
-	// quiet says that there were no events since the last tick of progress.
+	// quiet is set if the watch has had no events since the last periodic progress tick.
 	quiet bool
 	// told is the revision of the pending progress notification, or 0.
 	told int64
-	// compacted says that it was canceled by a compaction. Its id stays taken
-	// until the client cancels it, as in etcd.
+	// compacted is set if a compaction has canceled the watch. As in etcd, its ID stays in use
+	// until the client cancels it.
 	compacted bool
 }
 

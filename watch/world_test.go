@@ -55,7 +55,7 @@ type world struct {
 	down    bool
 	streams map[string]*simStream
 	rounds  chan *simRound
-	// spawned are goroutines that the hub wants to begin.
+	// spawned holds the goroutines that the hub has requested and the test has not run yet.
 	spawned []func()
 	open    []*simRound
 	// owner makes this member the owner of all shards, which enables the TryResolve fast path.
@@ -68,9 +68,9 @@ type world struct {
 
 // simShard is a shard's committed log and the state of its local replica.
 type simShard struct {
-	desc *kvdpb.Descriptor // of the newest entry
+	desc *kvdpb.Descriptor // as of the newest entry
 	log  []logEntry
-	// base is the state that the log begins with: what was split off the parent.
+	// base is the state before the first log entry, which the shard inherited from its parent.
 	base []change
 	// pending are writes that have their revision but are not in the log yet, in
 	// the order of revisions.
@@ -95,7 +95,7 @@ type simStream struct {
 	got     []Response
 }
 
-// simRound is a question to the owners.
+// simRound is a round of queries to the owners.
 type simRound struct {
 	rev    int64
 	shards []uint64
@@ -121,7 +121,7 @@ func (w *world) close() {
 
 func (w *world) spawn(f func()) { w.spawned = append(w.spawned, f) }
 
-// Resolve implements Resolver: the test answers.
+// Resolve implements Resolver. The test supplies the responses.
 func (w *world) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
 	r := &simRound{rev: rev, shards: append([]uint64(nil), shards...), answer: answer, end: make(chan struct{})}
 	sort.Slice(r.shards, func(i, j int) bool { return r.shards[i] < r.shards[j] })
@@ -151,8 +151,8 @@ func (w *world) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{First: w.rev, Stamp: ownership.Stamp{CompactRevision: w.compacted}}, !w.down
 }
 
-// dispatch lets the hub do all that it can do without answers from owners. It
-// collects the rounds that begin.
+// dispatch runs the hub's tasks until they need responses from owners, and collects the rounds of
+// queries that they start.
 func (w *world) dispatch() {
 	for {
 		for n := 0; w.hub.live.drain(100000) || w.hub.history.drain(100000); n++ {
@@ -227,7 +227,8 @@ func (st *simStream) receive(r *Response) error {
 	return nil
 }
 
-// addShard makes a shard over user keys [start, end); end "" is the end of all.
+// addShard creates a shard for the user keys [start, end). An empty end means the end of the key
+// space.
 func (w *world) addShard(id uint64, start, end string) *simShard {
 	s := &simShard{desc: &kvdpb.Descriptor{Shard: id, Start: keyspace.User([]byte(start)), End: keyspace.UserEnd(), Generation: 1}}
 	if end != "" {
@@ -271,8 +272,8 @@ func (s *simShard) lastAt(applied uint64) int64 {
 	return last
 }
 
-// write allots a revision and puts it into the logs of the shards of its keys.
-// A value of nil deletes.
+// write assigns a revision to a transaction and appends it to the logs of its shards. A nil value
+// deletes the key.
 func (w *world) write(rev int64, changes map[string]*string) {
 	for _, id := range w.begin(rev, changes) {
 		w.commit(id, len(w.shards[id].pending))
@@ -351,8 +352,8 @@ func (w *world) split(key string, child uint64) {
 	w.shards[child] = cs
 }
 
-// merge makes the shard that holds key part of its left neighbour, if there is one and nothing is
-// in progress in either.
+// merge merges the shard that contains key into its left neighbor, if there is one and neither
+// shard is busy.
 func (w *world) merge(key string) {
 	right := w.ownerOf(key)
 	for _, left := range w.shards {
@@ -459,7 +460,7 @@ func (w *world) restore(id uint64, applied uint64) {
 	w.hub.Restored(id, s.descAt(s.applied), s.applied, s.lastAt(s.applied))
 }
 
-// resolved is what the owner of a shard would say now.
+// resolved returns the response that the shard's owner would give now.
 func (w *world) resolved(id uint64) shard.Resolved {
 	return w.resolvedIn(id, spanOf(w.shards[id].desc))
 }
