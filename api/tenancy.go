@@ -66,7 +66,7 @@ const (
 	OwnName
 	// ForeignName is the name of another tenant, or of a tenant that does not exist.
 	ForeignName
-	// UnservedName is below a tenant domain that other members have, or that this member had before.
+	// UnservedName is below a tenant domain that other members have, or that this member had.
 	UnservedName
 )
 

@@ -201,8 +201,8 @@ func TestHistorySurvivesRestart(t *testing.T) {
 	require.Less(t, info.Size(), int64((maxAdded+1000)*250))
 }
 
-// TestGapStaysEmpty: requests are not spread over the time in which the member did not run.
-func TestGapStaysEmpty(t *testing.T) {
+// TestRequestsAreNotSpreadOverDowntime: requests are not spread over the time in which the member did not run.
+func TestRequestsAreNotSpreadOverDowntime(t *testing.T) {
 	now := time.Now()
 	past := make([][]column, len(tiers))
 	for i := range 2 * tiers[0].keep {

@@ -110,8 +110,8 @@ func (a *Account) Add(bytes int64) {
 	a.pool.used.Add(bytes)
 }
 
-// MarkCalls records that some of the account's bytes belong to short calls, or no longer do if bytes
-// is negative. Such bytes count only against other calls, so a burst rejects nothing else.
+// MarkCalls records that some of the account's bytes belong to short calls, or no longer do if
+// bytes is negative. Such bytes count only against other calls, so a burst rejects nothing else.
 func (a *Account) MarkCalls(bytes int64) { a.calls.Add(bytes) }
 
 // Full reports whether the account holds more than is allowed for a purpose.

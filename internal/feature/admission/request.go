@@ -23,7 +23,7 @@ type Request struct {
 	// Flow is the call's connection in the queue for request memory. It may be nil.
 	Flow *room.Flow
 
-	// charged is the number of bytes that Charge has charged, and forCall the part that is for a call.
+	// charged is the number of bytes that Charge has charged. forCall is the part for a call.
 	charged, forCall int64
 	flight           flight
 }

@@ -41,8 +41,8 @@ const (
 	Concurrency
 	LargeWrite
 	LargeRead
-	// ForwardedRead and ForwardedWrite are requests that read much on a shard's owner. The gateway may
-	// hold a turn meanwhile, so two hosts could deadlock if both used the same stage.
+	// ForwardedRead and ForwardedWrite are requests that read much on a shard's owner. The gateway
+	// may hold a turn meanwhile, so two hosts could deadlock if both used the same stage.
 	ForwardedRead
 	ForwardedWrite
 	// StreamMessage is a large message of a watch, a range stream or a snapshot.
