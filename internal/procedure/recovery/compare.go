@@ -19,7 +19,7 @@ import (
 
 // This file decides whether a rebuild replaces the data of a tenant that exists.
 
-var errOtherData = errors.New("it exists, and has other data than the backup: replace it with --replace, which keeps that data for seven days")
+var errOtherData = errors.New("it exists, and has other data than the backup")
 
 // tenantState is what an existing tenant reports.
 type tenantState struct {
@@ -31,8 +31,12 @@ type tenantState struct {
 	// replaces, and users change without a revision.
 	restoredAt int64
 	// compacted is set instead if it may have been restored from that state, but has been compacted
-	// since.
+	// since. That is assumed only for the backup's last revision: a restore of a later one, in which
+	// keys were deleted, would look the same.
 	compacted bool
+	// unused is set if it was created empty, and has never had keys, users or roles, and has no
+	// leases.
+	unused bool
 }
 
 // compareTenant sets p.bump if the data is to be replaced, and returns the tenant's configuration.
@@ -49,7 +53,7 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 	if err != nil {
 		return nil, err
 	}
-	replace := unreachable || r.Replace && (p.named || s.revision != s.restoredAt) || !p.existing.Tenant.Restored && s.revision <= 1
+	replace := unreachable || r.Replace && (p.named || s.revision != s.restoredAt) || s.unused
 	if !replace {
 		p.changed, err = r.findChange(ctx, p, s)
 		replace = r.Replace && (p.changed != "" || errors.Is(err, errOtherData))
@@ -59,6 +63,14 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 		ahead := max(s.revision-p.wanted.Revision, 0)
 		p.bump = uint64((ahead+provision.RestoreBump/2)/provision.RestoreBump+1) * provision.RestoreBump
 		p.changed, err = "", nil
+	}
+	if errors.Is(err, errOtherData) {
+		// Without --only, --replace would also discard what clients have written to other tenants.
+		advice := "add --replace"
+		if !p.named {
+			advice = fmt.Sprintf("repeat the command with --except %s, or replace the tenant by adding --only %[1]s --replace", p.record.Name)
+		}
+		err = fmt.Errorf("%w: %s, which keeps that data for seven days", err, advice)
 	}
 	// A restored tenant serves clients at once. Their writes must not keep the cluster from getting
 	// its backup back, so they fail only a rebuild of single tenants.
@@ -117,6 +129,11 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 			return resp.GetHeader().GetRevision(), false, err
 		}
 		s.revision, _, err = read(0)
+		if err == nil && !p.existing.Tenant.Restored && s.revision <= 1 {
+			var have summary
+			err = have.query(ctx, conn, 0)
+			s.unused = have.authRevision <= 1 && len(have.leases) == 0
+		}
 		ahead := s.revision - p.wanted.Revision
 		if err != nil || !p.existing.Tenant.Restored || ahead < provision.RestoreBump {
 			return err
@@ -128,7 +145,7 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 		case err != nil:
 		case !gone && goneBefore:
 			s.restoredAt = start
-		case gone && !p.named && s.revision-start < provision.RestoreBump/2:
+		case gone && !p.named && p.wanted.Revision >= p.wanted.Catalog.Last() && s.revision-start < provision.RestoreBump/2:
 			// No key can have one of the revisions that the restore skipped.
 			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{
 				Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: p.wanted.Revision + 1, MaxModRevision: start, Limit: 1, KeysOnly: true,

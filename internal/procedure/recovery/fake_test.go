@@ -80,7 +80,9 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	return &world{dir: t.TempDir(), level: 5, clusters: map[string]*fakeCluster{"": newCluster("")}}
+	host := newCluster("")
+	host.revision = provision.RestoreBump
+	return &world{dir: t.TempDir(), level: 5, clusters: map[string]*fakeCluster{"": host}}
 }
 
 func (w *world) say(format string, args ...any) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -40,9 +41,9 @@ type Rebuild struct {
 	from *Backup
 }
 
-// Run returns nil only if the cluster matches the backup, or would in a dry run. Without Only, a
-// tenant also matches if its clients have changed it since it was restored; Run then prints a
-// warning.
+// Run returns nil only if the settings and tenants match the backup, or would in a dry run. Without
+// Only, a tenant also matches if its clients have changed it since it was restored; Run then prints
+// a warning.
 func (r *Rebuild) Run(ctx context.Context) error {
 	now, err := stateOf(ctx, r.Fleet, "")
 	if err != nil {
@@ -78,7 +79,8 @@ func (r *Rebuild) Run(ctx context.Context) error {
 			r.Say("Tenant %s: %s", t.record.Name, r.describe(t))
 		}
 	}
-	r.Say("Nothing to do: the cluster matches the backup, and has a continuous backup to %s.", now.Target)
+	r.Say("Nothing to do: the settings and tenants match the backup, apart from any warnings above. "+
+		"The cluster has a continuous backup to %s.", now.Target)
 	return nil
 }
 
@@ -109,6 +111,9 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 		r.Say("Warning: %s", uncertainConfig)
 	}
 	current, err := readConfig(ctx, r.Fleet, "")
+	if err == nil {
+		err = r.checkHostKeys(ctx, wanted.Revision)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -138,6 +143,19 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 		}
 	}
 	return p, r.planTenants(ctx, p.tenants)
+}
+
+// checkHostKeys warns if the host cluster cannot have been restored from the wanted revision. A
+// rebuild does not restore the host cluster's keys, and some operators want only the tenants.
+func (r *Rebuild) checkHostKeys(ctx context.Context, wanted int64) error {
+	return r.Fleet.In(ctx, "", func(ctx context.Context, conn provision.Conn) error {
+		resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, CountOnly: true})
+		if have := resp.GetHeader().GetRevision(); err == nil && have < wanted {
+			r.Say("Warning: the host cluster is at revision %d, but the backup has revision %d. Its own keys, users and leases are not "+
+				"restored. To get them, create the cluster with kvctl backup restore and snapshot restore.", have, wanted)
+		}
+		return err
+	})
 }
 
 const uncertainConfig = "settings or tenants may have changed near that time, but the backup does not record when; " +

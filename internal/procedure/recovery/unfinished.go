@@ -63,6 +63,9 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 		if old, err = source.from.configAt(ctx, time.Time{}); err == nil {
 			finished, err = p.from.everHad(ctx, old)
 		}
+		if err == nil && !finished {
+			err = ruleOutEarlierRestore(ctx, p.from, source, old)
+		}
 		if storageFailed(err) {
 			return nil, err
 		}
@@ -80,6 +83,28 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 	maps.Copy(complete.Settings, config.Settings)
 	complete.Limits = append(complete.Limits, absentLimits(config, old)...)
 	return complete, nil
+}
+
+// ruleOutEarlierRestore fails if a tenant may be a complete restore of an earlier state of its
+// source. Settings change without a revision, so the revision does not tell those states apart.
+func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, config *kvdpb.ArchiveConfig) error {
+	for {
+		before := time.UnixMilli(config.AtMs - 1)
+		then, err := source.from.Backup.Resolve(ctx, archive.Point{Time: before})
+		if err != nil && storageFailed(err) {
+			return err
+		}
+		if err != nil || then.Revision != source.wanted.Revision {
+			return nil
+		}
+		if config, err = source.from.configAt(ctx, before); err != nil || config.AtMs > before.UnixMilli() {
+			return err
+		}
+		if had, err := t.everHad(ctx, config); err != nil || had {
+			return cmp.Or(err, errors.New("it has those of an earlier time than the tenant that it replaced. "+
+				"If that restore was interrupted, repeat it with --at"))
+		}
+	}
 }
 
 // everHad reports whether a backup has recorded a configuration with every setting and rate limit
