@@ -75,7 +75,7 @@ func (h *heavyResult) ratio(r loadResult) float64 { return r.Rate / h.alone.Rate
 func (h *heavyResult) slowerOfPair() float64 { return min(h.ratio(h.pair[0]), h.ratio(h.pair[1])) }
 
 func (h *heavyResult) print(kind string) {
-	fmt.Printf("| %s | %.0f %s | %.2f× | %.2f× | %.2f× | %.1f ms | %.1f ms | %d MiB |\n", kind, h.alone.Rate, h.alone.Unit,
+	fmt.Printf("| %s | %.0f MiB/s | %.2f× | %.2f× | %.2f× | %.1f ms | %.1f ms | %d MiB |\n", kind, h.alone.Rate,
 		h.ratio(h.nextToLight), h.ratio(h.nextToQuiet), h.slowerOfPair(), 1e3*h.quietAlone.Seconds(), 1e3*h.quietLoaded.Seconds(), h.peakMemory>>20)
 }
 

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
@@ -73,20 +74,19 @@ func fill(ctx context.Context, cli *clientv3.Client) error {
 
 // noisy is the client of the noisy tenant.
 type noisy struct {
-	ctx                  context.Context
-	conn                 *grpc.ClientConn
-	web                  *http.Client
-	host                 string
-	clients              *load.Generator
-	done, refused, bytes atomic.Int64
-	lastRefusal          atomic.Pointer[error]
+	ctx            context.Context
+	conn           *grpc.ClientConn
+	web            *http.Client
+	host           string
+	clients        *load.Generator
+	refused, bytes atomic.Int64
+	lastRefusal    atomic.Pointer[error]
 }
 
 // loadResult is what a load has achieved after its warm-up.
 type loadResult struct {
-	// Rate is in MiB per second, or in requests per second for a load that transfers nothing.
+	// Rate is in MiB per second that were transferred or scanned.
 	Rate float64
-	Unit string
 	// Refused includes the warm-up.
 	Refused     int64
 	LastRefusal string
@@ -116,13 +116,10 @@ func sendLoad(ctx context.Context, kind, address string, tenant int, duration ti
 		return err
 	}
 	pause.For(ctx, warmUp)
-	began, bytes, done := time.Now(), n.bytes.Load(), n.done.Load()
+	began, bytes := time.Now(), n.bytes.Load()
 	pause.For(ctx, duration)
 	seconds := time.Since(began).Seconds()
-	result := loadResult{Rate: float64(n.bytes.Load()-bytes) / (1 << 20) / seconds, Unit: "MiB/s"}
-	if kind == "scans" {
-		result = loadResult{Rate: float64(n.done.Load()-done) / seconds, Unit: "requests/s"}
-	}
+	result := loadResult{Rate: float64(n.bytes.Load()-bytes) / (1 << 20) / seconds}
 	cancel()
 	_ = n.clients.Stop() // repeat counts the errors
 	if err := n.lastRefusal.Load(); err != nil {
@@ -160,8 +157,8 @@ func (n *noisy) start(kind string) error {
 		filtered := &pb.RangeRequest{Key: []byte("s"), RangeEnd: []byte("t"), MinModRevision: 1 << 60}
 		exists := &pb.Compare{Key: []byte("s"), RangeEnd: []byte("t"), Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{}}
 		compares := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{exists}, 16)}
-		n.repeat(16, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Range_FullMethodName, filtered, nil) })
-		n.repeat(16, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Txn_FullMethodName, compares, nil) })
+		n.repeat(16, func(int) error { return n.callAndCount(pb.KV_Range_FullMethodName, filtered, smallKeys<<10) })
+		n.repeat(16, func(int) error { return n.callAndCount(pb.KV_Txn_FullMethodName, compares, 16*smallKeys<<10) })
 	case "streams", "streams" + faulty: // faulty clients do not read
 		n.repeat(clients(200, 200), func(i int) error { return n.stream(pb.KV_RangeStream_FullMethodName, everything, i < 200) })
 	case "watches", "watches" + faulty: // each from a revision of its own; faulty clients do not read
@@ -178,26 +175,32 @@ func (n *noisy) start(kind string) error {
 		n.repeat(32, func(int) error { return n.post("/v3/kv/range", list) })
 		n.repeat(32, func(int) error { return n.post("/v3/kv/put", put) })
 	case "puts":
-		n.repeat(300, func(int) error {
-			err := n.conn.Invoke(n.ctx, pb.KV_Put_FullMethodName, large, nil)
-			if err == nil {
-				n.bytes.Add(largeBytes)
-			}
+		// Encoding each request would keep this process busy for seconds before its first put.
+		encoded, err := proto.Marshal(large)
+		if err != nil {
 			return err
-		})
+		}
+		n.repeat(300, func(int) error { return n.callAndCount(pb.KV_Put_FullMethodName, mem.SliceBuffer(encoded), largeBytes) })
 	default:
 		return fmt.Errorf("unknown load %q: use some of %s", kind, allLoads)
 	}
 	return nil
 }
 
+// callAndCount makes a call whose response does not show how many bytes it has read or written.
+func (n *noisy) callAndCount(method string, req any, bytes int64) error {
+	err := n.conn.Invoke(n.ctx, method, req, nil)
+	if err == nil {
+		n.bytes.Add(bytes)
+	}
+	return err
+}
+
 // repeat starts clients that send requests until the load ends, and back off after an error.
 func (n *noisy) repeat(clients int, request func(client int) error) {
 	n.clients.Loop(clients, 0, func(i, _ int) error {
 		switch err := request(i); {
-		case n.ctx.Err() != nil:
-		case err == nil:
-			n.done.Add(1)
+		case n.ctx.Err() != nil, err == nil:
 		default:
 			// Clients that do not read are disconnected, and some transactions are meant to be too
 			// large.
@@ -252,10 +255,18 @@ func (n *noisy) post(path string, body []byte) error {
 	return err
 }
 
-// counting is a codec that counts the bytes of responses instead of decoding them.
+// counting is a codec that counts the bytes of responses instead of decoding them. It also
+// accepts requests that are encoded already.
 type counting struct {
 	encoding.CodecV2
 	bytes *atomic.Int64
+}
+
+func (c counting) Marshal(v any) (mem.BufferSlice, error) {
+	if encoded, ok := v.(mem.SliceBuffer); ok {
+		return mem.BufferSlice{encoded}, nil
+	}
+	return c.CodecV2.Marshal(v)
 }
 
 func (c counting) Unmarshal(data mem.BufferSlice, total any) error {
