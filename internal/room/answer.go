@@ -64,7 +64,7 @@ func (a *Answer) reserveLocked() error {
 		a.holdLocked(need)
 		return nil
 	}
-	a.wanted = max(a.wanted, min(2*need, r.bytes))
+	a.wanted = max(a.wanted, min(2*need, r.bytes), min(s.lastLarge, r.bytes/4))
 	return errFull
 }
 
@@ -161,7 +161,9 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	if err != nil && !hadEffects {
 		return false, err
 	}
-	a.settleLocked(err == nil)
+	if a.settleLocked(err == nil); a.taken > exemptBytes {
+		a.share.lastLarge = a.taken
+	}
 	return true, nil
 }
 

@@ -6,10 +6,10 @@
 // The size of a response is known only when it is complete. So a response reserves memory step by
 // step while it is read ([Answer.Take]) and never waits there, because a reader holds snapshots and
 // latches. If no memory is left, the response is discarded. The request then waits, holding
-// nothing, for twice the size it had reached ([Answer.Again]), and is evaluated again. A request
-// that holds memory never waits for more, so there is no deadlock. It keeps its place in the queue
-// across attempts, and may grow while younger requests wait. A response larger than the whole
-// [Room] is rejected.
+// nothing, for twice the size it had reached or for the size of its share's last large response
+// ([Answer.Again]), and is evaluated again. A request that holds memory never waits for more, so
+// there is no deadlock. It keeps its place in the queue across attempts, and may grow while younger
+// requests wait. A response larger than the whole [Room] is rejected.
 //
 // The first megabyte of a response is exempt, so that small responses do not wait behind large
 // ones. Exempt bytes have limits of their own, beyond which they count like any others.

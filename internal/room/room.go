@@ -62,6 +62,9 @@ type Share struct {
 	used, exempt int64
 	aborted      uint64
 	closed       bool
+	// lastLarge is the size of the last large response. It predicts that of a response that has to
+	// wait. Otherwise many would each get a part of what they need, and none could finish.
+	lastLarge int64
 	// waiting holds *waiter, by rank. arrivals is the highest rank that a request has had.
 	waiting  list.List
 	arrivals uint64

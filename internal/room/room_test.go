@@ -162,6 +162,19 @@ func TestOlderResponseGrowsWhileYoungerOnesWait(t *testing.T) {
 	})
 }
 
+func TestWaitingResponseExpectsTheSizeOfTheLastOne(t *testing.T) {
+	s := New(64 * mega).Share()
+	stall(t, s, 12).Release()
+	blocker, _ := s.Reserve(64*mega, nil)
+	a := s.Answer()
+	err := a.Take(Size{Kept: 3 * mega})
+	blocker.Release()
+	a, err = a.Again(t.Context(), err)
+	require.NoError(t, err)
+	require.EqualValues(t, 12*mega, s.Stats().Bytes)
+	a.Release()
+}
+
 func TestStalledTenantLeavesMemoryToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(128 * mega)
