@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 )
@@ -35,26 +38,13 @@ func (r *tenantRun) controlPlanes(ctx context.Context, n int) error {
 		return err
 	}
 	running, stop := context.WithCancel(ctx)
-	updates := load.New(running)
-	defer updates.Stop() // updates may fail while the member restarts
 	defer stop()
-	planes := make([]controlPlane, n)
-	for i := range planes {
-		if err := r.startControlPlane(running, i, &planes[i]); err != nil {
-			return fmt.Errorf("tenant %s: %w", tenantName(i), err)
-		}
-	}
-	value := string(random(objectBytes))
-	updates.Loop(n, updateInterval, func(i, round int) error {
-		kind := round % resourceKinds
-		_, err := planes[i][kind].Put(running, kindPrefix(kind)+"0", value)
-		return err
+	planes, err := r.measurePlanes(running, n, r.Members, func(i, kind int) (*clientv3.Client, error) {
+		return r.TenantClient(tenantName(i), nil, r.Members[(i+kind)%len(r.Members)])
 	})
-	u, err := r.idle(ctx, idleOptions{settle: r.phase, duration: r.phase})
 	if err != nil {
 		return err
 	}
-	row("CPU cores of each member", fmt.Sprintf("%.2f", u.cores))
 	// A restart resets the member's counters.
 	if err := cmp.Or(r.checkRejections(ctx), r.restartOne(ctx)); err != nil {
 		return err
@@ -75,10 +65,71 @@ func (r *tenantRun) controlPlanes(ctx context.Context, n int) error {
 	return errors.Join(err, r.checkRejections(ctx))
 }
 
-// startControlPlane connects the clients of tenant i, which are closed when ctx ends.
-func (r *tenantRun) startControlPlane(ctx context.Context, i int, plane *controlPlane) error {
+// separateClusters runs a control plane on each of n clusters of its own, for comparison.
+func (r *tenantRun) separateClusters(ctx context.Context, opts cluster.Options, n int) error {
+	var clusters []*cluster.Cluster
+	var members []*cluster.Member
+	for range n {
+		c, err := cluster.Start(ctx, opts)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		clusters, members = append(clusters, c), append(members, c.Members...)
+	}
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	_, err := r.measurePlanes(running, n, members, func(i, kind int) (*clientv3.Client, error) {
+		return clusters[i].Client(clusters[i].Members[(i+kind)%opts.Members])
+	})
+	return err
+}
+
+// dialKind returns the client of control plane i for one kind of resource.
+type dialKind func(i, kind int) (*clientv3.Client, error)
+
+// measurePlanes starts n control planes, which run until ctx ends, and prints what their servers
+// use.
+func (r *tenantRun) measurePlanes(ctx context.Context, n int, servers []*cluster.Member, dial dialKind) ([]controlPlane, error) {
+	planes := make([]controlPlane, n)
+	if err := load.Each(ctx, n, 4, func(_ context.Context, i int) error { return planes[i].start(ctx, i, dial) }); err != nil {
+		return nil, err
+	}
+	value := string(random(objectBytes))
+	var updated atomic.Int64
+	load.New(ctx).Loop(n, updateInterval, func(i, round int) error {
+		kind := round % resourceKinds
+		// Updates may fail while a member restarts.
+		if _, err := planes[i][kind].Put(ctx, kindPrefix(kind)+"0", value); err == nil {
+			updated.Add(1)
+		}
+		return nil
+	})
+	pause.For(ctx, r.phase)
+	began, before := time.Now(), updated.Load()
+	u, err := testbed{Cluster: &cluster.Cluster{Members: servers}}.idle(ctx, idleOptions{duration: r.phase})
+	if err != nil {
+		return nil, err
+	}
+	row("updates per second", fmt.Sprintf("%.0f", float64(updated.Load()-before)/time.Since(began).Seconds()))
+	var cores float64
+	var memory int64
+	for i, m := range servers {
+		bytes, err := processMemory(m, "smaps_rollup", "Pss") // counts the shared program text once
+		if err != nil {
+			return nil, err
+		}
+		cores, memory = cores+u.cores[i], memory+bytes
+	}
+	row("CPU cores of all members", fmt.Sprintf("%.2f", cores))
+	row("memory of all members", fmt.Sprint(memory>>20, " MiB"))
+	return planes, nil
+}
+
+// start connects the clients of control plane i, which are closed when ctx ends.
+func (plane *controlPlane) start(ctx context.Context, i int, dial dialKind) error {
 	for kind := range resourceKinds {
-		cli, err := r.TenantClient(tenantName(i), nil, r.Members[(i+kind)%len(r.Members)])
+		cli, err := dial(i, kind)
 		if err != nil {
 			return err
 		}

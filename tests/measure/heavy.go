@@ -171,21 +171,28 @@ func (r *tenantRun) profileLoad(ctx context.Context, kind string) error {
 	return r.Members[0].Profiles(ctx, dir, fmt.Sprint("profile?seconds=", max(int(r.phase.Seconds())-1, 1)), "heap")
 }
 
-var peakLine = regexp.MustCompile(`VmHWM:\s+(\d+) kB`)
-
 // peakMemory returns the largest resident memory that any member has had.
 func (r *tenantRun) peakMemory() (peak int64, err error) {
 	for _, m := range r.Members {
-		if !m.Running() {
-			return 0, fmt.Errorf("member %s has exited", m.Name)
+		bytes, err := processMemory(m, "status", "VmHWM")
+		if err != nil {
+			return 0, err
 		}
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
-		match := peakLine.FindSubmatch(status)
-		if match == nil {
-			return 0, errors.Join(fmt.Errorf("cannot read the peak memory of member %s", m.Name), err)
-		}
-		kb, _ := strconv.ParseInt(string(match[1]), 10, 64) // digits only
-		peak = max(peak, kb<<10)
+		peak = max(peak, bytes)
 	}
 	return peak, nil
+}
+
+// processMemory returns a field, in bytes, of one of a member's files in /proc.
+func processMemory(m *cluster.Member, file, field string) (int64, error) {
+	if !m.Running() {
+		return 0, fmt.Errorf("member %s has exited", m.Name)
+	}
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", m.Pid(), file))
+	match := regexp.MustCompile(field + `:\s+(\d+) kB`).FindSubmatch(text)
+	if match == nil {
+		return 0, errors.Join(fmt.Errorf("cannot read the memory of member %s", m.Name), err)
+	}
+	kb, _ := strconv.ParseInt(string(match[1]), 10, 64) // digits only
+	return kb << 10, nil
 }

@@ -33,6 +33,7 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 	flag.IntVar(&r.tenants, "tenants", 1000, "number of tenants")
 	heavy := flag.Bool("heavy", false, "check only heavy requests and their neighbors, on members with 512 MiB of memory")
 	planes := flag.Int("control-planes", 0, "run only this `number` of tenants, each like a small Kubernetes control plane")
+	etcd := flag.String("etcd", "", "with -control-planes, give each one its own cluster of this etcd `binary` instead")
 	loads := flag.String("loads", allLoads, "the kinds of requests for -heavy")
 	flag.DurationVar(&r.phase, "phase", 5*time.Second, "how long to measure each of them")
 	flag.IntVar(&r.nice, "nice", 19, "the nice value of the process that sends them")
@@ -46,6 +47,9 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 			return sendLoad(ctx, *loads, *sendTo, *sendAs, r.phase)
 		case *heavy:
 			return r.heavy(ctx, *opts, strings.Split(*loads, ","))
+		case *planes > 0 && *etcd != "":
+			header(fmt.Sprint(*planes, " control planes on as many etcd clusters"), "")
+			return r.separateClusters(ctx, cluster.Options{Binary: *etcd, Members: opts.Members}, *planes)
 		case *planes > 0:
 			header(fmt.Sprint(*planes, " control planes on three members"), "")
 			return r.run(ctx, *opts, func(ctx context.Context) error { return r.controlPlanes(ctx, *planes) })
