@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -37,7 +38,6 @@ type revocation struct {
 	deleted  int64
 	attempts int
 	began    time.Time
-	delay    time.Duration
 }
 
 // revoke ends a lease whose record is marked.
@@ -113,8 +113,7 @@ func (m *Manager) tryEnd(r *revocation) (done bool) {
 		return true
 	}
 	m.logFailure(r.id, r.attempts, time.Since(r.began), err)
-	r.delay = min(max(2*r.delay, endRetryFirst), endRetryMax)
-	return !pause.For(m.ctx, r.delay)
+	return !pause.For(m.ctx, backoff.Delay(endRetryFirst, endRetryMax, r.attempts-1))
 }
 
 // logFailure logs a failed attempt. A failure that outlasts a failover is a warning. Warnings are

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -334,7 +335,7 @@ func (c *Client) failed(l Lane, number uint64) {
 func (c *Client) backOffLocked(l Lane) {
 	ls := &c.mu.lanes[l]
 	ls.awaitingResponse = false
-	wait := min(Soon<<min(ls.tries, 8), Later)
+	wait := backoff.Delay(Soon, Later, ls.tries)
 	ls.tries++
 	c.armLocked(l, wait)
 }

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/backoff"
 	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/multiraft"
 )
@@ -259,7 +260,7 @@ func (p *Pipeline) Run() {
 		p.turn.Lock()
 		defer p.turn.Unlock()
 	}()
-	var delay time.Duration
+	delay := backoff.New(resendFirst, resendMax)
 	armed := false
 	for {
 		select {
@@ -275,10 +276,10 @@ func (p *Pipeline) Run() {
 		}
 		p.send()
 		if paused, moved := p.paused(); paused {
-			if delay = min(2*delay, resendMax); moved || delay == 0 {
-				delay = resendFirst
+			if moved {
+				delay.Reset()
 			}
-			timer.Reset(delay)
+			timer.Reset(delay.Next())
 			armed = true
 		}
 	}
