@@ -401,18 +401,16 @@ func (c *Client) Kick() {
 	}
 }
 
-// PeerDown resends the messages that were in flight to a member whose connection was lost.
+// PeerDown schedules a resend of the messages that were in flight to a member whose connection was
+// lost. It must not resend them at once: a host returns each frame for a tenant member that is not
+// running, and each returned frame causes another call.
 func (c *Client) PeerDown(member uint64) {
 	defer c.stopReadingsIf(func(m, _ uint64) bool { return m == member })
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for l := range lanes {
-		c.mu.Lock()
-		ready := false
 		if ls := &c.mu.lanes[l]; ls.busy && ls.target == member && ls.awaitingResponse {
-			ready = c.prepareResendLocked(l)
-		}
-		c.mu.Unlock()
-		if ready {
-			c.drive(l)
+			c.backOffLocked(l)
 		}
 	}
 }

@@ -21,3 +21,26 @@ func TestQueueIsBounded(t *testing.T) {
 	require.EqualValues(t, 1, c.mu.lanes[MainLane].ask.Count)
 	require.NotPanics(t, func() { c.PeerDown(3) })
 }
+
+// A host returns each frame for a tenant member that is not running. If each returned frame made
+// both lanes resend, the number of frames would double with every round trip.
+func TestPeerDownDoesNotResendAtOnce(t *testing.T) {
+	var posts int
+	var timers []func()
+	c := &Client{
+		Me: 1, Closed: make(chan struct{}), Stats: &Counters{}, Sequencer: func() (uint64, uint64) { return 2, 1 },
+		NewTimer: func(fire func()) timer { timers = append(timers, fire); return noopTimer{} },
+		Post:     func(uint64, Ask) (Answer, bool, error) { posts++; return Answer{}, false, nil },
+	}
+	for l := range lanes {
+		_, err := c.enqueue(l, 0, 0)
+		require.NoError(t, err)
+	}
+	c.PeerDown(2)
+	c.PeerDown(2)
+	require.Equal(t, 2, posts)
+	for _, fire := range timers {
+		fire()
+	}
+	require.Equal(t, 4, posts)
+}
