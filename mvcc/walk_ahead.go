@@ -10,6 +10,8 @@ import (
 // one over the header records. In a long scan, a second goroutine steps the first iterator. That
 // goroutine shares no iterator with the caller, is at most aheadChunks chunks ahead, and has ended
 // when the scan returns.
+//
+// A scan cannot skip the versions, because older releases do not update header records.
 
 const (
 	// readAheadFrom is the number of large values after which a scan counts as long.
