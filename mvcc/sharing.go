@@ -20,9 +20,6 @@ import (
 // history is compacted, and when another store gives up its links. A shared file is freed only
 // after all of its stores have copied their parts, so they also stop sharing before the disk
 // becomes too full for the copies.
-//
-// Copying at each split would cost a growing member a quarter of its CPU time, and rewriting the
-// files one by one would double their number. The later copy is in key order.
 
 const (
 	// minSharedBytes is the least that is worth sharing rather than copying.

@@ -3,6 +3,7 @@ package archiver
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,10 +11,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/internal/damage"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -206,6 +210,32 @@ func TestRestoreWithoutALostStateFile(t *testing.T) {
 		done, err := archive.Restore(t.Context(), r)
 		require.NoError(t, err)
 		require.EqualValues(t, 5, done.Versions)
+	})
+}
+
+// After a failover, the cluster's revision is ahead of the watch until the next progress report.
+func TestFirstFileOfAWriterHasItsLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, s := newFake(t), &storetest.Memory{}
+		run(t, f, s, func(*Archiver) { time.Sleep(10 * time.Second) })
+		before := catalogs(t, s)[0].Logs
+
+		cfg := f.config(s)
+		cfg.Current = func(context.Context) (int64, error) { return 129, nil }
+		cfg.Leases = func(context.Context) ([]lease.Info, error) { return []lease.Info{{ID: 4, TTL: 600}}, nil }
+		cfg.Watch = func(ctx context.Context, _ int64, fn func([]*mvccpb.Event, int64) error) error {
+			for pause.For(ctx, progressEvery+time.Second/2) && fn(nil, 129) == nil {
+				continue
+			}
+			return ctx.Err()
+		}
+		f.noted = 129
+		runWith(t, cfg, func(*Archiver) {
+			for slices.Equal(before, catalogs(t, s)[0].Logs) {
+				time.Sleep(10 * time.Millisecond)
+			}
+			require.EqualValues(t, 129, catalogs(t, s)[0].Last())
+		})
 	})
 }
 

@@ -43,6 +43,8 @@ type leaseJournal struct {
 	pending  []leaseEntry
 	count    int
 	number   int64
+	// first is the revision of the first list, or 0 before it.
+	first int64
 }
 
 type leaseEntry struct {
@@ -107,8 +109,14 @@ func (j *leaseJournal) observe(ctx context.Context, a *Archiver) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.number++
-	e.number = j.number
+	e.number, j.first = j.number, cmp.Or(j.first, e.at.Revision)
 	j.pending, j.count = append(j.pending, e), j.count+e.size()
+}
+
+func (j *leaseJournal) firstRevision() int64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.first
 }
 
 // earliestChange notes that a list has succeeded, and returns the earliest time of the changes that

@@ -27,6 +27,8 @@ const (
 	// putTimeout is how long a file is retried before the session ends and the storage is opened
 	// again.
 	putTimeout = time.Minute
+	// firstListTimeout limits how long a session's first file waits for the first list of leases.
+	firstListTimeout = 3 * progressEvery
 )
 
 // writer writes the log and the bases of one timeline, for one session.
@@ -112,6 +114,7 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 	tick := time.NewTicker(w.a.pace.look)
 	defer tick.Stop()
 	var requested []flushRequest
+	began := time.Now()
 	for {
 		select {
 		case p := <-portions:
@@ -131,6 +134,9 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 		if !slices.ContainsFunc(requested, reached) && !w.due() {
 			continue
 		}
+		if time.Since(began) < firstListTimeout && w.precedesFirstList(ctx) {
+			continue
+		}
 		if err := w.flush(ctx); err != nil {
 			return err
 		}
@@ -141,6 +147,17 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 		}
 		requested = slices.DeleteFunc(requested, reached)
 	}
+}
+
+// precedesFirstList reports whether a file would end before the job's first list of leases. It
+// would then extend the restorable time without the lease changes that the previous writer has not
+// stored. A full file cannot wait.
+func (w *writer) precedesFirstList(ctx context.Context) bool {
+	j := &w.job.leases
+	if j.firstRevision() == 0 {
+		j.observe(ctx, w.a)
+	}
+	return j.firstRevision() > w.upto && (w.file == nil || w.file.w.Size() < fileBytes)
 }
 
 // take appends a batch of events to the current file.
