@@ -98,4 +98,10 @@
 // synced, and only then is it renamed to its final name (buildfs.go).
 //
 // With the build tag "invariants", the package checks its counters against the data on every count.
+//
+// # Why splits share blob files
+//
+// Copying large values at each split would cost a growing member a quarter of its CPU time, and
+// rewriting the files one by one would double their number. The stores copy their values later, in
+// key order (sharing.go).
 package mvcc

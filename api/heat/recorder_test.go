@@ -201,7 +201,8 @@ func TestHistorySurvivesRestart(t *testing.T) {
 	require.Less(t, info.Size(), int64((maxAdded+1000)*250))
 }
 
-// TestRequestsAreNotSpreadOverDowntime: requests are not spread over the time in which the member did not run.
+// TestRequestsAreNotSpreadOverDowntime: requests are not spread over the time in which the member
+// did not run.
 func TestRequestsAreNotSpreadOverDowntime(t *testing.T) {
 	now := time.Now()
 	past := make([][]column, len(tiers))

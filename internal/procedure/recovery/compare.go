@@ -31,8 +31,8 @@ type tenantState struct {
 	// replaces, and users change without a revision.
 	restoredAt int64
 	// compacted is set instead if it may have been restored from that state, but has been compacted
-	// since. That is assumed only for the backup's last revision: a restore of a later one, in which
-	// keys were deleted, would look the same.
+	// since. That is assumed only for the backup's last revision: a restore of a later one, in
+	// which keys were deleted, would look the same.
 	compacted bool
 	// unused is set if it was created empty, and has never had keys, users or roles, and has no
 	// leases.
