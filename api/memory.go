@@ -120,7 +120,7 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for i, method := range desc.Methods {
 		holds := r.memory.features.policies.of("/" + desc.ServiceName + "/" + method.MethodName).Memory
 		charged.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
-			c := &unaryCall{Request: admission.Request{Control: r.memory.admit}, memory: r.memory, holds: holds, ctx: ctx, dec: dec}
+			c := &unaryCall{Request: admission.Request{Control: r.memory.admit, Short: true}, memory: r.memory, holds: holds, ctx: ctx, dec: dec}
 			defer c.End()
 			if _, kv := impl.(kvService); kv {
 				ctx = admission.With(ctx, &c.Request)

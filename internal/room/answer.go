@@ -64,7 +64,10 @@ func (a *Answer) reserveLocked() error {
 		a.holdLocked(need)
 		return nil
 	}
-	a.wanted = max(a.wanted, min(2*need, r.bytes), min(s.lastLarge, r.bytes/4))
+	a.wanted = max(a.wanted, min(2*need, r.bytes))
+	if !a.Urgent { // the limit is what remains free when all queued shares are busy
+		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(len(r.mu.queued)+4)))
+	}
 	return errFull
 }
 
@@ -140,6 +143,9 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 	defer r.mu.Unlock()
 	if w.answer.held == 0 {
 		s.dequeueLocked(place)
+		if a.flow != nil { // the flow has not used this turn
+			a.flow.lastRank--
+		}
 	}
 	w.answer.releaseLocked()
 	return nil, ctx.Err()

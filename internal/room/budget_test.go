@@ -47,6 +47,19 @@ func TestFlowsTakeTurns(t *testing.T) {
 		blocker := stall(t, s, 9)
 		var busy, quiet Flow
 		order := make(chan *Flow, 11)
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, head := s.Reserve(mega+1, nil)
+		go func() {
+			a, _ := head(t.Context())
+			a.Release()
+		}()
+		synctest.Wait()
+		for range 100 { // canceled requests cost a flow no turns
+			_, wait := s.Reserve(8*mega, &quiet)
+			_, err := wait(canceled)
+			require.Error(t, err)
+		}
 		for _, flow := range append(slices.Repeat([]*Flow{&busy}, 10), &quiet) {
 			_, wait := s.Reserve(8*mega, flow)
 			go func() {

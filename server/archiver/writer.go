@@ -157,7 +157,8 @@ func (w *writer) precedesFirstList(ctx context.Context) bool {
 	if j.firstRevision() == 0 {
 		j.observe(ctx, w.a)
 	}
-	return j.firstRevision() > w.upto && (w.file == nil || w.file.w.Size() < fileBytes)
+	first := j.firstRevision()
+	return (first == 0 || first > w.upto) && (w.file == nil || w.file.w.Size() < fileBytes)
 }
 
 // take appends a batch of events to the current file.

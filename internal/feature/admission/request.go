@@ -20,10 +20,12 @@ type Request struct {
 	// Throttled is how long the request has waited for rate limits and for Concurrency.
 	Throttled time.Duration
 
+	// Short is set for unary calls, whose memory counts only against other calls.
+	Short bool
 	// Flow is the call's connection in the queue for request memory. It may be nil.
 	Flow *room.Flow
 
-	// charged is the number of bytes that Charge has charged. forCall is the part for a call.
+	// charged is the number of bytes that Charge has charged. forCall is the short-lived part.
 	charged, forCall int64
 	flight           flight
 }
@@ -48,7 +50,7 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	} else if err := r.Memory.Sessions.Charge(bytes, use); err != nil {
 		return err
 	}
-	if r.charged += bytes; use == room.ForCall {
+	if r.charged += bytes; r.Short && use == room.ForCall {
 		r.forCall += bytes
 		r.Memory.Sessions.MarkCalls(bytes)
 	}

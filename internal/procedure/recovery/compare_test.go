@@ -46,7 +46,7 @@ func TestOnlyDoesNotBringBackSettingsThatARestoreRemoved(t *testing.T) {
 	f.add("kvd-tenants/a-0000000000000002/", 200, 300, []string{"a"}, &kvdpb.ArchiveConfig{AtMs: at(200).UnixMilli()})
 	c.record.Restored, c.record.ClusterId, w.clusters["a"] = true, 2, c
 	c.revision, c.compacted = 3+provision.RestoreBump, 3+provision.RestoreBump
-	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"a"}, Replace: true}), w.said)
+	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"a"}, Replace: true}))
 	require.Empty(t, w.clusters["a"].limits)
-	require.Contains(t, w.said[0], "If that restore was interrupted, repeat it with --at")
+	require.Contains(t, w.said[0], "To get them, add --at 2026-12-01T00:01:40Z")
 }

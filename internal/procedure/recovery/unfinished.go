@@ -66,7 +66,7 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 		if err == nil && !finished {
 			err = ruleOutEarlierRestore(ctx, p.from, source, old)
 		}
-		if storageFailed(err) {
+		if storageFailed(err) || errors.Is(err, errUnclearRestore) {
 			return nil, err
 		}
 	}
@@ -85,6 +85,9 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 	return complete, nil
 }
 
+var errUnclearRestore = errors.New("it lacks the last settings or rate limits of the tenant that it replaced, " +
+	"so its restore was either interrupted or went back to an earlier time")
+
 // ruleOutEarlierRestore fails if a tenant may be a complete restore of an earlier state of its
 // source. Settings change without a revision, so the revision does not tell those states apart.
 func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, config *kvdpb.ArchiveConfig) error {
@@ -101,8 +104,8 @@ func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, c
 			return err
 		}
 		if had, err := t.everHad(ctx, config); err != nil || had {
-			return cmp.Or(err, errors.New("it has those of an earlier time than the tenant that it replaced. "+
-				"If that restore was interrupted, repeat it with --at"))
+			return cmp.Or(err, fmt.Errorf("%w. To get them, add --at %s; for another state, add its time",
+				errUnclearRestore, source.from.End().UTC().Format(time.RFC3339Nano)))
 		}
 	}
 }

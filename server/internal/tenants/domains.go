@@ -67,7 +67,8 @@ func (t *Tenants) BelowOtherDomain(name string) bool {
 	}
 	for _, domain := range cfg.FormerDomains {
 		tenant, below := (&config.Tenants{Domain: domain}).Below(name)
-		other = other || (below && cfg.HostCluster.View().TenantNamed(tenant) != nil)
+		named := func(t *kvdpb.Tenant) bool { return t.Name == tenant }
+		other = other || (below && slices.ContainsFunc(cfg.HostCluster.View().Tenants(), named))
 	}
 	name, _, _ = strings.Cut(name, ":")
 	return other && !slices.ContainsFunc(cfg.Flags.AdvertiseClientURLs, func(own url.URL) bool { return strings.EqualFold(own.Hostname(), name) })
