@@ -20,7 +20,8 @@
 // Users, roles and leases change without revisions, so their changes are dated when they are
 // observed. Every member observes users and roles (observe.go). The writer lists leases whenever
 // a member announces a change, and every five seconds (leases.go). Every member also observes the
-// settings and tenants (config.go).
+// settings and tenants (config.go). Lease changes that are not stored yet are forgotten when the
+// writer, the target or the keys change. The next list finds their result, but not their times.
 //
 // A base is a snapshot of the whole store. A new one is stored each day, and whenever the end of
 // the log cannot be restored. The writer also records the cluster's hash of its state periodically,

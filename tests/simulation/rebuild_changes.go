@@ -233,6 +233,10 @@ func (r *rebuildRound) changeTenant() {
 	began := r.administer(fmt.Sprintf("change %s, to be named %s", t, req.NewName), func(ctx context.Context, admin kvdpb.TenantAdminClient) error {
 		return errorOf(admin.Change(ctx, req))
 	})
+	// A new name restarts the tenant's writer, which forgets its unstored lease changes.
+	if req.NewName != t.name && r.writerMayFail(began) {
+		r.unobserved = append(r.unobserved, period{r.unstoredSince(began), time.Now().Add(observerDelay)})
+	}
 	effect := state{tenantPrefix + t.name: ""}
 	t.name, t.watches = req.NewName, *req.Settings.Watches
 	effect[tenantPrefix+t.name] = t.record()
