@@ -43,7 +43,8 @@
 //     it may have voted and acknowledged entries.
 //   - A first start uses the shard's initial replica list, however late it happens.
 //   - A reserved child is aborted only by a serving owner of the parent, in an epoch in which the
-//     split was not proposed. At that point no Split entry of an earlier epoch can still apply.
+//     split was not proposed. At that point no Split entry of an earlier epoch can still apply. The
+//     owner confirms its epoch with a quorum after it has seen the reservation.
 //
 // # Merges
 //

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard"
 )
 
 // fakePlacement serves descriptors and records the commands that it receives.
@@ -51,6 +52,30 @@ func TestStaleDecisionDoesNotAbortSplit(t *testing.T) {
 	m.begin(action{kind: confirm, shard: 3, replica: 1})
 	require.NoError(t, m.Close(t.Context()))
 	require.Empty(t, p.commands, "neither step is what a new look decides")
+}
+
+// readIndexRaft is a shard's Raft group whose linearizable reads return err.
+type readIndexRaft struct {
+	shard.Raft
+	err error
+}
+
+func (r readIndexRaft) ReadIndex(context.Context) error { return r.err }
+
+// A deposed owner sees the reservation of its successor before it learns of that successor.
+func TestSplitIsAbortedOnlyByAConfirmedOwner(t *testing.T) {
+	for _, result := range []error{context.DeadlineExceeded, nil} { // cut off, or caught up and not the owner
+		p := &fakePlacement{
+			shards:   []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)},
+			commands: make(chan *kvdpb.PlacementCommand, 1),
+		}
+		bind := func(uint64) shard.Raft { return readIndexRaft{err: result} }
+		m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Bind: bind, Placement: p})
+		require.NoError(t, err)
+		require.ErrorIs(t, m.perform(t.Context(), action{kind: abort, shard: 2, child: 3}), result)
+		require.NoError(t, m.Close(t.Context()))
+		require.Empty(t, p.commands)
+	}
 }
 
 // A member that restarts during a merge decides to start the right shard, and then learns that the

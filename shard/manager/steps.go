@@ -194,10 +194,26 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		}
 		return err
 	case abort:
-		m.log.Info("aborting a split that was never logged", zap.Uint64("shard", a.shard), zap.Uint64("child", a.child))
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortSplit{AbortSplit: &kvdpb.AbortSplit{Child: a.child}}})
+		return m.abortSplit(ctx, a)
 	}
 	return fmt.Errorf("unknown step %q", a.kind)
+}
+
+// abortSplit removes a reserved child. A deposed owner can still believe that it serves, and would
+// remove the reservation of its successor. So it first catches up with the parent's log.
+func (m *Manager) abortSplit(ctx context.Context, a action) error {
+	if err := m.cfg.Bind(a.shard).ReadIndex(ctx); err != nil {
+		return fmt.Errorf("confirm the ownership: %w", err)
+	}
+	r, ok := m.Replica(a.shard)
+	if !ok {
+		return nil
+	}
+	if owner, _ := r.Owner(); owner != m.cfg.Member || !m.wanted(a) {
+		return nil
+	}
+	m.log.Info("aborting a split that was never logged", zap.Uint64("shard", a.shard), zap.Uint64("child", a.child))
+	return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortSplit{AbortSplit: &kvdpb.AbortSplit{Child: a.child}}})
 }
 
 func (m *Manager) update(ctx context.Context, cmd *kvdpb.PlacementCommand) error {
