@@ -97,8 +97,8 @@ func again(err error) error {
 const (
 	// touchEvery is the keepalive interval for the latches that an attempt holds.
 	touchEvery = 700 * time.Millisecond
-	// releasePatience is the timeout for releasing latches. By then they expire anyway.
-	releasePatience = 3 * time.Second
+	// releaseTimeout is the timeout for releasing latches. By then they expire anyway.
+	releaseTimeout = 3 * time.Second
 	// askEvery is the interval between queries for the outcome of a commit.
 	askEvery = 20 * time.Millisecond
 )
@@ -334,7 +334,7 @@ func (a *coordinator) release(parts []*shardPart) {
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Release{Release: &kvdpb.PartRelease{}}
 		a.x.tasks.run(func(ctx context.Context) {
-			ctx, cancel := context.WithTimeout(ctx, releasePatience)
+			ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 			defer cancel()
 			// If this fails, the latches expire for lack of keepalives.
 			_, _ = a.x.sendStep(ctx, p.extent, m, false)

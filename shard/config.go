@@ -104,7 +104,7 @@ func (w *waits) fill(election time.Duration) {
 	w.freeze = cmp.Or(w.freeze, timeouts.Scale(freezeTimeout, election))
 	w.quiet = cmp.Or(w.quiet, timeouts.Scale(quietTimeout, election))
 	w.held = cmp.Or(w.held, timeouts.Scale(handOverTimeout, election))
-	w.latch = cmp.Or(w.latch, timeouts.Scale(partPatience, election))
+	w.latch = cmp.Or(w.latch, timeouts.Scale(partTimeout, election))
 }
 
 const (

@@ -64,7 +64,7 @@ import (
 // txn_anchor (5), merge_anchor_surrendered (7) and txn_forgotten (6, 8).
 //
 // The latches of an unprepared part are released when the coordinator's member is lost, or when the
-// coordinator is silent for partPatience. A coordinator that aborts releases its latches, including
+// coordinator is silent for partTimeout. A coordinator that aborts releases its latches, including
 // those that it is still waiting for. A prepared part whose decision is overdue queries the anchor,
 // and the anchor's owner removes leftover records (recover).
 //
@@ -154,9 +154,9 @@ type settling struct {
 	since  time.Time
 }
 
-// partPatience is the timeout after which an unprepared part releases its latches if its
-// coordinator is silent. Coordinators send several keep-alives within this time.
-const partPatience = 3 * time.Second
+// partTimeout is how long an unprepared part keeps its latches if its coordinator is silent.
+// Coordinators send several keep-alives within this time.
+const partTimeout = 3 * time.Second
 
 // maxTxnID bounds the ids of transactions, in bytes.
 const maxTxnID = 64
