@@ -92,7 +92,9 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
 	dir := fs.PathJoin(s.dir, name)
-	g.files = inventory.New(storeFS{opts.FS, s, dir}, []string{dir}, tableSuffix, valuesSuffix)
+	checked := &rewriteCheckFS{FS: storeFS{opts.FS, s, dir}, dir: dir}
+	opts.EventListener.BlobFileRewriteBegin = checked.begin
+	g.files = inventory.New(checked, []string{dir}, tableSuffix, valuesSuffix)
 	opts.FS = g.files
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	charges := blobChargesIn(fs, dir)

@@ -134,7 +134,7 @@ func checkValues(fs vfs.FS, dir string, db *pebble.DB) error {
 		held := version == db.DebugCurrentVersion()
 		if held {
 			for f := range version.BlobFiles.All() {
-				path := fs.PathJoin(dir, fmt.Sprintf("%06d%s", uint64(f.Physical.FileNum), valuesSuffix))
+				path := valuesPath(fs, dir, uint64(f.Physical.FileNum))
 				if err = checkSize(fs, path, int64(f.Physical.Size)); err != nil {
 					break
 				}
@@ -144,6 +144,10 @@ func checkValues(fs vfs.FS, dir string, db *pebble.DB) error {
 			return err
 		}
 	}
+}
+
+func valuesPath(fs vfs.FS, dir string, number uint64) string {
+	return fs.PathJoin(dir, fmt.Sprintf("%06d%s", number, valuesSuffix))
 }
 
 func checkSize(fs vfs.FS, path string, size int64) error {

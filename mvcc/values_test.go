@@ -1,7 +1,9 @@
 package mvcc
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strings"
 	"syscall"
@@ -152,6 +154,41 @@ func collectAll(t testing.TB, s *Store) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, s.Flush())
+}
+
+// Pebble panics if a rewrite fails to read a block after it has read the file's index.
+func TestCorruptBlockCancelsRewrite(t *testing.T) {
+	usual := separation
+	t.Cleanup(func() { separation = usual })
+	for _, corrupt := range []string{"a", "z"} { // in the first block and in the last
+		mem := vfs.NewMem()
+		separation.TargetGarbageRatio = 1
+		s := openStore(t, newTestEngineOn(t, mem), "db")
+		values := map[string]string{"a": putLarge(t, s, "a", 1), "z": putLarge(t, s, "z", 1)}
+		for i := range 50 {
+			putLarge(t, s, "changes", int64(i+1))
+		}
+		require.NoError(t, s.Flush())
+		path := filesOf(t, mem, "db/data-0", valuesSuffix)[0]
+		putLarge(t, s, "changes", 51)
+		collectAll(t, s)
+		compactAll(t, s)
+		require.NoError(t, s.Close())
+
+		f, err := mem.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
+		require.NoError(t, err)
+		content, err := io.ReadAll(f)
+		require.NoError(t, err)
+		_, err = f.WriteAt([]byte("something else"), int64(strings.Index(string(content), values[corrupt])))
+		require.NoError(t, errors.Join(err, f.Close()))
+
+		separation = usual
+		e, told := damageEngine(t, mem)
+		s = openStore(t, e, "db")
+		require.Equal(t, "db", <-told)
+		require.ErrorContains(t, s.Damage(), path)
+		require.NoError(t, e.Close())
+	}
 }
 
 // A blob file that is mostly garbage is rewritten to free space. A read error during the rewrite

@@ -1,0 +1,85 @@
+package mvcc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/sstable/blob"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/cockroachdb/pebble/v2/sstable/colblk"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// rewriteCategory is the category of the file that a rewrite of a blob file creates.
+const rewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
+
+// rewriteCheckFS verifies a blob file before Pebble rewrites it. Pebble panics, in a goroutine of
+// its own, if a rewrite cannot read a block of values. A rewrite creates its output before it reads
+// anything, and an error at that point only cancels it. The rewrite then finds the verified blocks
+// in the operating system's cache.
+type rewriteCheckFS struct {
+	vfs.FS
+	dir string
+	// input is the number of the file that is being rewritten. A database rewrites one at a time.
+	input atomic.Uint64
+}
+
+// begin notes the input of a rewrite. Pebble calls it under a lock, so it must not read the file.
+func (f *rewriteCheckFS) begin(i pebble.BlobFileRewriteInfo) {
+	f.input.Store(uint64(i.Input.DiskFileNum))
+}
+
+// Create implements vfs.FS.
+func (f *rewriteCheckFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == rewriteCategory {
+		if err := readAllValues(f.FS, valuesPath(f.FS, f.dir, f.input.Load())); err != nil {
+			return nil, fmt.Errorf("verify a blob file before its rewrite: %w", err)
+		}
+	}
+	return f.FS.Create(name, category)
+}
+
+// A blob file's index block has a header of its own, and a column with the offsets of all blocks
+// and of the end of the last one.
+const (
+	valuesIndexHeader   = 4
+	valuesOffsetsColumn = 1
+)
+
+// readAllValues reads every block of a blob file, so that valuesFile verifies their checksums.
+func readAllValues(fs vfs.FS, path string) (err error) {
+	file, err := fs.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	readable, err := sstable.NewSimpleReadable(file)
+	if err != nil {
+		return err
+	}
+	reader, err := blob.NewFileReader(context.Background(), readable, blob.FileReaderOptions{})
+	if err != nil {
+		return err
+	}
+	index, err := reader.ReadIndexBlock(context.Background(), block.NoReadEnv, nil)
+	if err != nil {
+		return err
+	}
+	defer index.Release()
+	columns := colblk.DecodeBlock(index.BlockData(), valuesIndexHeader)
+	offsets := colblk.DecodeColumn(&columns, valuesOffsetsColumn, columns.Rows()+1, colblk.DataTypeUint, colblk.DecodeUnsafeUints)
+	var buf []byte
+	for i := range columns.Rows() {
+		size := int(offsets.At(i+1) - offsets.At(i))
+		buf = slices.Grow(buf[:0], size)[:size]
+		if _, err := file.ReadAt(buf, int64(offsets.At(i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
