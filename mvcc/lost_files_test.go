@@ -3,8 +3,13 @@ package mvcc
 import (
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
 )
 
@@ -44,4 +49,28 @@ func TestLostFilesDamageOnlyTheirStore(t *testing.T) {
 			require.Equal(t, x.failed, s.failure() != nil, "failure: %v", s.failure())
 		})
 	}
+}
+
+// Pebble retries a failed compaction at once, which would keep a core busy until the store is
+// replaced.
+func TestFailedCompactionIsRetriedAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &badDisk{kind: errorfs.OpFileReadAt, in: tableSuffix, err: syscall.EIO}
+		e, _ := damageEngine(t, errorfs.Wrap(vfs.NewMem(), disk))
+		defer e.Close()
+		s, err := e.Open("db")
+		require.NoError(t, err)
+		for version := range int64(2) {
+			apply(t, s, version+2, put("a", "v", version+1), put("z", "v", version+1))
+			require.NoError(t, s.Flush())
+		}
+		synctest.Wait()
+		disk.on.Store(true)
+
+		g := s.current.Load()
+		require.Error(t, g.db.Compact(t.Context(), []byte{0}, []byte{rowsEnd, 0}, false))
+		failed := time.Now()
+		require.Error(t, g.db.Compact(t.Context(), []byte{0}, []byte{rowsEnd, 0}, false))
+		require.InDelta(t, failurePause+regrantInterval/2, time.Since(failed), float64(regrantInterval/2))
+	})
 }

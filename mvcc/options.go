@@ -127,7 +127,10 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 					s.fail(err)
 				}
 			},
-			CompactionEnd:      s.compactionEnded,
+			CompactionEnd: func(i pebble.CompactionInfo) {
+				slots.ended(i.Err)
+				s.compactionEnded(i)
+			},
 			BlobFileRewriteEnd: s.blobRewriteEnded,
 			DataCorruption: func(i pebble.DataCorruptionInfo) {
 				s.harm(fmt.Errorf("%w: %s: %w", ErrCorrupt, i.Path, i.Details))

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -45,6 +46,9 @@ const (
 	// minPauseInterval is the minimum interval between pauses, so that frequent splits cannot
 	// starve compactions.
 	minPauseInterval = 10 * time.Second
+	// failurePause is how long a database starts no compaction after one has failed. Pebble would
+	// retry it at once, and a compaction of a missing or corrupt table fails every time.
+	failurePause = time.Second
 )
 
 // rest pauses new compactions for pauseDuration, unless a pause began within the last
@@ -187,7 +191,7 @@ func (c *compactionSlots) candidates() []*dbSlots {
 	var all []*dbSlots
 	now := time.Now()
 	for _, d := range c.mu.dbs {
-		if d.waiting && !now.Before(d.later) && d.running < d.db.GetAllowedWithoutPermission() {
+		if d.waiting && !now.Before(d.later) && d.mayRunLocked() {
 			d.waiting = false
 			d.calls++
 			all = append(all, d)
@@ -205,6 +209,8 @@ type dbSlots struct {
 	// it. A flush or enough reads reset later.
 	waiting bool
 	later   time.Time
+	// failed is when a compaction last failed.
+	failed time.Time
 	// news counts the flushes and reads that may have made a compaction due.
 	news uint64
 	// busy is set when a compaction becomes due, and suspends pacing until nothing is left to
@@ -247,6 +253,16 @@ func (d *dbSlots) flushed() {
 	if !d.reconsider() {
 		d.pacer.reset()
 	}
+}
+
+// ended notes the result of a compaction. It is called under pebble's locks.
+func (d *dbSlots) ended(err error) {
+	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
+		return
+	}
+	d.slots.mu.Lock()
+	defer d.slots.mu.Unlock()
+	d.failed = time.Now()
 }
 
 // read records the cost of a read, in iterator steps.
@@ -364,10 +380,15 @@ func (d *dbSlots) Done() {
 	d.slots.wake()
 }
 
+// mayRunLocked reports whether the database may start another compaction if a slot is free.
+func (d *dbSlots) mayRunLocked() bool {
+	return d.running < d.db.GetAllowedWithoutPermission() && time.Since(d.failed) >= failurePause
+}
+
 func (d *dbSlots) acquire() bool {
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
-	if d.closed || !d.slots.freeLocked() || d.running >= d.db.GetAllowedWithoutPermission() {
+	if d.closed || !d.slots.freeLocked() || !d.mayRunLocked() {
 		return false
 	}
 	d.running++
