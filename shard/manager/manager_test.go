@@ -78,6 +78,18 @@ func TestSplitIsAbortedOnlyByAConfirmedOwner(t *testing.T) {
 	}
 }
 
+// The abort of an earlier reservation may be on its way, so a new split must not take it over.
+func TestSplitWaitsForEarlierReservation(t *testing.T) {
+	p := &fakePlacement{shards: []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)}}
+	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p})
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err = m.reserve(ctx, 2, nil)
+	require.ErrorContains(t, err, "still being split into shard 3")
+	require.NoError(t, m.Close(t.Context()))
+}
+
 // A member that restarts during a merge decides to start the right shard, and then learns that the
 // merge has removed it.
 func TestStepsSkipMergedAwayShard(t *testing.T) {

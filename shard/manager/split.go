@@ -43,12 +43,17 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 	s := m.beginSplit(ctx, parent.Shard, key)
 	defer m.endSplit(s)
 	for {
+		// Earlier owners may have reserved a child. The barrier lets reserve see it.
+		_, epoch := r.Owner()
+		if err := m.cfg.Placement.Barrier(s.ctx); err != nil {
+			return nil, nil, s.reason(fmt.Errorf("reserve the new shard: %w", err))
+		}
 		config := m.described(parent.Shard).GetConfig()
 		release, err := m.reserve(s.ctx, parent.Shard, r)
 		if err != nil {
 			return nil, nil, s.reason(err)
 		}
-		child, err := m.split(s, r)
+		child, err := m.split(s, r, epoch)
 		release()
 		if err == nil {
 			return m.awaitLive(ctx, parent.Shard, child.Shard)
@@ -97,7 +102,8 @@ func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 }
 
 // reserve waits until the shard has no step or split in progress, and blocks new ones until release
-// is called.
+// is called. It also waits until an earlier reservation is gone: BeginSplit would return that child
+// again for the same key, although its AbortSplit may be on the way.
 func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
 	for {
 		changed := m.next()
@@ -106,7 +112,7 @@ func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (rel
 			m.mu.Unlock()
 			return nil, shard.ErrClosed
 		}
-		if known := m.recordLocked(id); !known.busy && r.Pending() == nil && !m.reshaped(id) {
+		if known := m.recordLocked(id); !known.busy && m.splitting(id, r) == nil && !m.reshaped(id) {
 			known.busy = true
 			m.mu.Unlock()
 			return func() { m.free(id) }, nil
@@ -120,7 +126,7 @@ func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (rel
 			if m.reshaped(id) {
 				return nil, status.Errorf(codes.Unavailable, "kvd: replicas of shard %d are being added or removed", id)
 			}
-			if p := r.Pending(); p != nil {
+			if p := m.splitting(id, r); p != nil {
 				return nil, status.Errorf(codes.Unavailable,
 					"kvd: shard %d is still being split into shard %d: not every new replica has its data yet (is a member down?)",
 					id, p.GetShard())
@@ -136,11 +142,21 @@ func (m *Manager) reshaped(id uint64) bool {
 	return d != nil && d.Changing() != nil
 }
 
-// split reserves the child in placement and lets the owner log the split.
-func (m *Manager) split(s *split, r *shard.Replica) (*kvdpb.Descriptor, error) {
+// splitting returns the child that is reserved or pending for a shard, or nil.
+func (m *Manager) splitting(id uint64, r *shard.Replica) *kvdpb.Descriptor {
+	for _, d := range m.cfg.Placement.Shards() {
+		if d.Parent == id && d.Phase == kvdpb.Descriptor_SEEDING {
+			return d
+		}
+	}
+	return r.Pending()
+}
+
+// split reserves the child in placement and lets the owner log the split. It does so only in the
+// given epoch, because the owner of any later one may abort the reservation.
+func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descriptor, error) {
 	ctx := s.ctx
 	generation := r.Descriptor().GetGeneration()
-	_, epoch := r.Owner()
 	res, err := m.cfg.Placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
 		BeginSplit: &kvdpb.BeginSplit{Parent: r.Shard(), Generation: generation, Key: s.key},
 	}})
@@ -154,7 +170,12 @@ func (m *Manager) split(s *split, r *shard.Replica) (*kvdpb.Descriptor, error) {
 	m.note(r.Shard(), func(known *record) { known.proposed = proposal{child: child.Shard, epoch: epoch} })
 	// The other replicas flush too, when they see the reservation.
 	r.Flush()
-	err = r.Split(ctx, child, child.Generation, func() error { return m.passSplit(s) })
+	err = r.Split(ctx, child, child.Generation, func() error {
+		if _, now := r.Owner(); now != epoch {
+			return m.notOwner(r.Shard(), r)
+		}
+		return m.passSplit(s)
+	})
 	if errors.Is(err, shard.ErrSplitAborted) {
 		// The split was not proposed and never will be, so the next step aborts the reservation.
 		m.note(r.Shard(), func(known *record) { known.proposed = proposal{} })
