@@ -46,7 +46,8 @@
 //     split was not proposed. At that point no Split entry of an earlier epoch can still apply. The
 //     owner confirms its epoch with a quorum after it has seen the reservation.
 //   - A split never takes over a reservation that was made before it began, and is logged only in
-//     the epoch in which it began. So a delayed AbortSplit cannot remove the child of a logged split.
+//     the epoch in which it began. So a delayed AbortSplit cannot remove the child of a logged
+//     split.
 //
 // # Merges
 //
