@@ -14,10 +14,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
-var apiExceptions = map[string]string{
-	"placement/sequencer.Client.Quorum": "package placement configures the client",
-	"watch.Config.AwaitTurn":            "the tenants of a host take turns with reading the history of watches",
-}
+var apiExceptions = map[string]string{}
 
 func TestNewAPIIsInternal(t *testing.T) {
 	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {

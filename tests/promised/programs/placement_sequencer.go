@@ -72,6 +72,7 @@ func _[_ any]() {
 	var _ **sequencer.Counters = &new(sequencer.Client).Stats
 	var _ *chan struct{} = &new(sequencer.Client).Closed
 	var _ *atomic.Int64 = &new(sequencer.Client).Waiting
+	var _ *bool = &new(sequencer.Client).Quorum
 	var _ interface{ Answer(*sequencer.Answer) } = new(sequencer.Client)
 	var _ interface{ Close() } = new(sequencer.Client)
 	var _ interface{ Kick() } = new(sequencer.Client)

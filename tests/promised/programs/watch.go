@@ -52,6 +52,7 @@ func _[_ any]() {
 	var _ *time.Duration = &new(watch.Config).ProgressInterval
 	var _ *int = &new(watch.Config).MaxResponseBytes
 	var _ = &new(watch.Config).Memory
+	var _ *func(context.Context) (func(), error) = &new(watch.Config).AwaitTurn
 }
 
 // ErrNoReplica
