@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.uber.org/zap"
@@ -10,11 +11,19 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // noQuorumSuffix is appended to the version of a snapshot that was saved without a quorum. etcdctl
 // prints the version. The suffix is semantic version build metadata, so programs still parse it.
 const noQuorumSuffix = "+one-member-without-majority"
+
+// shardLacksQuorum reports whether a shard has lost its quorum. That can happen while the placement
+// group still has one, if the shard has fewer replicas.
+func (s *Saver) shardLacksQuorum() bool {
+	member := crossshard.MemberOf(s.cfg.Replicas)
+	return slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !member.HasQuorum(d.Shard) })
+}
 
 // pinLocalReplicas pins this member's own replicas at their applied state, for a save without a
 // quorum. This may be the only copy of the data, so writes are left out only to keep a transaction

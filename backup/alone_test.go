@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -38,11 +39,13 @@ type survivor struct {
 	seq      map[uint64]uint64
 	ledger   *crossshard.Ledger
 	resolved int64
+	quorum   bool
 }
 
 func (s *survivor) View() *clusterstate.View                 { return s.view }
 func (s *survivor) Replica(id uint64) (*shard.Replica, bool) { return s.replicas[id], true }
-func (s *survivor) HasQuorum(uint64) bool                    { return false }
+func (s *survivor) HasQuorum(uint64) bool                    { return s.quorum }
+func (s *survivor) Barrier(context.Context) error            { return context.DeadlineExceeded }
 func (s *survivor) Ledger() *crossshard.Ledger               { return s.ledger }
 func (s *survivor) ResolvedRevision(context.Context) int64   { return s.resolved }
 
@@ -258,6 +261,24 @@ func TestSaveWithoutQuorumEndsBeforeAPartialTransaction(t *testing.T) {
 	s.resolved = 0
 	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 6}}})
 	require.Equal(t, all, s.saved())
+}
+
+// With more members than replicas, a shard can lose quorum while the placement group keeps it.
+func TestSaveUsesLocalReplicasIfOnlyAShardLacksQuorum(t *testing.T) {
+	s := newSurvivor(t)
+	saver, err := New(Config{Member: 1, Dir: t.TempDir(), Cluster: s, Replicas: s, Alone: func() bool { return false }})
+	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		p, err := saver.pinAll(t.Context())
+		require.NoError(t, err)
+		require.True(t, p.alone)
+		require.Len(t, p.sources, 2)
+		p.close()
+
+		s.quorum = true
+		_, err = saver.pinAll(t.Context())
+		require.ErrorContains(t, err, "could not read all shards")
+	})
 }
 
 func TestLaggingReplicaMayLackCommitsThatTheLedgerDropped(t *testing.T) {

@@ -70,6 +70,9 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 		}
 		delay := delays.Next()
 		if time.Now().Add(delay).After(deadline) {
+			if s.shardLacksQuorum() {
+				return s.pinLocalReplicas(ctx)
+			}
 			// Use a code that clients do not retry, because this function already has.
 			return nil, status.Errorf(codes.FailedPrecondition, "kvd: snapshot: could not read all shards at a single revision: %v",
 				err)
