@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/pebbleerase"
 )
 
@@ -13,10 +16,13 @@ import (
 // first, so a busy store could postpone a file with a single deleted value forever.
 const eraseBlobsTimeout = 10 * time.Minute
 
+// deletionTimeout bounds the wait for the reads that use replaced files.
+const deletionTimeout = time.Minute
+
 // Erase is Reclaim without its thresholds. If it succeeds, the store's files hold no value of
-// compacted history or of a dropped span, and no deleted local record. Files that an open snapshot
-// uses are deleted when it is closed. Erase fails, and can be repeated later, while the store is
-// pinned, has a staged span or lacks disk space.
+// compacted history or of a dropped span, and no deleted local record. It waits for the reads that
+// still use the old files. Erase fails, and can be repeated later, while the store is pinned, has a
+// staged span or lacks disk space.
 func (s *Store) Erase(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -59,7 +65,7 @@ func (g *generation) erase(ctx context.Context) error {
 	if err := g.eraseBlobs(ctx); err != nil {
 		return fmt.Errorf("rewrite blob files: %w", err)
 	}
-	return g.await(ctx, g.obsoleteFilesDeleted)
+	return g.awaitDeletion(ctx)
 }
 
 // eraseBlobs replaces the blob files that hold garbage now. It does not wait for later garbage.
@@ -87,32 +93,71 @@ func (g *generation) eraseBlobs(ctx context.Context) error {
 	return errors.New("a rewrite failed or freed nothing")
 }
 
-// blobsWithGarbage returns the numbers of the blob files with a value that no table refers to. It
-// holds Pebble's version in the same way as checkValues.
+// blobsWithGarbage returns the numbers of the blob files with a value that no table refers to.
 func (g *generation) blobsWithGarbage() (map[uint64]bool, error) {
-	for {
-		version := g.db.DebugCurrentVersion()
-		it, err := g.db.NewIter(nil)
-		if err != nil {
-			return nil, err
-		}
-		if version != g.db.DebugCurrentVersion() {
-			_ = it.Close() // the iterator has read nothing
-			continue
-		}
-		referenced, files := map[uint64]uint64{}, map[uint64]bool{}
-		for level := range version.Levels {
-			for t := range version.Levels[level].All() {
-				for _, ref := range t.BlobReferences {
-					referenced[uint64(ref.FileID)] += ref.ValueSize
-				}
-			}
-		}
-		for f := range version.BlobFiles.All() {
-			if referenced[uint64(f.FileID)] < f.Physical.ValueSize {
-				files[uint64(f.Physical.FileNum)] = true
-			}
-		}
-		return files, it.Close()
+	version, held, err := holdVersion(g.db, g.db.DebugCurrentVersion)
+	if err != nil {
+		return nil, err
 	}
+	referenced, files := map[uint64]uint64{}, map[uint64]bool{}
+	for level := range version.Levels {
+		for t := range version.Levels[level].All() {
+			for _, ref := range t.BlobReferences {
+				referenced[uint64(ref.FileID)] += ref.ValueSize
+			}
+		}
+	}
+	for f := range version.BlobFiles.All() {
+		if referenced[uint64(f.FileID)] < f.Physical.ValueSize {
+			files[uint64(f.Physical.FileNum)] = true
+		}
+	}
+	return files, held.Close()
+}
+
+// awaitDeletion waits until the files that are replaced now have been deleted. Pebble keeps them
+// for the reads and compactions that began earlier. It does not wait for files that are replaced
+// later, because a busy store always has some.
+func (g *generation) awaitDeletion(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, deletionTimeout)
+	defer cancel()
+	replaced, err := g.unlistedFiles()
+	for err == nil && len(replaced) > 0 {
+		if !pause.For(ctx, reclaimPoll) {
+			return fmt.Errorf("a read or compaction still uses a replaced file: %w", ctx.Err())
+		}
+		var now map[string]bool
+		now, err = g.unlistedFiles()
+		maps.DeleteFunc(replaced, func(name string, _ bool) bool { return !now[name] })
+	}
+	return err
+}
+
+// unlistedFiles returns the names of the tables and blob files that are not in the current version.
+// They have been replaced, or are still being written.
+func (g *generation) unlistedFiles() (map[string]bool, error) {
+	fs := g.store.engine.fs
+	names, err := fs.List(fs.PathJoin(g.store.dir, g.name))
+	if err != nil {
+		return nil, diskError("list", err)
+	}
+	files := map[string]bool{}
+	for _, name := range names {
+		if strings.HasSuffix(name, tableSuffix) || strings.HasSuffix(name, valuesSuffix) {
+			files[name] = true
+		}
+	}
+	version, held, err := holdVersion(g.db, g.db.DebugCurrentVersion)
+	if err != nil {
+		return nil, err
+	}
+	for level := range version.Levels {
+		for t := range version.Levels[level].All() {
+			delete(files, t.TableBacking.DiskFileNum.String()+tableSuffix)
+		}
+	}
+	for f := range version.BlobFiles.All() {
+		delete(files, f.Physical.FileNum.String()+valuesSuffix)
+	}
+	return files, held.Close()
 }

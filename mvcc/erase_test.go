@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
@@ -96,6 +97,26 @@ func TestEraseRemovesASingleValue(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestEraseWaitsForReadsOfReplacedFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := vfs.NewMem()
+		s := openStore(t, newTestEngineOn(t, mem), "db")
+		putLarge(t, s, "stays", 1)
+		secret := putLarge(t, s, "secret", 1)
+		require.NoError(t, s.Flush())
+		read, err := s.current.Load().db.NewIter(nil)
+		require.NoError(t, err)
+		discard(t, s, "secret")
+		err = s.Erase(t.Context())
+		require.NotEmpty(t, filesWith(t, mem, secret, s))
+		require.NoError(t, read.Close())
+		require.ErrorContains(t, err, "still uses a replaced file")
+
+		require.NoError(t, s.Erase(t.Context()))
+		require.Empty(t, filesWith(t, mem, secret, s))
+	})
 }
 
 func TestEraseDoesNotFillTheDisk(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"strings"
 	"sync/atomic"
@@ -120,29 +121,30 @@ func (r *blobRewrites) paused() bool {
 
 // checkValues verifies that the blob files of a database exist and have the right size. Pebble does
 // that only for tables.
-//
-// Compactions are already running and may delete files. An open iterator keeps the files of its
-// version, so the check uses a version that was current both before and after the iterator was
-// made.
 func checkValues(fs vfs.FS, dir string, db *pebble.DB) error {
+	version, held, err := holdVersion(db, db.DebugCurrentVersion)
+	if err != nil {
+		return openError(dir, err)
+	}
+	for f := range version.BlobFiles.All() {
+		if err = checkSize(fs, valuesPath(fs, dir, uint64(f.Physical.FileNum)), int64(f.Physical.Size)); err != nil {
+			break
+		}
+	}
+	return errors.Join(err, held.Close())
+}
+
+// holdVersion returns a database's current version, whose files compactions do not delete until
+// held is closed. An open iterator keeps the version that was current both before and after it was
+// made. The function is generic only because Pebble does not export the version's type.
+func holdVersion[V comparable](db *pebble.DB, current func() V) (version V, held io.Closer, err error) {
 	for {
-		version := db.DebugCurrentVersion()
+		version = current()
 		it, err := db.NewIter(nil)
-		if err != nil {
-			return openError(dir, err)
+		if err != nil || version == current() {
+			return version, it, err
 		}
-		held := version == db.DebugCurrentVersion()
-		if held {
-			for f := range version.BlobFiles.All() {
-				path := valuesPath(fs, dir, uint64(f.Physical.FileNum))
-				if err = checkSize(fs, path, int64(f.Physical.Size)); err != nil {
-					break
-				}
-			}
-		}
-		if err = errors.Join(err, it.Close()); held || err != nil {
-			return err
-		}
+		_ = it.Close() // the iterator has read nothing
 	}
 }
 
