@@ -3,6 +3,7 @@ package condition
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/kvd-io/kvd/internal/replication"
@@ -45,10 +46,25 @@ func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 		}
 	}
 	out.EtcdFailures = uint32(replication.Tolerates(l.members))
+	if slices.ContainsFunc(p.Groups, lostQuorum) {
+		return out // no replica can be added until quorum is restored
+	}
 	if out.Advice, out.Command = l.advice(); out.Advice != "" && to != suggest.Host {
 		out.Advice, out.Command = "if this persists, "+suggest.AskHostAdministrator, ""
 	}
 	return out
+}
+
+// lostQuorum reports whether at least half of the voters of one of the cluster's own groups are
+// absent.
+func lostQuorum(g safety.Group) bool {
+	absent := safety.Members{}
+	for _, v := range g.Voters {
+		if v.Standing == safety.Absent {
+			absent[v.Member] = true
+		}
+	}
+	return g.Tenant == "" && len(safety.Judge([]safety.Group{g}, absent).Lost) > 0
 }
 
 // spareVoters returns how many arbitrary members can fail before a group stops accepting writes. It

@@ -40,6 +40,7 @@ func TestFaultToleranceReport(t *testing.T) {
 		{"the fifth replica may not vote yet", 5, 5, "ccccc ccccm", "", 1, 0, ""},
 		{"unknown shards", 5, 5, "ccccc", "", 0, 0, ""},
 		{"three replicas", 5, 3, "ccccc ccc", "ccc", 1, 1, "kvctl cluster settings set replicas 5"},
+		{"three replicas without quorum", 5, 3, "aaccc aac", "", 0, 0, ""},
 		{"one replica", 3, 1, "ccc c", "", 0, 0, "kvctl cluster settings set replicas 3"},
 		{"growing", 5, 5, "ccccc ccccc ccc", "", 1, 0, "being added"},
 		{"votes withheld", 5, 3, "ccc ccc", "", 1, 0, "smaller zones"},
