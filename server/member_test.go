@@ -162,6 +162,26 @@ func TestShutdownReleasesShardsConcurrently(t *testing.T) {
 	}
 }
 
+// A split waits for those ahead of it, which may move its key to another shard.
+func TestConcurrentSplitsAllSucceed(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	defer c.stop(0)
+	c.start(t, 0)
+	keys := []string{"a", "b", "c", "d"}
+	results := make(chan error, len(keys))
+	for _, key := range keys {
+		go func() {
+			_, _, err := c.members[0].cluster.Router.Split(t.Context(), []byte(key))
+			results <- err
+		}()
+	}
+	for range keys {
+		require.NoError(t, <-results)
+	}
+	require.Len(t, c.members[0].cluster.Placement.Map().Live(), len(keys)+1)
+}
+
 func TestThreeMembersServeTheSameData(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)

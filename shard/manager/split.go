@@ -53,6 +53,12 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 		if err != nil {
 			return nil, nil, s.reason(err)
 		}
+		if now := m.holder(key); now.GetShard() != parent.Shard {
+			// A split that was ahead in the queue has moved the key.
+			release()
+			m.endSplit(s)
+			return m.Split(ctx, key)
+		}
 		child, err := m.split(s, r, epoch)
 		release()
 		if err == nil {
