@@ -28,11 +28,7 @@ func (d dataset) key(i int) string { return fmt.Sprintf("k%05d", i) }
 func (d dataset) write(t *testing.T, s *Store) {
 	r := testRand(1)
 	for n, i := range r.Perm(d.keys) {
-		value := make([]byte, d.valueBytes)
-		for j := range value {
-			value[j] = byte(r.Uint32())
-		}
-		apply(t, s, s.LastRevision()+1, put(d.key(i), string(value), 1))
+		apply(t, s, s.LastRevision()+1, put(d.key(i), noise(r, d.valueBytes), 1))
 		if n == d.keys/2 {
 			require.NoError(t, s.Flush())
 		}

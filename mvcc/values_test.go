@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -15,12 +16,15 @@ import (
 )
 
 // largeValue returns an incompressible value of 10 KB.
-func largeValue(seed uint64) string {
-	b := make([]byte, 10_000)
-	r := rand.New(rand.NewPCG(seed, 0))
-	for i := range b {
-		b[i] = byte(r.Uint32())
-	}
+func largeValue(seed uint64) string { return noise(testRand(seed), 10_000) }
+
+// noise returns n incompressible bytes. It fills them in bulk, because the race detector makes a
+// loop over single bytes very slow.
+func noise(r *rand.Rand, n int) string {
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], r.Uint64())
+	b := make([]byte, n)
+	_, _ = rand.NewChaCha8(seed).Read(b) // it never fails
 	return string(b)
 }
 

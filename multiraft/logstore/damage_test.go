@@ -121,6 +121,11 @@ var damages = map[string]func(t *testing.T, rng *rand.Rand, fs vfs.FS, path, oth
 	},
 }
 
+const allDamageSeeds = 16
+
+// damageSeeds is the number of random places for each kind of corruption.
+var damageSeeds uint64 = allDamageSeeds
+
 // After a process kill and the corruption of one file, the store must either return all
 // acknowledged entries or report an error.
 func TestCorruptionNeverLosesEntriesSilently(t *testing.T) {
@@ -157,7 +162,7 @@ func TestCorruptionNeverLosesEntriesSilently(t *testing.T) {
 	must(t, err)
 	outcomes := map[string]int{}
 	for kind, damage := range damages {
-		for seed := range uint64(16) {
+		for seed := range damageSeeds {
 			rng := rand.New(rand.NewPCG(seed, 1))
 			fs := killed(seed)
 			files := make([]string, 0, len(names))
@@ -188,8 +193,10 @@ func TestCorruptionNeverLosesEntriesSilently(t *testing.T) {
 		}
 	}
 	t.Log(outcomes)
-	require.Greater(t, outcomes["refused"], 10)
-	require.Greater(t, outcomes["whole"], 5)
+	if damageSeeds == allDamageSeeds {
+		require.Greater(t, outcomes["refused"], 10)
+		require.Greater(t, outcomes["whole"], 5)
+	}
 }
 
 // After a power loss, the store opens with all acknowledged entries, however much unsynced data

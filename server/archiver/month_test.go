@@ -28,8 +28,12 @@ import (
 
 var monthSeeds = flag.Uint64("month-seeds", 1, "number of seeds for the simulated month")
 
+// monthPlan has the length of the simulation, and the days on which a tenant is created and deleted.
+var monthPlan = struct{ days, createDay, deleteDay int }{monthDays, 11, 13}
+
 const (
-	day = 24 * time.Hour
+	monthDays = 30
+	day       = 24 * time.Hour
 	// settled is how long after a change every restore has it, at slowPace.
 	settled = 5 * time.Minute
 )
@@ -64,11 +68,11 @@ func TestRestoresAreExactOverASimulatedMonth(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := newMonth(t, seed)
 				m.createTenant("old", false)
-				for n := range 30 {
+				for n := range monthPlan.days {
 					switch n {
-					case 11:
+					case monthPlan.createDay:
 						m.createTenant("new", seed%2 == 0)
-					case 13:
+					case monthPlan.deleteDay:
 						m.deleteTenant()
 					}
 					m.oneDay(n)
@@ -77,6 +81,10 @@ func TestRestoresAreExactOverASimulatedMonth(t *testing.T) {
 						tenant.check()
 					}
 					m.checkTenants()
+				}
+				if monthPlan.days < monthDays {
+					require.Positive(t, m.restored)
+					return
 				}
 				require.Greater(t, m.tenants[0].restored, 20)
 				require.Positive(t, m.rebuilt)

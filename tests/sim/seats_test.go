@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-var tenantCount = flag.Int("tenants", 500, "how many tenants there are; make test-long has 5,000")
+var tenantCount = flag.Int("tenants", 500, "how many tenants there are; make test-rounds has 5,000")
 
 // tenantCluster is a set of hosts with tenants. The real placement code (package seating) makes the
 // decisions, and the tenants' membership changes are simulated.
