@@ -31,15 +31,11 @@ func TestEachKindOfFault(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// `make soak` checks the recovery time on an idle machine; here the cluster only has to
-			// recover. A round that passes with too few responses, because the machine stalled,
-			// proves little and is repeated once.
+			// recover.
 			cfg := Config{Binary: bin, Seed: c.seed, Only: c.faults, Faults: 8 * time.Second, Recovery: time.Minute, Log: t.Logf}
 			result, err := Run(t.Context(), cfg)
-			if err == nil && result.Report.Answered < 100 {
-				result, err = Run(t.Context(), cfg)
-			}
 			require.NoError(t, err)
-			if result.Report.Answered < 100 || result.Watches < 20 || len(result.Held) == 0 {
+			if result.Report.Answered < minResponses || result.Watches < minWatches || len(result.Held) == 0 {
 				t.Errorf("the round says little: %+v", result)
 			}
 		})

@@ -67,6 +67,24 @@ func (r *round) checkServing(ctx context.Context, healed time.Time) error {
 	return nil
 }
 
+// awaitEnoughHistory lets the clients continue until the history has enough responses and watches.
+// It waits only if the machine stalled during the round.
+func (r *round) awaitEnoughHistory(ctx context.Context) error {
+	return until(ctx, time.Now().Add(r.cfg.Recovery), "traffic", func(context.Context) error {
+		responses := 0
+		for _, op := range r.traffic.Recorder.Operations() {
+			if op.Outcome == history.Answered {
+				responses++
+			}
+		}
+		all, done, open := r.watchers.Snapshot()
+		if watches := len(all) + len(done) + len(open); responses <= minResponses || watches < minWatches {
+			return fmt.Errorf("the history has only %d responses and %d watches", responses, watches)
+		}
+		return nil
+	})
+}
+
 // checkWatchesCaughtUp checks that every watch delivers the last write.
 func (r *round) checkWatchesCaughtUp(ctx context.Context, healed time.Time) error {
 	deadline := healed.Add(r.cfg.Recovery)

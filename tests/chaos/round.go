@@ -33,6 +33,8 @@ const (
 	requestInterval = 10 * time.Millisecond
 	// defaultRecovery is the allowed recovery time on an idle machine after all faults are healed.
 	defaultRecovery = 10 * time.Second
+	// minResponses and minWatches are the least that a round must record to prove anything.
+	minResponses, minWatches = 100, 20
 )
 
 // Config configures a round.
@@ -242,6 +244,9 @@ func (r *round) run(ctx context.Context, rng *rand.Rand, plan []step, result *Re
 	r.note("healed")
 	healed := time.Now()
 	serving := r.checkServing(ctx, healed)
+	if failed == nil && serving == nil && r.load == nil {
+		serving = r.awaitEnoughHistory(ctx)
+	}
 	close(stop)
 	working.Wait()
 	r.background.Wait()
