@@ -110,8 +110,9 @@ bench-leases: build ## Expire 10,000 leases at once, and measure their timing an
 test-etcd: build ## Run etcd's own tests against kvd, e.g. ARGS='-mode split -run TestKV'.
 	cd tests/etcd && go run -buildvcs=false . $(ARGS)
 
-# etcd's tests mostly wait, so three run at once. Without root, they run one at a time.
-ETCD_GATE := E2E_TEST_MINIMAL=true go -C tests/etcd run -buildvcs=false . -apart -parallel 3
+# etcd's tests mostly wait, so three run at once. Without root, they run one at a time. Each call of etcdctl logs in, so
+# passwords get the cheapest hash.
+ETCD_GATE := E2E_TEST_MINIMAL=true KVD_BCRYPT_COST=4 go -C tests/etcd run -buildvcs=false . -apart -parallel 3
 
 .PHONY: test-etcd-gate test-etcd-one test-etcd-further
 test-etcd-gate: test-etcd-one test-etcd-further ## Run etcd's own tests with one shard, and a selection with several shards and on a tenant.
@@ -131,32 +132,61 @@ UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|test
 # The tests of tests/e2e that make test has; make test-long has the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
+# $(call any_of,WORDS) is a regular expression that matches each of the words.
+any_of = ^($(subst $() ,|,$(strip $1)))$$
+
+# Sequential tests of mvcc that write much data. The race detector makes them very slow, so make test RACE=1 leaves them to
+# make test-rounds.
+BULK := ^TestBlobFileSharingEndsAfterSplit$$/^the_|$(call any_of,TestSplitKeepsTheLimitOnBlobFiles TestSplitCountsEachRowOnce \
+  TestSharedValuesAreNotCopiedOntoAFullDisk TestPinLimitsBlockCacheGrowth TestMergeCountsEachRowOnce TestCountsAfterACrash \
+  TestCountsAreSavedAgainAfterBucketSplit TestKeyCountsSurviveRestart TestChildrenSkipsKeysOfLargeChildren TestSurveyEstimatesKeysAndHistory)
+
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
 # their clusters, not for the CPU. The tag enables the assertions of internal/invariants without recompiling Pebble.
-.PHONY: test
+.PHONY: test test-firstday test-choice
 test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds the race detector, which needs gcc.
-	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race,-short) -timeout 20m $(ARGS) $(UNITS)
+	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race -skip '$(BULK)',-short) -timeout 20m $(ARGS) $(UNITS)
+	$(MAKE) -j2 -o build test-firstday test-choice
+
+test-firstday: build
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/firstday
+
+test-choice: build
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
 
-.PHONY: test-long test-others test-e2e test-faults
-test-long: test-others test-e2e test-faults ## Run the cluster tests that make test leaves out, including comparisons with etcd and fault injection.
+.PHONY: test-long test-rounds test-clusters test-e2e test-e2e-main test-e2e-features test-faults test-others
+test-long: test-rounds ## Run the tests that make test leaves out, including comparisons with etcd and fault injection.
+	$(MAKE) -j2 test-clusters
 
-test-others: build
-	go test -run Twin ./mvcc # with the race detector these have fewer rounds
-	go test -run 'Twin|ThroughCrashes' ./multiraft/logstore
-	go test -run Seats ./tests/sim -args -tenants=5000
-	cd tests/bench && go test .
-	cd tests/etcd && go test .
-	cd packaging/monitoring && go test .
-	cd tests/backup && $(CLUSTER_ENV) go test -count=1 .
+# The tests and random rounds that are too slow for the race detector. The tag enables Pebble's assertions, as the detector
+# does. These tests only compute and have no time limits, so they can run at a low priority.
+test-rounds:
+	go test -timeout 1h -tags invariants -run '$(BULK)|Twin' ./mvcc -args -rapid.checks=15
+	go test -timeout 1h -tags invariants -run 'Twin|ThroughCrashes|CorruptionNeverLoses' ./multiraft/logstore
+	go test -timeout 1h -run 'Twin|SimulatedMonth' ./mvcc ./server/archiver
+	go test -timeout 1h -run Seats ./tests/sim -args -tenants=5000
 
-test-e2e: build
-	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e/... ./internal/procedure/migrate/e2e -skip '$(CHOICE)'
+# With -j2, tests/e2e runs next to one other package at a time. It takes as long as all of them together.
+test-clusters: test-e2e-main test-e2e-features test-faults test-others
+
+test-e2e:
+	$(MAKE) -j2 test-e2e-main test-e2e-features
+
+test-e2e-main: build
+	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e -skip '$(CHOICE)'
+
+test-e2e-features: build
+	$(CLUSTER_ENV) go test -count=1 -p 1 -timeout 25m $$(go list ./tests/e2e/... | grep -v '/e2e$$') ./internal/procedure/migrate/e2e
 
 test-faults: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 12m ./tests/chaos
 	$(CLUSTER_ENV) go test -count=1 -timeout 10m ./tests/damage
+
+test-others: build
+	cd tests/bench && go test .
+	cd tests/etcd && go test .
+	cd packaging/monitoring && go test .
+	cd tests/backup && $(CLUSTER_ENV) go test -count=1 .
 
 .PHONY: test-console
 test-console: build $(WEB) ## Test the console in a browser against real clusters. Needs Node, npm and chromium.
@@ -202,8 +232,10 @@ test-race: build-race ## Run the end-to-end tests against members built with the
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
 	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./internal/procedure/migrate/e2e
 
-# Builds of released commits, made from the repository's history.
-RELEASED := $(addprefix .tools/released/,$(addsuffix /kvd,$(shell cat tests/upgrade/released.txt)))
+# Builds of released commits, made from the repository's history. make test-rolls RELEASES='COMMIT...' tests only some.
+ALL_RELEASES := $(shell cat tests/upgrade/released.txt)
+RELEASES := $(ALL_RELEASES)
+RELEASED := $(ALL_RELEASES:%=.tools/released/%/kvd)
 
 .tools/released/%/kvd:
 	@git cat-file -e $*^{commit} || { echo "commit $* is not in this clone: it needs the whole history"; exit 1; }
@@ -214,7 +246,7 @@ RELEASED := $(addprefix .tools/released/,$(addsuffix /kvd,$(shell cat tests/upgr
 
 UPGRADE_ENV := $(CLUSTER_ENV) KVD_TEST_RELEASED=$(CURDIR)/.tools/released
 
-NEWEST := $(lastword $(shell cat tests/upgrade/released.txt))
+NEWEST := $(lastword $(ALL_RELEASES))
 
 .PHONY: test-upgrade released released-newest test-promised test-roll test-rolls test-operator
 test-upgrade: test-promised test-roll test-rolls test-operator ## Test rolling upgrades and downgrades from every release, and the data that releases wrote.
@@ -234,11 +266,16 @@ test-roll: build released-newest
 	$(UPGRADE_ENV) go test -count=1 -timeout 10m ./tests/upgrade -run '^TestRoll$$/^$(NEWEST)$$|^TestStored$$'
 
 # Everything else that needs builds of releases.
-test-rolls: build released
-	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised -run '^TestReleased$$'
-	$(UPGRADE_ENV) go test -count=1 -timeout 20m ./tests/upgrade -skip '^TestRoll$$/^$(NEWEST)$$|^TestStored$$'
+test-rolls: build $(RELEASES:%=.tools/released/%/kvd)
+	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised -run '^TestReleased$$/^builds$$/$(call any_of,$(RELEASES))'
+	$(UPGRADE_ENV) go test -count=1 -timeout 40m ./tests/upgrade \
+	  -skip '^TestRoll$$/$(call any_of,$(NEWEST) $(filter-out $(RELEASES),$(ALL_RELEASES)))|^TestStored$$'
 
-test-operator: build released
+# A released build without tenants, from which some of the operator's rounds begin.
+FORMER := .tools/released/12144ee/kvd
+OPERATOR_ENV := $(CLUSTER_ENV) KVD_TEST_FORMER=$(CURDIR)/$(FORMER)
+
+test-operator: build $(FORMER)
 	$(OPERATOR_ENV) go test -count=1 -timeout 10m ./tests/operator
 
 .PHONY: promised
@@ -253,10 +290,6 @@ released-data: .tools/released/$(COMMIT)/kvd ## Save a data directory of a relea
 DURATION ?= 10m
 soak: build ## Inject random faults for DURATION. ARGS='-seed N -v' repeats one round.
 	$(MEASURE) soak -duration $(DURATION) $(ARGS)
-
-# A released build without tenants, from which some of the operator's rounds begin.
-FORMER := .tools/released/12144ee/kvd
-OPERATOR_ENV := $(CLUSTER_ENV) KVD_TEST_FORMER=$(CURDIR)/$(FORMER)
 
 .PHONY: operator
 operator: build $(FORMER) ## Simulate an operator who follows only the tools' advice, for DURATION. ARGS='-seed=N' repeats one round.
