@@ -28,7 +28,7 @@ import (
 
 var monthSeeds = flag.Uint64("month-seeds", 1, "number of seeds for the simulated month")
 
-// monthPlan has the length of the simulation, and the days on which a tenant is created and deleted.
+// monthPlan has the number of simulated days, and the days of a tenant's creation and deletion.
 var monthPlan = struct{ days, createDay, deleteDay int }{monthDays, 11, 13}
 
 const (
