@@ -218,10 +218,16 @@ func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 		c.g.lead(nil)
 		c.g.lead(n)
 	}
+	// A node that was partitioned may still serve until it applies the claim of another node.
+	var committed int
+	c.g.do(func() { committed = c.g.mu.committed })
 	until(c.t, "serving", func() bool {
 		c.seq.advance(10 * time.Millisecond)
 		n = c.g.leading()
-		return n.replica.Serving()
+		n.mu.Lock()
+		applied := n.mu.applied
+		n.mu.Unlock()
+		return applied >= committed && n.replica.Serving()
 	})
 	pause.For(context.Background(), 10*time.Millisecond)
 	return n
