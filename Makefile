@@ -67,22 +67,23 @@ demo: build ## Load real data into three members, split shards under load, kill 
 bench: build ## Benchmark kvd against etcd and an empty gRPC server on this machine.
 	cd tests/bench && go run -buildvcs=false . $(ARGS)
 
-# The configurations in which the floors of tests/bench/floors.go were reached. Results near a floor get more rounds.
-GATE_CELLS := \
-  '-cells txn-far2,txn-far8 -clients 1,100 -members 3 -shards 8' \
-  '-cells keys-only,save -members 1 -shards 1 -pairs 9' \
-  '-cells sizes -sizes 12KB,1.4MB -members 3 -shards 1,8' \
-  '-cells memory -members 3 -shards 8,64 -pairs 3' \
-  '-cells kubernetes -search=false -members 3 -shards 1 -warmup 3 -seconds 20 -pairs 3' \
-  '-cells get,range -members 3 -shards 1,8 -seconds 1' \
-  '-cells etcd-tool -members 3 -shards 1 -pairs 3' \
-  '-cells put,put-hot,put-zipf,watch -clients 100,1000 -members 3 -shards 1,8 -seconds 1' \
-  '-cells put,watch -clients 1 -members 3 -shards 1,8 -seconds 1 -pairs 15'
-
 .PHONY: bench-gate
-bench-gate: build ## Fail if kvd is below one of its performance floors (25 minutes on an idle machine).
-	cd tests/bench; failed=0; for cells in $(GATE_CELLS); do \
-	  go run -buildvcs=false . -gate -systems etcd,kvd $$cells $(ARGS) || failed=1; done; exit $$failed
+bench-gate: build ## Fail if kvd is below one of its performance floors (20 minutes on an idle machine). Needs strace.
+	cd tests/bench && go run -buildvcs=false . -floors $(ARGS)
+
+# The figures name the last commit that changed the programs. A commit of docs or tests then yields the same binary, and
+# an interrupted run can continue.
+PROGRAMS := '*.go' go.mod console/dist ':!*_test.go' ':!tests'
+MEASURED  = $(shell git log -1 --format=%H -- $(PROGRAMS))
+
+.PHONY: figures figures-render
+figures: LDFLAGS = -s -w -X $(MODULE)/version.Version=$(MEASURED) -X $(MODULE)/version.Commit=$(MEASURED)
+figures: build ## Run bench-gate and more, and generate the tables of docs/performance.md and the README's chart (25 minutes).
+	@[ -z "$$(git status --porcelain -- $(PROGRAMS))" ] || { echo 'The figures name a commit, so commit your changes first.' >&2; exit 1; }
+	cd tests/bench && go run -buildvcs=false . -figures $(ARGS)
+
+figures-render: ## Generate those tables and the chart from the saved results, without measuring.
+	cd tests/bench && go run -buildvcs=false . -render $(ARGS)
 
 .PHONY: bench-conditions
 bench-conditions: build ## Benchmark with 2 ms round trips and syncs, with five members, and with TLS and authentication. Needs strace.

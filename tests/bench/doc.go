@@ -16,6 +16,20 @@
 // measurement, divided by the operations that completed in it. Unlike throughput, it does not
 // depend on how much CPU the load generator leaves over, so it is the more reliable figure.
 //
+// # The gate and the published figures
+//
+// groups.go lists the cells that matter, in groups that share their clusters. -floors measures
+// those that have a floor (floors.go). -figures measures all of them, checks the same floors, and
+// saves each finished group with the build and the machine (results.go). -render turns the saved
+// results into the tables of docs/performance.md and the README's chart (page_tables.go).
+//
+// A published value is a system's median over the rounds, and a published ratio is the quotient of
+// two such values, so that readers can check it. Floors apply to the median of the ratios within
+// rounds, which is less sensitive to a machine whose speed drifts.
+//
+// The simulator's scenarios round-trips and concurrent-puts limit the round trips and syncs of
+// requests, which virtual time makes exact.
+//
 // # Other benchmarks
 //
 //   - etcd-tool: the commands of etcd's own tools/benchmark (etcdtool.go).
@@ -50,6 +64,9 @@
 // With -rtt, a proxy in this process delays the peer links of etcd and kvd alike, after the keys
 // are loaded. Use a multiple of the number of members for -conns, so that each member gets the same
 // load.
+//
+// Clients share a connection in groups of ten. A single client connects to a follower. A single
+// client's puts on 8 shards and keys-only ranges are within noise of their floors.
 //
 // With -sync, strace delays each sync. It stops a thread for tens of microseconds each time, and
 // its CPU time counts as that of other programs.

@@ -23,6 +23,16 @@ var toolCommands = []struct{ name, args string }{
 	{"lease-keepalive", "--conns=10 --clients=100 lease-keepalive --total=20000"},
 }
 
+var toolTotal = regexp.MustCompile(`--total=\d+`)
+
+// scaleTotal multiplies the number of requests in a command line by share.
+func scaleTotal(args string, share float64) string {
+	return toolTotal.ReplaceAllStringFunc(args, func(flag string) string {
+		total, _ := strconv.Atoi(strings.TrimPrefix(flag, "--total="))
+		return fmt.Sprintf("--total=%.0f", max(1, float64(total)*share))
+	})
+}
+
 var toolRate = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
 
 // parseToolOutput returns the requests per second in the tool's output. txn-mixed reports reads and
@@ -55,6 +65,7 @@ func measureEtcdTool(ctx context.Context, o *options, r *report, members int) er
 	}
 	defer closeAll(systems)
 	for _, c := range toolCommands {
+		c.args = scaleTotal(c.args, o.toolShare)
 		rates, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (float64, error) {
 			args := append([]string{"--endpoints=" + strings.Join(s.cluster.Endpoints(), ",")}, strings.Fields(c.args)...)
 			out, err := exec.CommandContext(ctx, o.etcdTool, args...).CombinedOutput()

@@ -23,7 +23,17 @@ var timeFloors = map[string]float64{
 }
 
 // rateFloors are the lowest ratios of requests per second, by the name of the column.
-var rateFloors = map[string]float64{"put, per second": 1.2, "txn-put, per second": 1.2}
+var rateFloors = map[string]float64{
+	"put, per second": 1.2, "txn-put, per second": 1.5, "put, many keys, per second": 1, "range, per second": 1, "stm, per second": 0.85,
+}
+
+const (
+	// putFloor is the lowest throughput ratio of puts from 100 clients on three members, on
+	// loopback and in the cloud profile.
+	putFloor = 1.5
+	// noFloor marks a cell that is measured only for docs/performance.md.
+	noFloor = -1
+)
 
 // hasFloors reports whether a system's speed is enforced.
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
@@ -35,7 +45,7 @@ func (l line) floor() (checked, kept bool) {
 	if limit, ok := memoryFloors[l.system]; l.cell.memory {
 		return ok && l.rssToEtcd > 0, l.rssToEtcd <= limit
 	}
-	if !hasFloors(l.system) || l.toEtcd == 0 {
+	if !hasFloors(l.system) || l.toEtcd == 0 || l.cell.floor == noFloor {
 		return false, false
 	}
 	if limit, ok := sizeFloors[l.cell.size]; ok {
@@ -47,7 +57,7 @@ func (l line) floor() (checked, kept bool) {
 	case l.cell.clients == 1:
 		return true, l.p50ToEtcd <= 1
 	case l.cell.clients >= 100:
-		return true, l.toEtcd >= 1
+		return true, l.toEtcd >= max(1, l.cell.floor)
 	}
 	return false, false
 }
@@ -69,13 +79,14 @@ func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (mi
 	return missed
 }
 
-// addTable prints a table, keeps it for the Markdown file, and checks its floors.
+// addTable prints a table, keeps it for the Markdown file and the figures, and checks its floors.
 func addTable[S any](r *report, title string, systems []*system, took [][]S, columns []column[S]) {
 	text := title + "\n\n" + table(systems, took, columns)
 	fmt.Fprintln(r.out, text)
 	r.more = append(r.more, text)
+	addFigures(r.figures, systems, took, columns)
 	for _, note := range missedFloors(systems, took, columns) {
 		fmt.Fprintln(r.out, note)
-		r.notes, r.missed = append(r.notes, note), true
+		r.notes, r.missed = append(r.notes, note), append(r.missed, note)
 	}
 }

@@ -11,7 +11,7 @@ func TestGateFailsIfTimeRatioExceedsItsLimit(t *testing.T) {
 	systems := []*system{{name: "etcd", kind: kindEtcd}, {name: "kvd/1", kind: kindKvd}}
 	columns := []column[float64]{{"keys-only, ms", func(v float64) float64 { return v }, true}}
 	for kvd, want := range map[float64]bool{14: true, 16: false} {
-		r := &report{out: io.Discard}
+		r := &report{out: io.Discard, figures: figures{}}
 		addTable(r, "", systems, [][]float64{{10}, {kvd}}, columns)
 		if got := r.floorKept(); got != want {
 			t.Errorf("%v ms against 10 ms: kept is %v", kvd, got)
@@ -27,6 +27,7 @@ func TestLargePutAndMemoryFloorsAreEnforced(t *testing.T) {
 	}{
 		"fast large puts": {line{cell: large, system: "kvd/8", toEtcd: 1.2}, true},
 		"slow large puts": {line{cell: large, system: "kvd/8", toEtcd: 0.9}, false},
+		"raised floor":    {line{cell: cell{clients: 100, floor: putFloor}, system: "kvd/8", toEtcd: 1.4}, false},
 		"little memory":   {line{cell: memory, system: "kvd/64", rssToEtcd: 2.7}, true},
 		"much memory":     {line{cell: memory, system: "kvd/64", rssToEtcd: 3.1}, false},
 	} {

@@ -42,14 +42,19 @@ func measureKeysOnly(ctx context.Context, o *options, r *report, members int) er
 		return err
 	}
 	defer closeAll(systems)
-	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (keysOnlySample, error) { return s.keysOnly(ctx, big.load) })
+	return runKeysOnly(ctx, &big, r, systems)
+}
+
+// runKeysOnly measures requests that need no values on running systems.
+func runKeysOnly(ctx context.Context, o *options, r *report, systems []*system) error {
+	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (keysOnlySample, error) { return s.keysOnly(ctx, o.load) })
 	if err != nil {
 		return err
 	}
-	keys := big.load.keys
+	keys := o.load.keys
 	title := fmt.Sprintf("%d keys with values of %d bytes on %d members: a keys-only range, a count and a compare over all keys, "+
 		"a range delete of %d keys, the revocation of a lease with %d keys, and how late such a lease expires; medians of %d.",
-		keys, keysOnlyValueBytes, members, keys/deletedShare, keys/leasedShare, o.pairs)
+		keys, o.load.valueBytes, systems[0].members(), keys/deletedShare, keys/leasedShare, o.pairs)
 	addTable(r, title, systems, took, []column[keysOnlySample]{
 		{"keys-only, ms", func(s keysOnlySample) float64 { return milliseconds(s.list) }, true},
 		{"count, ms", func(s keysOnlySample) float64 { return milliseconds(s.count) }, true},

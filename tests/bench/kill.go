@@ -32,6 +32,11 @@ func measureKill(ctx context.Context, o *options, r *report, members int) error 
 		return err
 	}
 	defer closeAll(systems)
+	return runKill(ctx, o, r, systems)
+}
+
+// runKill measures the failover time of running systems.
+func runKill(ctx context.Context, o *options, r *report, systems []*system) error {
 	if err := takeTurns(ctx, systems, 0, func(_ int, s *system) error { return s.own(ctx, o) }); err != nil {
 		return err
 	}
@@ -42,9 +47,11 @@ func measureKill(ctx context.Context, o *options, r *report, members int) error 
 	if err != nil {
 		return err
 	}
+	r.figures.addRounds("failover, s", systems, gaps)
 	var b strings.Builder
 	fmt.Fprintf(&b, "kill -9 of the member that leads everything, of %d, "+
-		"until a put and a linearizable get of every shard were answered at every other member, in seconds, over %d rounds:\n\n", members, o.pairs)
+		"until a put and a linearizable get of every shard were answered at every other member, in seconds, over %d rounds:\n\n",
+		systems[0].members(), o.pairs)
 	b.WriteString("| system | median | longest | median x etcd |\n| --- | ---: | ---: | ---: |\n")
 	for i, s := range systems {
 		x := "-"

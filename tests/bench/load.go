@@ -36,6 +36,8 @@ type cell struct {
 	members int
 	size    string // value size, in cells that compare value sizes
 	memory  bool   // the cell measures memory instead of speed
+	// floor raises the lowest throughput ratio with 100 clients or more. noFloor exempts the cell.
+	floor float64
 }
 
 // name returns the cell's name in reports.

@@ -54,6 +54,9 @@ type options struct {
 	etcdTool    string       // etcd's tools/benchmark
 	memoryLimit int64        // in bytes; 0 is none
 	limit       *memoryLimit // nil for none
+	toolShare   float64      // of the requests in toolCommands
+	floor       float64      // for the request cells; see cell.floor
+	suite       suiteOptions
 }
 
 // What -cells may name: requestCells are measured on the same members, each of otherCells on
@@ -166,11 +169,9 @@ func parseOptions(args []string) (*options, error) {
 	o.conditions.addFlags(fs)
 	fs.StringVar(&o.etcdTool, "etcd-tool", "", "`binary` of etcd's tools/benchmark, as etcdctl's")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
-	if err := fs.Parse(args); err != nil {
+	fs.Float64Var(&o.toolShare, "etcd-tool-share", 1, "`fraction` of the requests that each command of the etcd-tool cell sends")
+	if err := o.suite.parse(fs, args); err != nil {
 		return nil, err
-	}
-	if fs.NArg() > 0 {
-		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
 	o.ops, o.systems = strings.Split(*ops, ","), strings.Split(*systems, ",")
 	o.load.duration = time.Duration(*seconds * float64(time.Second))
@@ -241,8 +242,8 @@ func parseOptions(args []string) (*options, error) {
 	if slices.Contains(o.ops, "list") && (o.restartKeys < 2*rangeKeys || o.restartKeys > 99_999_999) {
 		return nil, fmt.Errorf("-restart-keys: %d to 99999999 are possible for the list cell", 2*rangeKeys)
 	}
-	if o.pairs < 1 || o.load.duration <= 0 {
-		return nil, errors.New("-pairs and -seconds must be positive")
+	if o.pairs < 1 || o.load.duration <= 0 || o.toolShare <= 0 {
+		return nil, errors.New("-pairs, -seconds and -etcd-tool-share must be positive")
 	}
 	return o, nil
 }
@@ -281,20 +282,46 @@ func run(ctx context.Context, args []string) (err error) {
 	if err != nil {
 		return err
 	}
+	if o.suite.render {
+		return render(o.suite.docs)
+	}
 	if o.memoryLimit > 0 {
 		if o.limit, err = newMemoryLimit(o.memoryLimit); err != nil {
 			return fmt.Errorf("-memory-limit: %w", err)
 		}
 		defer func() { err = errors.Join(o.limit.close(), err) }()
 	}
+	if o.suite.figures || o.suite.floors {
+		return runSuite(ctx, o, args)
+	}
 	if err := o.prepare(ctx); err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.dir)
+	if err := o.conditions.prepare(o.dir); err != nil {
+		return err
+	}
 	r := newReport(os.Stdout, o)
 	for _, t := range r.title {
 		fmt.Println(t)
 	}
+	if err := measureAll(ctx, o, r); err != nil {
+		return err
+	}
+	r.finish()
+	if o.markdown != "" {
+		if err := r.markdown(o.markdown); err != nil {
+			return err
+		}
+	}
+	if o.gate && !r.floorKept() {
+		return errors.New("kvd missed its floor")
+	}
+	return nil
+}
+
+// measureAll measures the cells that -cells names, with each number of members.
+func measureAll(ctx context.Context, o *options, r *report) error {
 	for _, members := range o.members {
 		if err := measureMembers(ctx, o, r, members); err != nil {
 			return err
@@ -309,15 +336,6 @@ func run(ctx context.Context, args []string) (err error) {
 				return err
 			}
 		}
-	}
-	r.finish()
-	if o.markdown != "" {
-		if err := r.markdown(o.markdown); err != nil {
-			return err
-		}
-	}
-	if o.gate && !r.floorKept() {
-		return errors.New("kvd missed its floor")
 	}
 	return nil
 }
@@ -361,7 +379,7 @@ func (o *options) prepare(ctx context.Context) error {
 	if o.dir, err = os.MkdirTemp(o.dir, "run-"); err != nil {
 		return fmt.Errorf("making the directory of this run: %w", err)
 	}
-	return o.conditions.prepare(o.dir)
+	return nil
 }
 
 // startAll starts every system that was asked for, lets it come to rest, and freezes it until the
@@ -428,73 +446,3 @@ func closeAll(systems []*system) {
 		s.close()
 	}
 }
-
-func measureMembers(ctx context.Context, o *options, r *report, members int) error {
-	var cells []cell
-	for _, op := range requestCells {
-		if !slices.Contains(o.ops, op) {
-			continue
-		}
-		for _, clients := range o.clients {
-			for _, conns := range o.connsFor(clients) {
-				cells = append(cells, cell{op: op, clients: clients, conns: conns, members: members})
-			}
-		}
-	}
-	if len(cells) == 0 {
-		return nil
-	}
-	if o.load.versions > 1 {
-		past := *o
-		past.load.values = objects(o.load.valueBytes)
-		o = &past
-	}
-	return measureCells(ctx, o, r, members, cells)
-}
-
-// measureMemory measures the memory of fresh members under puts from 1,000 clients.
-func measureMemory(ctx context.Context, o *options, r *report, members int) error {
-	stores := *o
-	stores.systems = o.stores()
-	return measureCells(ctx, &stores, r, members, []cell{{op: "put", clients: 1000, conns: 100, members: members, memory: true}})
-}
-
-// measureCells measures cells one after the other on the same members.
-func measureCells(ctx context.Context, o *options, r *report, members int, cells []cell) error {
-	systems, err := startAll(ctx, o, members)
-	if err != nil {
-		return err
-	}
-	defer closeAll(systems)
-	for _, c := range cells {
-		progress := newProgress()
-		rounds, err := measure(ctx, o, systems, c, progress.show)
-		progress.clear()
-		if err != nil {
-			return err
-		}
-		r.add(summarize(systems, c, rounds))
-		if o.profileDir != "" {
-			if err := profileCell(ctx, o, systems, c); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// progress is one line that is overwritten on a terminal, and silent elsewhere.
-type progress struct{ terminal bool }
-
-func newProgress() *progress {
-	st, err := os.Stderr.Stat()
-	return &progress{terminal: err == nil && st.Mode()&os.ModeCharDevice != 0}
-}
-
-func (p *progress) show(text string) {
-	if p.terminal {
-		fmt.Fprintf(os.Stderr, "\r\033[K%s", text)
-	}
-}
-
-func (p *progress) clear() { p.show("") }

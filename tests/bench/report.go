@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -19,12 +20,13 @@ type report struct {
 	lines []line
 	notes []string
 	more  []string // cells that have a table of their own, in Markdown
-	// missed is set if one of those tables misses a floor.
-	missed bool
+	// missed describes the floors that those tables miss.
+	missed  []string
+	figures figures
 }
 
 func newReport(out io.Writer, o *options) *report {
-	r := &report{out: out, title: []string{
+	r := &report{out: out, figures: figures{}, title: []string{
 		fmt.Sprintf("%s, %d cores, %s, %s", cpuModel(), runtime.NumCPU(), runtime.Version(), time.Now().UTC().Format("2006-01-02 15:04 UTC")),
 		fmt.Sprintf("%d keys, values of %d bytes, %v per run after %v of warm-up, medians over %d interleaved rounds",
 			o.load.keys, o.load.valueBytes, o.load.duration, o.load.warmup, o.pairs),
@@ -100,6 +102,7 @@ func (l line) row() []string {
 // add prints the lines of one cell.
 func (r *report) add(lines []line) {
 	r.lines = append(r.lines, lines...)
+	r.figures.addLines(lines)
 	r.print(lines)
 	for _, l := range lines {
 		if l.err != nil {
@@ -155,11 +158,18 @@ func (r *report) markdown(path string) error {
 }
 
 // floorKept reports whether every line that has a floor meets it without errors.
-func (r *report) floorKept() bool {
+func (r *report) floorKept() bool { return len(r.failures()) == 0 }
+
+// failures describes each result that misses its floor, or in which requests failed.
+func (r *report) failures() []string {
+	all := slices.Clone(r.missed)
 	for _, l := range r.lines {
-		if checked, kept := l.floor(); checked && !kept || l.errors > 0 {
-			return false
+		if checked, kept := l.floor(); l.errors > 0 {
+			all = append(all, fmt.Sprintf("%s had %d ERRORS in %v: %v", l.system, l.errors, l.cell, l.err))
+		} else if checked && !kept {
+			all = append(all, fmt.Sprintf("%s MISSED its floor in %v: throughput %.2f, p50 %.2f, memory %.2f x etcd",
+				l.system, l.cell, l.toEtcd, l.p50ToEtcd, l.rssToEtcd))
 		}
 	}
-	return !r.missed
+	return all
 }

@@ -26,7 +26,12 @@ func measureRestart(ctx context.Context, o *options, r *report, members int) err
 		return err
 	}
 	defer closeAll(systems)
-	ways := []string{"stop", "kill -9"}
+	return runRestart(ctx, &big, r, systems, "stop", "kill -9")
+}
+
+// runRestart measures the restart time of running systems after each way of ending them.
+func runRestart(ctx context.Context, o *options, r *report, systems []*system, ways ...string) error {
+	updates := min(restartUpdates, o.load.keys)
 	took := make([]map[string][]float64, len(systems))
 	for i := range took {
 		took[i] = map[string][]float64{}
@@ -34,10 +39,10 @@ func measureRestart(ctx context.Context, o *options, r *report, members int) err
 	for n := range o.pairs {
 		for _, way := range ways {
 			err := takeTurns(ctx, systems, n, func(at int, s *system) error {
-				if err := s.update(ctx, restartUpdates, big.load); err != nil {
+				if err := s.update(ctx, updates, o.load); err != nil {
 					return err
 				}
-				d, err := s.restart(ctx, big.load.keys, way == "stop")
+				d, err := s.restart(ctx, o.load.keys, way == "stop")
 				if err != nil {
 					return fmt.Errorf("restart after %s: %w", way, err)
 				}
@@ -51,9 +56,17 @@ func measureRestart(ctx context.Context, o *options, r *report, members int) err
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "Restart of %d members with %d keys, just after %d updates, "+
-		"until all answer linearizable reads and are healthy, medians of %d:\n\n", members, big.load.keys, restartUpdates, o.pairs)
-	fmt.Fprintf(&b, "| system | %s |\n| --- |%s\n",
-		strings.Join([]string{"after stop, s", "x etcd", "after kill -9, s", "x etcd"}, " | "), strings.Repeat(" ---: |", 4))
+		"until all answer linearizable reads and are healthy, medians of %d:\n\n", systems[0].members(), o.load.keys, updates, o.pairs)
+	b.WriteString("| system |")
+	for _, way := range ways {
+		fmt.Fprintf(&b, " after %s, s | x etcd |", way)
+		var rounds [][]float64
+		for i := range systems {
+			rounds = append(rounds, took[i][way])
+		}
+		r.figures.addRounds("restart after "+way+", s", systems, rounds)
+	}
+	fmt.Fprintf(&b, "\n| --- |%s\n", strings.Repeat(" ---: |", 2*len(ways)))
 	for i, s := range systems {
 		fmt.Fprintf(&b, "| %s |", s.name)
 		for _, way := range ways {

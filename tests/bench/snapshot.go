@@ -47,18 +47,24 @@ func measureSnapshot(ctx context.Context, o *options, r *report, members int) er
 		return err
 	}
 	defer closeAll(systems)
+	return runSnapshot(ctx, &big, r, systems)
+}
+
+// runSnapshot measures saving and restoring snapshots of running systems.
+func runSnapshot(ctx context.Context, o *options, r *report, systems []*system) error {
 	took, err := sampleRounds(ctx, systems, o.pairs, func(n int, s *system) (snapshotSample, error) {
 		if n == 0 {
-			if err := s.update(ctx, o.snapshotKeys/10, big.load); err != nil {
+			if err := s.update(ctx, o.load.keys/10, o.load); err != nil {
 				return snapshotSample{}, err
 			}
 		}
-		return s.snapshot(ctx, &big)
+		return s.snapshot(ctx, o)
 	})
 	if err != nil {
 		return err
 	}
-	text := snapshotTable(&big, systems, took, members)
+	addFigures(r.figures, systems, took, snapshotColumns)
+	text := snapshotTable(o, systems, took, systems[0].members())
 	fmt.Println(text)
 	r.more = append(r.more, text)
 	return nil
@@ -74,6 +80,11 @@ func measureSave(ctx context.Context, o *options, r *report, members int) error 
 		return err
 	}
 	defer closeAll(systems)
+	return runSave(ctx, &big, r, systems)
+}
+
+// runSave measures how long running systems take to save a snapshot.
+func runSave(ctx context.Context, o *options, r *report, systems []*system) error {
 	file := filepath.Join(o.dir, "save.db")
 	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (time.Duration, error) {
 		took, err := s.save(ctx, o, file)
@@ -85,7 +96,8 @@ func measureSave(ctx context.Context, o *options, r *report, members int) error 
 	if err != nil {
 		return err
 	}
-	title := fmt.Sprintf("Snapshot of %d keys with values of %d bytes on %d members, medians of %d.", o.load.keys, keysOnlyValueBytes, members, o.pairs)
+	title := fmt.Sprintf("Snapshot of %d keys with values of %d bytes on %d members, medians of %d.",
+		o.load.keys, o.load.valueBytes, systems[0].members(), o.pairs)
 	addTable(r, title, systems, took, []column[time.Duration]{{"snapshot save, s", time.Duration.Seconds, true}})
 	return nil
 }
@@ -263,17 +275,19 @@ func snapshotTable(o *options, systems []*system, took [][]snapshotSample, membe
 	fmt.Fprintf(&b, "Snapshots of %d members with %d keys of %d bytes and %d updates, medians of %d; p99 of %d puts/s, alone and while snapshots are saved. "+
 		"Memory is the peak above idle of the member that grew most, and of the restoring program.\n\n",
 		members, o.load.keys, o.load.valueBytes, o.load.keys/10, o.pairs, o.snapshotRate)
-	b.WriteString(table(systems, took, []column[snapshotSample]{
-		{"file, MB", func(s snapshotSample) float64 { return float64(s.bytes) / 1e6 }, false},
-		{"save, MB/s", func(s snapshotSample) float64 { return float64(s.bytes) / 1e6 / s.save.Seconds() }, false},
-		{"save, s", func(s snapshotSample) float64 { return s.save.Seconds() }, true},
-		{"restore, MB/s", func(s snapshotSample) float64 { return float64(s.bytes) / 1e6 / s.restore.Seconds() }, false},
-		{"restore, s", func(s snapshotSample) float64 { return s.restore.Seconds() }, true},
-		{"member, MB", func(s snapshotSample) float64 { return float64(s.memory) / 1e6 }, false},
-		{"restore, MB", func(s snapshotSample) float64 { return float64(s.tool) / 1e6 }, true},
-		{"p99 alone, ms", func(s snapshotSample) float64 { return float64(s.calm.Microseconds()) / 1000 }, true},
-		{"p99 saving, ms", func(s snapshotSample) float64 { return float64(s.busy.Microseconds()) / 1000 }, true},
-		{"saving / alone", func(s snapshotSample) float64 { return float64(s.busy) / float64(s.calm) }, true},
-	}))
+	b.WriteString(table(systems, took, snapshotColumns))
 	return b.String()
+}
+
+var snapshotColumns = []column[snapshotSample]{
+	{"file, MB", func(s snapshotSample) float64 { return float64(s.bytes) / 1e6 }, false},
+	{"save, MB/s", func(s snapshotSample) float64 { return float64(s.bytes) / 1e6 / s.save.Seconds() }, false},
+	{"save, s", func(s snapshotSample) float64 { return s.save.Seconds() }, true},
+	{"restore, MB/s", func(s snapshotSample) float64 { return float64(s.bytes) / 1e6 / s.restore.Seconds() }, false},
+	{"restore, s", func(s snapshotSample) float64 { return s.restore.Seconds() }, true},
+	{"member, MB", func(s snapshotSample) float64 { return float64(s.memory) / 1e6 }, false},
+	{"restore, MB", func(s snapshotSample) float64 { return float64(s.tool) / 1e6 }, true},
+	{"p99 alone, ms", func(s snapshotSample) float64 { return float64(s.calm.Microseconds()) / 1000 }, true},
+	{"p99 saving, ms", func(s snapshotSample) float64 { return float64(s.busy.Microseconds()) / 1000 }, true},
+	{"saving / alone", func(s snapshotSample) float64 { return float64(s.busy) / float64(s.calm) }, true},
 }

@@ -298,6 +298,8 @@ func poll(ctx context.Context, pause time.Duration, fn func() error) error {
 	}
 }
 
+func (s *system) members() int { return len(s.cluster.Members) }
+
 func (s *system) freeze() error { return s.cluster.PauseAll() }
 
 // close stops the members, and removes their data and control groups.

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+)
+
+// The generated files, relative to the manual's directory.
+const (
+	pageFile  = "performance.md"
+	chartFile = "images/performance.svg"
+)
+
+// generated matches a generated part of the page, with its markers.
+var generated = regexp.MustCompile(`(?s)<!--figures:([a-z-]+)-->\n.*?<!--/figures-->`)
+
+// render generates the page's tables and the chart from the saved results.
+func render(docs string) error {
+	all, err := loadResults(docs)
+	if err != nil {
+		return err
+	}
+	files, err := all.generate(docs)
+	if err != nil {
+		return err
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(docs, name), []byte(text), 0o644); err != nil {
+			return err
+		}
+	}
+	fmt.Printf("generated %s and %s\nkvd is clearly worse than etcd in these figures; compare them with the README's limitations:\n", pageFile, chartFile)
+	for _, note := range all.losses() {
+		fmt.Println(" ", note)
+	}
+	return nil
+}
+
+// generate returns the contents that the page and the chart should have, by file name.
+func (all *results) generate(docs string) (map[string]string, error) {
+	if missing := all.missing(); len(missing) > 0 {
+		return nil, fmt.Errorf("%s lacks the groups %s; run make figures", resultsFile, strings.Join(missing, ", "))
+	}
+	old, err := os.ReadFile(filepath.Join(docs, pageFile))
+	if err != nil {
+		return nil, err
+	}
+	chart, err := all.chart()
+	page := generated.ReplaceAllStringFunc(string(old), func(part string) string {
+		name := generated.FindStringSubmatch(part)[1]
+		text, partErr := all.part(name)
+		err = errors.Join(err, partErr)
+		return fmt.Sprintf("<!--figures:%s-->\n\n%s\n<!--/figures-->", name, text)
+	})
+	return map[string]string{pageFile: page, chartFile: chart}, err
+}
+
+// part returns the text between the markers with the given name.
+func (all *results) part(name string) (string, error) {
+	if s := all.Setup; name == "setup" {
+		return fmt.Sprintf("kvd %.8s (%s) and etcd %s on %s: %s, %d cores, %d GiB of memory.\n",
+			s.Commit, s.Go, s.Etcd, all.date(), s.CPU, s.Cores, s.MemoryGiB), nil
+	}
+	t, ok := pageTables[name]
+	if !ok {
+		return "", fmt.Errorf("%s has a marker for the unknown table %q", pageFile, name)
+	}
+	var b strings.Builder
+	if t.bothShardCounts {
+		fmt.Fprintf(&b, "| %s | etcd | 1 shard | Ratio | 8 shards | Ratio |\n|---|--:|--:|--:|--:|--:|\n", t.heading)
+	} else {
+		fmt.Fprintf(&b, "| %s | etcd | kvd | Ratio |\n|---|--:|--:|--:|\n", t.heading)
+	}
+	for _, r := range t.rows {
+		names := []string{r.figure}
+		if t.bothShardCounts {
+			names = []string{"kvd/1: " + r.figure, "kvd/8: " + r.figure}
+		}
+		for i, name := range names {
+			f, err := all.figure(r.group, name)
+			if err != nil {
+				return "", err
+			}
+			if i == 0 {
+				fmt.Fprintf(&b, "| %s | %s |", r.label, formatValue(f.Etcd))
+			}
+			fmt.Fprintf(&b, " %s | %s |", formatValue(f.Kvd), formatRatio(f))
+		}
+		b.WriteString("\n")
+	}
+	return b.String(), nil
+}
+
+func (all *results) figure(group, name string) (figure, error) {
+	f, ok := all.Groups[group].Figures[name]
+	if !ok || f.Etcd <= 0 {
+		return f, fmt.Errorf("%s has no usable figure %q; run make figures ARGS='-groups %s'", resultsFile, name, group)
+	}
+	return f, nil
+}
+
+// date returns the day of the latest measurement.
+func (all *results) date() (latest string) {
+	for _, g := range all.Groups {
+		latest = max(latest, g.Date)
+	}
+	return latest
+}
+
+// clearlyWorse is the factor from which a difference is more than noise.
+const clearlyWorse = 1.2
+
+// losses describes the figures in which kvd is clearly worse than etcd.
+func (all *results) losses() (notes []string) {
+	for _, group := range groupNames() {
+		saved := all.Groups[group].Figures
+		for _, name := range slices.Sorted(maps.Keys(saved)) {
+			if f := saved[name]; f.Etcd > 0 && cost(name, f) >= clearlyWorse {
+				notes = append(notes, fmt.Sprintf("%s: %s: %s (etcd: %s), %s", group, name, formatValue(f.Kvd), formatValue(f.Etcd), formatRatio(f)))
+			}
+		}
+	}
+	return notes
+}
+
+// cost returns the factor by which kvd is worse than etcd. It is below 1 if kvd is better.
+func cost(name string, f figure) float64 {
+	if higherIsBetter(name) {
+		return 1 / f.ratio()
+	}
+	return f.ratio()
+}
+
+// formatValue shows three significant digits, or all digits of a larger number.
+func formatValue(v float64) string {
+	if v >= 100 || v <= 0 {
+		return humanize.Comma(int64(math.Round(v)))
+	}
+	return fmt.Sprintf("%.*f", 2-int(math.Floor(math.Log10(v))), v)
+}
+
+func formatRatio(f figure) string { return fmt.Sprintf("%.2f×", f.ratio()) }

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// resultsFile is the name of the saved results in the manual's directory.
+const resultsFile = "figures.json"
+
+// results are the saved figures of one build on one machine.
+type results struct {
+	Setup  setup                  `json:"setup"`
+	Groups map[string]groupResult `json:"groups"`
+}
+
+// setup is what all saved groups must have in common.
+type setup struct {
+	Commit    string `json:"commit"`
+	SHA256    string `json:"sha256"` // of kvd's binary
+	Go        string `json:"go"`
+	Etcd      string `json:"etcd"`
+	CPU       string `json:"cpu"`
+	Cores     int    `json:"cores"`
+	MemoryGiB int    `json:"memoryGiB"`
+	// Overrides is empty for figures that may be published.
+	Overrides string `json:"overrides,omitempty"`
+}
+
+type groupResult struct {
+	Date     string   `json:"date"`
+	Failures []string `json:"failures,omitempty"`
+	Figures  figures  `json:"figures"`
+}
+
+// describeSetup identifies the binaries and the machine.
+func describeSetup(ctx context.Context, o *options) (setup, error) {
+	s := setup{CPU: cpuModel(), Cores: runtime.NumCPU(), Overrides: strings.Join(o.suite.overrides, " ")}
+	for _, v := range []struct {
+		into          *string
+		binary, label string
+	}{{&s.Commit, o.kvd, "Git SHA"}, {&s.Go, o.kvd, "Go Version"}, {&s.Etcd, o.etcd, "etcd Version"}} {
+		out, err := exec.CommandContext(ctx, v.binary, "--version").Output()
+		if err != nil {
+			return s, fmt.Errorf("%s --version: %w", v.binary, err)
+		}
+		match := regexp.MustCompile(v.label + `: (\S+)`).FindSubmatch(out)
+		if match == nil {
+			return s, fmt.Errorf("%s --version does not report its %s", v.binary, v.label)
+		}
+		*v.into = string(match[1])
+	}
+	if !regexp.MustCompile(`^[0-9a-f]{7,}$`).MatchString(s.Commit) {
+		return s, fmt.Errorf("%s does not report its commit; build it with make", o.kvd)
+	}
+	binary, err := os.ReadFile(o.kvd)
+	if err != nil {
+		return s, err
+	}
+	s.SHA256 = fmt.Sprintf("%x", sha256.Sum256(binary))
+	var info syscall.Sysinfo_t
+	if err := syscall.Sysinfo(&info); err != nil {
+		return s, fmt.Errorf("reading the machine's memory size: %w", err)
+	}
+	s.MemoryGiB = int((uint64(info.Totalram)*uint64(info.Unit) + 1<<29) >> 30)
+	return s, nil
+}
+
+func loadResults(docs string) (*results, error) {
+	path := filepath.Join(docs, resultsFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("reading the results of make figures: %w", err)
+	}
+	all := &results{Groups: map[string]groupResult{}}
+	if err := json.Unmarshal(text, all); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return all, nil
+}
+
+// resume returns the results to which groups measured with the setup now can be added.
+func resume(docs string, now setup, fresh bool) (*results, error) {
+	if _, err := os.Stat(docs); err != nil {
+		return nil, fmt.Errorf("-docs: %w", err)
+	}
+	all, err := loadResults(docs)
+	switch {
+	case fresh || errors.Is(err, fs.ErrNotExist):
+		return &results{Setup: now, Groups: map[string]groupResult{}}, nil
+	case err != nil:
+		return nil, err
+	case all.Setup != now:
+		return nil, fmt.Errorf("%s has the results of another build or machine; add -fresh to discard them\n  saved: %+v\n  now:   %+v",
+			resultsFile, all.Setup, now)
+	}
+	return all, nil
+}
+
+var indentedFigure = regexp.MustCompile(`\{\s+("etcd": [^,]+,)\s+("kvd": \S+)\s+\}`)
+
+// save replaces the file atomically. Each figure takes one line.
+func (all *results) save(docs string) error {
+	text, err := json.MarshalIndent(all, "", "  ")
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(docs, resultsFile)
+	if err := os.WriteFile(path+".new", append(indentedFigure.ReplaceAll(text, []byte("{$1 $2}")), '\n'), 0o644); err != nil {
+		return fmt.Errorf("saving the results: %w", err)
+	}
+	return os.Rename(path+".new", path)
+}
+
+// missing returns the names of the groups that have no results.
+func (all *results) missing() []string {
+	return slices.DeleteFunc(groupNames(), func(name string) bool { _, saved := all.Groups[name]; return saved })
+}
+
+// failures returns an error for each missed floor and each cell with failed requests, including
+// those of an earlier run.
+func (all *results) failures() (err error) {
+	for _, name := range groupNames() {
+		for _, note := range all.Groups[name].Failures {
+			err = errors.Join(err, fmt.Errorf("group %s: %s", name, note))
+		}
+	}
+	return err
+}
