@@ -38,6 +38,7 @@ func (f feature) String() string { return f.name }
 
 const (
 	tenantFeature = "tenant"
+	tenantName    = "a"
 	walFlag       = "--wal-dir=/wal"
 	backupTarget  = "file://" + whole.SharedDir + "/backup"
 )
@@ -108,7 +109,7 @@ func moveIntoTenant(r *round) {
 	var port int
 	r.until(recoveryTimeout, "creating a tenant", func(ctx context.Context) error {
 		admin := kvdpb.NewTenantAdminClient(r.members[0].cli.ActiveConnection())
-		created, err := admin.Create(ctx, &kvdpb.TenantCreateRequest{Name: "a"})
+		created, err := admin.Create(ctx, &kvdpb.TenantCreateRequest{Name: tenantName})
 		if err != nil {
 			return err
 		}

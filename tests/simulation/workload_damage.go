@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/history"
 )
@@ -160,15 +161,22 @@ func (r *round) movedAway(before *kvdpb.ShardInfo, m *member) bool {
 	return false
 }
 
-// requestRebuild does what an operator does after finding a disk error.
+// requestRebuild does what an operator does after finding a disk error. For a tenant, that operator
+// is an administrator of the host cluster.
 func (r *round) requestRebuild(m *member, shard uint64) {
+	host, tenant := r.members[0].cli, ""
+	if r.has(tenantFeature) {
+		host, tenant = r.connect(r.members[0].ClientURL(), ""), tenantName
+		defer func() { _ = host.Close() }()
+	}
+	fleet := provision.New(host.ActiveConnection(), completionTimeout)
 	shards, _ := r.members[0].shards(callTimeout)
 	for _, s := range shards {
 		for _, replica := range s.Replicas {
 			if s.Id == shard && replica.MemberName == m.Name {
 				// This fails if the member has just begun the rebuild itself.
-				r.Note("OPERATION rebuild returned %v", within(completionTimeout, func(ctx context.Context) error {
-					_, err := r.members[0].admin().Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: shard, MemberId: replica.MemberId})
+				r.Note("OPERATION rebuild returned %v", fleet.In(context.Background(), tenant, func(ctx context.Context, conn provision.Conn) error {
+					_, err := kvdpb.NewShardAdminClient(conn).Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: shard, MemberId: replica.MemberId})
 					return err
 				}))
 			}
