@@ -7,9 +7,11 @@ import (
 	"sync"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/roundrobin"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 )
 
 // serverAdvice collects the advice that members attach to errors. etcd's client keeps only an
@@ -92,10 +94,23 @@ func (p listeningPicker) Pick(info balancer.PickInfo) (balancer.PickResult, erro
 	picked, err := p.Picker.Pick(info)
 	done := picked.Done
 	picked.Done = func(end balancer.DoneInfo) {
-		serverAdvice.record(end.Err)
+		serverAdvice.record(detailedError(end))
 		if done != nil {
 			done(end)
 		}
 	}
 	return picked, err
+}
+
+// statusTrailer is the trailer in which gRPC sends an error that has details.
+const statusTrailer = "grpc-status-details-bin"
+
+// detailedError returns a call's error if it has details, and otherwise nil. It reads the trailer,
+// because end.Err is nil if the member rejected the call before the request was written.
+func detailedError(end balancer.DoneInfo) error {
+	var s statuspb.Status
+	if sent := end.Trailer.Get(statusTrailer); len(sent) == 0 || proto.Unmarshal([]byte(sent[0]), &s) != nil {
+		return nil
+	}
+	return status.ErrorProto(&s)
 }

@@ -8,7 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 )
 
 // Advice that a member attaches to an error is printed once, and only with that error.
@@ -34,4 +37,14 @@ func TestServerAdviceIsPrintedOnce(t *testing.T) {
 	prompt.record(refusal.Err()) // a retried read gets the same advice again
 	prompt.explain(&shown, refusal.Err())
 	require.Equal(t, "Note: what to do\n", shown.String())
+}
+
+// gRPC reports no error to the picker if a rejection arrives before the request was written.
+func TestAdviceOfAnEarlyRejectionIsFound(t *testing.T) {
+	refusal, err := status.Convert(rpctypes.ErrGRPCNoLeader).WithDetails(&errdetails.LocalizedMessage{Message: "what to do"})
+	require.NoError(t, err)
+	sent, err := proto.Marshal(refusal.Proto())
+	require.NoError(t, err)
+	require.ErrorIs(t, detailedError(balancer.DoneInfo{Trailer: metadata.Pairs(statusTrailer, string(sent))}), refusal.Err())
+	require.NoError(t, detailedError(balancer.DoneInfo{}))
 }
