@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/tests/cluster"
-	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
 // resources is a member's resource use.
 type resources struct {
 	goroutines, fds int
-	heap            int64 // bytes in use after a garbage collection
-	replicas        int
+	heap            int64 // bytes in use after a garbage collection, without Pebble's buffers
+	// largest is the function that allocated the most of them.
+	largest  string
+	replicas int
 }
 
 // These are the allowed increases over a round. Each replica has its own goroutines, files and
@@ -59,7 +60,8 @@ func measure(ctx context.Context, m *cluster.Member) (resources, error) {
 	if u.fds, err = cluster.FDs(m.Pid()); err != nil {
 		return u, err
 	}
-	if err := probe.CollectGarbage(ctx, m); err != nil {
+	inUse, err := profileHeap(ctx, m)
+	if err != nil {
 		return u, err
 	}
 	families, err := m.Metrics(ctx)
@@ -76,6 +78,13 @@ func measure(ctx context.Context, m *cluster.Member) (resources, error) {
 	u.goroutines, u.heap = int(gauge("go_goroutines")), int64(gauge("go_memstats_heap_alloc_bytes"))
 	if u.goroutines == 0 || u.heap == 0 {
 		return u, errors.New("its metrics do not tell goroutines and memory")
+	}
+	u.heap -= inUse[pebbleAllocator]
+	delete(inUse, pebbleAllocator)
+	for function, bytes := range inUse {
+		if bytes > inUse[u.largest] {
+			u.largest = function
+		}
 	}
 	return u, nil
 }
@@ -103,7 +112,7 @@ func (r *round) checkResources(ctx context.Context, before []resources, healed t
 				return fmt.Errorf("%s has %d files open, had %d, may have %d", m.Name, n.fds, b.fds, limit)
 			}
 			if limit := int64(tolerance*float64(b.heap)) + slackHeap + int64(more)*heapPerReplica; n.heap > limit {
-				return fmt.Errorf("%s has %d bytes on its heap, had %d, may have %d", m.Name, n.heap, b.heap, limit)
+				return fmt.Errorf("%s has %d bytes on its heap, had %d, may have %d; most are from %s", m.Name, n.heap, b.heap, limit, n.largest)
 			}
 		}
 		return nil

@@ -1,0 +1,50 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"strings"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+)
+
+const (
+	// pebbleAllocator allocates Pebble's memtables and block cache. They have limits of their own,
+	// and grow with the data. They are on the Go heap without cgo, and in a random half of the
+	// processes that have the race detector.
+	pebbleAllocator = "github.com/cockroachdb/pebble/v2/internal/manual.New"
+	// heapSampleBytes is the average distance between the samples of a heap profile.
+	heapSampleBytes = 512 << 10
+)
+
+// profileHeap makes a member collect garbage, and returns its live heap by allocating function.
+func profileHeap(ctx context.Context, m *cluster.Member) (map[string]int64, error) {
+	code, body, err := probe.Get(ctx, http.DefaultClient, m.ClientURL+"/debug/pprof/heap?gc=1&debug=1")
+	if err == nil && code != http.StatusOK {
+		err = fmt.Errorf("heap profile of %s: status %d", m.Name, code)
+	}
+	return parseHeapProfile(string(body)), err
+}
+
+// parseHeapProfile estimates the bytes in use by function from a heap profile in text form. Each
+// record has a line of sampled counts, followed by its stack, innermost function first.
+func parseHeapProfile(text string) map[string]int64 {
+	inUse := map[string]int64{}
+	var objects, bytes float64
+	for line := range strings.Lines(text) {
+		if !strings.HasPrefix(line, "#") {
+			if _, err := fmt.Sscanf(line, "%f: %f", &objects, &bytes); err != nil {
+				objects = 0
+			}
+		} else if frame := strings.Fields(line); objects > 0 && len(frame) > 2 {
+			function, _, _ := strings.Cut(frame[2], "+0x")
+			sampled := 1 - math.Exp(-bytes/objects/heapSampleBytes)
+			inUse[function] += int64(bytes / sampled)
+			objects = 0
+		}
+	}
+	return inUse
+}
