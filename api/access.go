@@ -22,7 +22,8 @@ type httpGuard struct {
 	cors    nameSet
 	hosts   nameSet
 	tenancy Tenancy
-	// ignoresCertificate reports whether gateway calls would ignore a user name in the client's
+	// ignoresCertificate reports whether the JSON gateway would ignore the user name (common name)
+	// in a client certificate. ServeHTTP then rejects gateway calls that present such a
 	// certificate.
 	ignoresCertificate func() bool
 }
@@ -40,8 +41,9 @@ func (a *httpGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = strings.Replace(r.URL.Path, "/v3beta/", "/v3/", 1)
 	}
 	if r.TLS == nil {
-		// A web page can make its own host name resolve to this member (CVE-2018-5702). Over TLS,
-		// it would also need the member's certificate.
+		// Reject unknown host names to prevent DNS rebinding, in which a malicious web page makes
+		// its own host name resolve to this member (CVE-2018-5702). TLS requests need no check,
+		// because the attacker would also need the member's certificate.
 		if host := httputil.GetHostname(r); !a.hosts.has(host) && a.tenancy.whose(host) != OwnName {
 			a.log.Warn("rejecting HTTP request to prevent DNS rebinding attacks", zap.String("host", host))
 			http.Error(w, unknownHostMessage(host), http.StatusMisdirectedRequest)
@@ -84,11 +86,12 @@ func (a *httpGuard) allowedOrigin(r *http.Request) string {
 	return origin
 }
 
-// tlsStateKey is the key of a connection's *tls.ConnectionState.
+// tlsStateKey is the context key of a connection's *tls.ConnectionState.
 type tlsStateKey struct{}
 
-// withTLSState is the ConnContext of the HTTP servers. net/http cannot detect TLS itself, because
-// the connection was wrapped after its first bytes were read.
+// withTLSState stores the TLS state of a connection in its context. It is the ConnContext of the
+// HTTP servers. net/http cannot detect TLS itself, because the client port wraps each connection
+// after it has read the first bytes.
 func withTLSState(ctx context.Context, conn net.Conn) context.Context {
 	if state := clientport.State(conn); state != nil {
 		return context.WithValue(ctx, tlsStateKey{}, state)

@@ -75,7 +75,7 @@ func TestAlarmsRejectWritesButNotReads(t *testing.T) {
 	}, refused(), "reads go on, as in etcd")
 }
 
-func TestAlarms(t *testing.T) {
+func TestAlarmRPCActivatesListsAndDisarmsAlarms(t *testing.T) {
 	g := &fakeGuard{}
 	var cluster *fakeCluster
 	f := newFixture(t, func(c *Config) { c.Guard, cluster = g, c.Cluster.(*fakeCluster) })
@@ -110,7 +110,7 @@ func TestAlarms(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestClusterErrors(t *testing.T) {
+func TestClusterErrorsAreConvertedToEtcdStatusCodes(t *testing.T) {
 	ctx := context.Background()
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
@@ -122,7 +122,7 @@ func TestClusterErrors(t *testing.T) {
 	require.Equal(t, codes.Unknown, status.Code(clusterError(ctx, errors.New("x"))))
 }
 
-func TestMoveLeader(t *testing.T) {
+func TestMoveLeaderTransfersOnlyFromLeaderToValidTarget(t *testing.T) {
 	var cluster *fakeCluster
 	f := newFixture(t, func(c *Config) { cluster = c.Cluster.(*fakeCluster) })
 	ctx := context.Background()
@@ -140,7 +140,7 @@ func TestMoveLeader(t *testing.T) {
 	require.EqualValues(t, 6, cluster.moved)
 }
 
-func TestDowngrade(t *testing.T) {
+func TestDowngradeAcceptsOnlyPreviousMinorVersion(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	for v, want := range map[string]error{

@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// errLoginWithoutQuorum rejects a password that this member's copy of the users does not accept.
-// The copy may be outdated, so the error makes the client try another member.
+// errLoginWithoutQuorum is returned while quorum is lost, if a login does not match this member's
+// local copy of the users. That copy may be outdated, so the error is "no leader", which makes the
+// client try another member.
 var errLoginWithoutQuorum = advised(rpctypes.ErrGRPCNoLeader,
 	"quorum is lost, and the user name or password does not match this member's copy of the users"+recoveryHint)
 
@@ -24,7 +25,8 @@ func hasFallback(ctx context.Context, method string) bool {
 		method == kvdpb.ShardAdmin_Settings_FullMethodName && noquorum.AcceptsStale(ctx)
 }
 
-// serveAlone serves a call for which hasFallback is true.
+// serveAlone serves a call from this member's own state while quorum is lost. It is used only for
+// calls for which hasFallback is true.
 func serveAlone(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	resp, err := handler(noquorum.Allow(ctx), req)
 	switch {

@@ -21,17 +21,19 @@ import (
 	"github.com/kvd-io/kvd/internal/remote"
 )
 
-// auditor logs one line for each administrative call and each failed login, according to the
-// method's policy.
+// auditor writes the audit log: one line for each administrative call and each failed login. The
+// policy of a gRPC method (feature.Policy.Audit) says which of its calls are logged.
 type auditor struct {
 	admit    *admission.Control
 	policies policies
 	log      *zap.Logger
-	// tenant returns the current name of this cluster; nil for the host cluster.
+	// tenant returns the current name of the tenant that this server belongs to. It is nil in the
+	// host cluster.
 	tenant func() string
 }
 
-// caller must run before the handler, which may invalidate the caller's token.
+// caller identifies the user who made a call, for the audit log. It must run before the call's
+// handler, because the handler may invalidate the user's token.
 func (a *auditor) caller(ctx context.Context) remote.Caller {
 	if remote.IsAdministrator(ctx) {
 		return remote.CallerOf(ctx)
@@ -39,8 +41,9 @@ func (a *auditor) caller(ctx context.Context) remote.Caller {
 	return remote.Caller{User: a.admit.User(ctx), Certificate: remote.Certificate(ctx)}
 }
 
-// failed reports whether a call counts as failed. A login does only if the credentials were
-// rejected. If it was canceled or timed out, they were not judged and the client learned nothing.
+// failed reports whether the audit log counts a call as failed. A login counts as failed only if
+// its credentials were rejected. A login that was canceled or timed out does not count, because the
+// credentials were not checked and the client learned nothing about them.
 func failed(method string, err error) bool {
 	if method == pb.Auth_Authenticate_FullMethodName {
 		return errors.Is(err, rpctypes.ErrGRPCAuthFailed) || errors.Is(err, errLoginWithoutQuorum)
@@ -81,8 +84,9 @@ func (a *auditor) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Stre
 	return err
 }
 
-// wrapKV adds the deletions and compactions of the host cluster's administrators to the audit log
-// of a tenant. The handlers of the KV service bypass the interceptors.
+// wrapKV wraps the DeleteRange and Compact handlers of a tenant, so that calls by an administrator
+// of the host cluster are written to the tenant's audit log. The audit interceptor cannot do this,
+// because the handlers of the KV service bypass all interceptors.
 func (a *auditor) wrapKV(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 	for i, m := range desc.Methods {
 		if a.tenant == nil || m.MethodName != "DeleteRange" && m.MethodName != "Compact" {
@@ -104,12 +108,14 @@ func (a *auditor) wrapKV(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 	return desc
 }
 
-// auditedStream keeps the first request, which names the target of the call.
+// auditedStream remembers the first request of a stream, from which the audit log takes the target
+// of the call.
 type auditedStream struct {
 	grpc.ServerStream
 	ctx   context.Context
 	first atomic.Pointer[any]
-	// accepted, which may be nil, is called before each response.
+	// accepted, if not nil, is called before each response is sent. A response shows that the
+	// server has accepted the call.
 	accepted func()
 }
 
@@ -154,7 +160,8 @@ func (a *auditor) record(ctx context.Context, method string, caller remote.Calle
 	})
 }
 
-// auditTarget names what a request acts on.
+// auditTarget returns the object of a request for the audit log, such as a user, role, key range or
+// member ID.
 func auditTarget(req any) string {
 	switch r := req.(type) {
 	case *pb.AuthUserGrantRoleRequest:

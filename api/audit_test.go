@@ -21,7 +21,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestOnlyRejectedCredentialsAreFailedLogins(t *testing.T) {
+func TestAuditLogRecordsLoginOnlyIfCredentialsAreRejected(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	a := &auditor{admit: &admission.Control{}, log: zap.New(core)}
 	for result, lines := range map[error]int{
@@ -34,7 +34,7 @@ func TestOnlyRejectedCredentialsAreFailedLogins(t *testing.T) {
 	}
 }
 
-func TestGatewayClientCannotChooseItsAuditedCertificate(t *testing.T) {
+func TestGatewayClientCannotForgeCertificateNameInAuditLog(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	f := newFixture(t, func(c *Config) { c.Gateway, c.Tenancy.Audit = true, zap.New(core) })
 	defer http.DefaultClient.CloseIdleConnections()
@@ -44,7 +44,7 @@ func TestGatewayClientCannotChooseItsAuditedCertificate(t *testing.T) {
 	require.Equal(t, "", lines[0].ContextMap()["certificate"])
 }
 
-// receivingStream always has another message.
+// receivingStream is a server stream whose RecvMsg always succeeds.
 type receivingStream struct{ grpc.ServerStream }
 
 func (receivingStream) RecvMsg(any) error { return nil }

@@ -18,7 +18,7 @@ type authServer struct {
 	headers
 	auth    *auth.Service
 	storage func() Storage
-	// checkDisable may be nil.
+	// checkDisable returns an error if authentication must stay enabled. It may be nil.
 	checkDisable func() error
 }
 
@@ -39,7 +39,9 @@ func (s *authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*
 
 // AuthDisable implements pb.AuthServer.
 func (s *authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
-	// Only a caller who may disable authentication learns the reason, which names a tenant.
+	// If authentication must stay enabled, check the caller's permission before returning that
+	// error. The error names a tenant, so only a caller who may disable authentication should see
+	// it.
 	if s.checkDisable != nil && s.checkDisable() != nil {
 		if err := s.auth.Look(ctx, (*auth.Caller).ChangeAsRoot, func(*authstate.State) error { return s.checkDisable() }); err != nil {
 			return nil, err

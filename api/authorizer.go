@@ -16,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// authorizer enforces the permission in each method's policy.
+// authorizer is the gRPC interceptor that checks that the caller has the permission which the
+// method's policy (feature.Policy) requires.
 type authorizer struct {
 	*admission.Control
 	policies policies
@@ -34,7 +35,9 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	r := a.permissionOf(info.FullMethod)
 	switch m := req.(type) {
 	case *pb.LeaseGrantRequest:
-		// The owner of the lease compares the auth version, so call may have to check again.
+		// Use call even if authentication seems to be disabled. The owner of the lease's shard may
+		// know of newer users and roles than this member, and call then repeats the permission
+		// check.
 		return a.call(ctx, r, req, handler)
 	case *pb.LeaseRevokeRequest:
 		return a.call(ctx, &feature.Permission{Check: a.leaseCheck(ctx, m.ID)}, req, handler)
@@ -52,7 +55,8 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	return a.call(ctx, r, req, handler)
 }
 
-// call calls a handler if the caller has a permission.
+// call runs the handler if the caller has the permission p, and returns the permission error
+// otherwise.
 func (a *authorizer) call(ctx context.Context, p *feature.Permission, req any, handler grpc.UnaryHandler) (resp any, err error) {
 	run := a.Run
 	if p.Confirm {
@@ -68,10 +72,13 @@ func (a *authorizer) call(ctx context.Context, p *feature.Permission, req any, h
 	return resp, nil
 }
 
-// confirmedUser is checked before a call whose response decides what else has to be checked.
+// confirmedUser admits any authenticated user, after confirming with the sequencer that this
+// member's users and roles are current. It is the first check for lease queries, whose key
+// permissions can be checked only once the response is known.
 var confirmedUser = &feature.Permission{Check: feature.AnyUser.Check, Confirm: true}
 
-// leaseCheck permits a caller who may write all keys of a lease.
+// leaseCheck returns a permission check that passes if the caller may write all keys that are
+// attached to the lease.
 func (a *authorizer) leaseCheck(ctx context.Context, lease int64) func(*auth.Caller, any) error {
 	return func(c *auth.Caller, _ any) error {
 		if err := c.Change(); err != nil {
@@ -158,8 +165,10 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 		return handler(srv, ss)
 	}
 	ctx, user := ss.Context(), ""
-	// The later messages of a client stream could arrive when quorum is back, and change data. So
-	// such a stream needs quorum for its check, unless each message is checked again.
+	// Allow the permission check without quorum if the method is served without quorum. Client
+	// streams are an exception, because their later messages could arrive after quorum is restored,
+	// and change data. They need quorum for the check, unless each message is checked again, as in
+	// TenantAdmin.Connect.
 	entersTenant := info.FullMethod == kvdpb.TenantAdmin_Connect_FullMethodName
 	if a.policies.of(info.FullMethod).Availability != feature.WithQuorum && (!info.IsClientStream || entersTenant) {
 		ctx = noquorum.Allow(ctx)
@@ -180,8 +189,8 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 	return handler(srv, ss)
 }
 
-// rootStream ends at the first message after its user has lost the root role. It keeps the user's
-// name, because the token can expire while the stream continues.
+// rootStream is a stream that fails at the first message received after its user has lost the root
+// role. It stores the user's name, because the token can expire while the stream continues.
 type rootStream struct {
 	grpc.ServerStream
 	auth *auth.Service

@@ -21,27 +21,32 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A member that was partitioned may catch up on the shards before it learns of a revocation. This
-// file keeps it from sending the missed writes to a user who has lost access to them.
+// After a network partition heals, a member may catch up on the shards' writes before it learns
+// that a permission was revoked. The code in this file prevents the member from sending those
+// writes to a user who has lost access to them.
 
 const (
-	// confirmRetry is the pause between two attempts to confirm the rules after an outage.
+	// confirmRetry is the pause between two attempts to confirm with the sequencer, after an
+	// outage, that this member's users and roles are current.
 	confirmRetry = 100 * time.Millisecond
-	// confirmTimeout is how long data that may be newer than the rules is held back. If the
-	// sequencer stays unreachable that long, the data did not arrive because a partition healed.
+	// confirmTimeout is how long a response is delayed if its data may be newer than this member's
+	// users and roles. If the sequencer stays unreachable that long, then the new data did not come
+	// from a healed partition, and it is safe to send.
 	confirmTimeout = 3 * time.Second
 )
 
-// outage lasts from a missed confirmation of this member's rules until the sequencer has confirmed
-// them again. It begins seconds before quorum counts as lost, because a partition can heal sooner.
+// outage is a period in which this member cannot be sure that its users and roles are current. It
+// begins when the sequencer misses a periodic confirmation, and ends with the next successful one.
+// It begins seconds before quorum counts as lost, because a partition can heal sooner than that.
 type outage struct {
-	// before and after are the auth versions at the start and the end. after is valid once over is
-	// closed.
+	// before and after are the versions of the users and roles at the start and the end of the
+	// outage. after is valid only once the channel over is closed.
 	before, after uint64
-	// measured is closed once revision is set, regained when the sequencer responds, and over at
-	// the end.
+	// These channels are closed as the outage progresses: measured when revision has been set,
+	// regained when the sequencer responds again, and over when the outage ends.
 	measured, regained, over chan struct{}
-	// revision is the largest revision that may be read under the old rules.
+	// revision is the highest revision that clients may read with the permissions from before the
+	// outage.
 	revision atomic.Int64
 }
 
@@ -54,7 +59,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// outageGuard follows the outages of a member.
+// outageGuard tracks the periods (outages) in which this member cannot confirm with the sequencer
+// that its users and roles are current.
 type outageGuard struct {
 	// auth is nil on a server without authentication.
 	auth *auth.Service
@@ -62,11 +68,11 @@ type outageGuard struct {
 	revision func() int64
 	// spawn runs a function in the background, with a context that ends when the server stops.
 	spawn func(func(context.Context))
-	// last is nil until the first outage.
+	// last is the most recent outage, or nil if there has been none.
 	last atomic.Pointer[outage]
 }
 
-// guardOutages starts the server's guard.
+// guardOutages creates the server's outageGuard, and starts it if the server has an auth service.
 func (s *Server) guardOutages() *outageGuard {
 	g := &outageGuard{
 		auth:     s.cfg.Auth,
@@ -79,7 +85,7 @@ func (s *Server) guardOutages() *outageGuard {
 	return g
 }
 
-// run follows the contact with the sequencer until ctx ends.
+// run records each loss and recovery of contact with the sequencer, until ctx is canceled.
 func (g *outageGuard) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		isolated, changed := g.auth.Isolated()
@@ -106,7 +112,8 @@ func (g *outageGuard) setIsolated(lost bool) {
 	}
 }
 
-// follow ends an outage once the sequencer responds and the rules are confirmed.
+// follow records the revision at the start of an outage. It then waits until the sequencer responds
+// and has confirmed this member's users and roles, and marks the outage as over.
 func (g *outageGuard) follow(ctx context.Context, o *outage) {
 	o.revision.Store(g.revision())
 	close(o.measured)
@@ -142,8 +149,9 @@ func (g *outageGuard) checkRead(ctx context.Context, revision int64) error {
 	return nil
 }
 
-// awaitRevision waits until a revision may be read, for at most confirmTimeout. It takes no
-// context, so that a client with a shorter timeout succeeds when it retries.
+// awaitRevision waits until clients may read data of the given revision, but for at most
+// confirmTimeout. It deliberately takes no context: the wait continues after a client with a
+// shorter timeout has given up, so that the client's retry succeeds.
 func (o *outage) awaitRevision(revision int64) error {
 	timer := time.NewTimer(confirmTimeout)
 	defer timer.Stop()
@@ -165,7 +173,8 @@ func (o *outage) awaitRevision(revision int64) error {
 	return nil
 }
 
-// outageRouter applies checkRead to serializable reads.
+// outageRouter is a Router that delays or rejects serializable reads while this member's users and
+// roles may be outdated. See outageGuard.checkRead.
 type outageRouter struct {
 	Router
 	guard *outageGuard
@@ -188,7 +197,8 @@ func (r outageRouter) Do(ctx context.Context, req proto.Message, raw []byte) (ro
 func (r outageRouter) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	first := true
 	return r.Router.RangeStream(ctx, req, func(m *pb.RangeResponse) error {
-		// A local read has only one response. Longer streams have asked the sequencer.
+		// Only the first response needs the check. A read that this member serves locally has only
+		// one response, and a longer stream has already contacted the sequencer.
 		if first && req.Serializable && m.Header != nil {
 			if err := r.guard.checkRead(ctx, m.Header.Revision); err != nil {
 				return err
@@ -199,14 +209,16 @@ func (r outageRouter) RangeStream(ctx context.Context, req *pb.RangeRequest, sen
 	})
 }
 
-// outageStream is a watch stream whose events wait for the end of an outage. It then continues only
-// if no user or role has changed meanwhile.
+// outageStream is a watch stream that delays its events while this member cannot confirm that its
+// users and roles are current (an outage). After the outage, the stream continues only if no user
+// or role has changed in the meantime.
 type outageStream struct {
 	grpc.ServerStream
 	guard *outageGuard
-	// opened is the auth version when the stream was opened.
+	// opened is the version of the users and roles when the stream was opened.
 	opened uint64
-	// checked is the last outage that the stream needs no further check for.
+	// checked is the most recent outage that this stream has already been checked against, or that
+	// ended before the stream was opened.
 	checked *outage
 }
 
@@ -236,8 +248,9 @@ func (s *outageStream) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(m)
 }
 
-// snapshotStream checks the caller again before the first response, when the snapshot's revision is
-// fixed. Quorum may have returned since the first check.
+// snapshotStream checks the caller's permission again before it sends the first response, because
+// the snapshot's revision is fixed by then. The first check may have run without quorum, and quorum
+// may have returned since.
 type snapshotStream struct {
 	grpc.ServerStream
 	recheck func() error

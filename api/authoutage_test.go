@@ -40,15 +40,15 @@ func (u *revocableUsers) Current(ctx context.Context) (ownership.Grant, error) {
 	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.Auth().Version()}}, nil
 }
 
-// partitioned is a member that cannot reach the sequencer. ctx has the token of alice, who has the
-// root role.
+// partitioned is a test member that cannot reach the sequencer. Its ctx carries the token of the
+// user alice, who has the root role.
 type partitioned struct {
 	*authorizer
 	t      *testing.T
 	ctx    context.Context
 	users  *revocableUsers
 	router *fakeRouter
-	// older is a watch stream from before the outage.
+	// older is a watch stream that was opened before the partition.
 	older *outageStream
 }
 
@@ -70,7 +70,8 @@ func whilePartitioned(t *testing.T, name string, test func(*testing.T, *partitio
 			p.older = p.watch()
 			p.users.cut.Store(true)
 			p.outages.spawn(p.outages.run)
-			// Quorum does not count as lost yet.
+			// Wait until the member has noticed the outage, but not so long that quorum counts as
+			// lost.
 			time.Sleep(2500 * time.Millisecond)
 			synctest.Wait()
 			test(t, p)
@@ -125,7 +126,7 @@ func (p *partitioned) snapshot() error {
 	})
 }
 
-func TestRevokedUserGetsNoNewDataAfterOutage(t *testing.T) {
+func TestRevokedUserGetsNoNewDataAfterPartitionHeals(t *testing.T) {
 	whilePartitioned(t, "watch", func(t *testing.T, p *partitioned) {
 		older, newer := p.held(sendEvent(p.older)), p.held(sendEvent(p.watch()))
 		p.revoke()
@@ -149,7 +150,7 @@ func TestRevokedUserGetsNoNewDataAfterOutage(t *testing.T) {
 	})
 }
 
-func TestPermittedUserIsServedDuringOutage(t *testing.T) {
+func TestPermittedUserIsStillServedDuringPartition(t *testing.T) {
 	whilePartitioned(t, "watch", func(t *testing.T, p *partitioned) {
 		idle := p.watch()
 		require.NoError(t, p.older.SendMsg(&codec.Watch{}), "a response without events")

@@ -25,7 +25,8 @@ type guardedStreams struct {
 	}
 }
 
-// guardedStream is a watch stream and its user.
+// guardedStream is a watch stream together with its user, so that its watches can be checked again
+// when permissions change.
 type guardedStream struct {
 	stream *watch.Stream
 	ctx    context.Context
@@ -91,7 +92,8 @@ func (g *guardedStreams) run(ctx context.Context) {
 	}
 }
 
-// user records the user of the stream. create calls it after a watch was permitted.
+// user records the user of the stream, unless it is already known. watchServer.create calls it
+// after a watch has passed its permission check.
 func (s *guardedStream) user(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +103,8 @@ func (s *guardedStream) user(name string) {
 	}
 }
 
-// recheck ends the watches that the rules do not permit.
+// recheck cancels the stream's watches that its user is not permitted to have under the given users
+// and roles.
 func (s *guardedStream) recheck(service *auth.Service, rules *auth.Rules) {
 	if rules.Version() == 0 {
 		return

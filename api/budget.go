@@ -13,7 +13,9 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/admission"
 )
 
-// budget charges a tenant for the calls whose handlers do not, according to the method's policy.
+// budget is the gRPC interceptor that applies a tenant's resource limits, such as its traffic
+// limit, according to each method's policy. It skips methods whose handlers apply the limits
+// themselves.
 type budget struct {
 	admit     *admission.Control
 	policies  policies
@@ -86,7 +88,8 @@ func (b *budget) untilStopped(ctx context.Context, wait func(context.Context) er
 	return err
 }
 
-// pace waits until the traffic limit allows more bytes, and charges them.
+// pace waits until the tenant's traffic limit allows more bytes, and then counts the given bytes
+// against the limit.
 func (b *budget) pace(ctx context.Context, bytes int) error {
 	if len(b.admit.Traffic(0)) == 0 {
 		return nil

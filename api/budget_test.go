@@ -27,8 +27,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// withAllFeatures enables every optional service and route, with implementations that must not be
-// called.
+// withAllFeatures returns a Config that enables every optional service and HTTP route. Their
+// implementations are stubs that must not be called.
 func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
 	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple"})
@@ -40,8 +40,9 @@ func withAllFeatures(t *testing.T) Config {
 	return cfg
 }
 
-// TestEveryMethodIsClassified fails for a method that has no valid policy.
-func TestEveryMethodIsClassified(t *testing.T) {
+// TestEveryGRPCMethodHasValidPolicy checks that every registered gRPC method has a valid
+// feature.Policy, and that every policy belongs to a registered method.
+func TestEveryGRPCMethodHasValidPolicy(t *testing.T) {
 	s, err := New(withAllFeatures(t))
 	require.NoError(t, err)
 	defer s.Stop(0)
@@ -56,7 +57,8 @@ func TestEveryMethodIsClassified(t *testing.T) {
 	require.ElementsMatch(t, slices.AppendSeq(slices.Collect(maps.Keys(etcdPolicies)), maps.Keys(s.features.policies)), registered)
 }
 
-// limitedTenant has a traffic limit of 100 KiB per second.
+// limitedTenant returns the limit interceptor of a tenant whose traffic limit is 100 KiB per
+// second.
 func limitedTenant(ctx context.Context, admitAuth func() error) *budget {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "tenant", Bytes: 100 << 10}}, 1)
@@ -76,7 +78,7 @@ func asAdministrator(ctx context.Context) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{AuthInfo: admin, Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7}})
 }
 
-func TestStreamsObeyTrafficLimit(t *testing.T) {
+func TestSnapshotAndWatchStreamsObeyTenantTrafficLimit(t *testing.T) {
 	for method, chunk := range map[string]any{
 		pb.Maintenance_Snapshot_FullMethodName: &pb.SnapshotResponse{Blob: make([]byte, 100<<10)},
 		pb.Watch_Watch_FullMethodName:          &codec.Watch{Events: [][]byte{make([]byte, 100<<10)}},
@@ -100,7 +102,7 @@ func TestStreamsObeyTrafficLimit(t *testing.T) {
 	}
 }
 
-func TestOneSnapshotFileAtATime(t *testing.T) {
+func TestTenantClientsSaveOneSnapshotAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, files, finish := limitedTenant(t.Context(), nil), make(chan struct{}, 4), make(chan struct{})
 		for _, ctx := range []context.Context{t.Context(), t.Context(), t.Context(), asAdministrator(t.Context())} {
@@ -119,7 +121,7 @@ func TestOneSnapshotFileAtATime(t *testing.T) {
 	})
 }
 
-func TestExhaustedTraffic(t *testing.T) {
+func TestExhaustedTrafficLimitStillAllowsStatusAndDeletes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := limitedTenant(t.Context(), func() error { return rpctypes.ErrGRPCNoSpace })
 		call := func(method string) error {
@@ -144,7 +146,7 @@ func TestExhaustedTraffic(t *testing.T) {
 	})
 }
 
-func TestAuditLog(t *testing.T) {
+func TestAuditLogRecordsAdminCallsAndFailedLogins(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	features, err := combine([]feature.Feature{tenantadmin.New(kvdpb.UnimplementedTenantAdminServer{})})
 	require.NoError(t, err)

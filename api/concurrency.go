@@ -31,11 +31,13 @@ type concurrencyServer struct {
 	inner *inner.Services
 	// stopping is canceled when the server stops.
 	stopping context.Context
-	// grace is how long a canceled call may take to delete the key that waits for the lock.
+	// grace is how long a canceled call may take to clean up, that is, to delete the key with which
+	// it queued for the lock.
 	grace time.Duration
 }
 
-// advisedConn keeps the last error that had advice attached, because etcd's client drops it.
+// advisedConn is an in-process connection that remembers the last error with status details (see
+// feature.WithAdvice). etcd's client drops those details, so restoreStatus takes them from here.
 type advisedConn struct {
 	*inner.Conn
 	last atomic.Pointer[status.Status]
@@ -53,7 +55,8 @@ func (c *advisedConn) Invoke(ctx context.Context, method string, args, reply any
 // connKey is the context key of a call's *advisedConn.
 type connKey struct{}
 
-// client returns the client for a call, the context for its requests, and a cleanup function.
+// client creates an in-process etcd client that acts as the user of the call in ctx. It also
+// returns the context for the client's requests, and a cleanup function.
 func (s *concurrencyServer) client(ctx context.Context) (*clientv3.Client, context.Context, func()) {
 	conn := &advisedConn{Conn: s.inner.As(ctx)}
 	ctx = context.WithValue(ctx, connKey{}, conn)
@@ -71,14 +74,15 @@ func (s *concurrencyServer) client(ctx context.Context) (*clientv3.Client, conte
 	return c, wait, func() {
 		leaving()
 		stopping()
-		// Close only returns the error of its context.
+		// The error can be ignored: Close only returns the error of the client's context.
 		_ = c.Close()
 		end()
 		cancel(nil)
 	}
 }
 
-// call runs a method of one of etcd's servers.
+// call runs a method of etcd's own Lock or Election server, using a client that acts as the calling
+// user.
 func call[Server, Req, Resp any](
 	ctx context.Context, s *concurrencyServer, newServer func(*clientv3.Client) Server,
 	method func(Server, context.Context, Req) (Resp, error), req Req,
@@ -143,20 +147,21 @@ func (s *concurrencyServer) Resign(ctx context.Context, req *v3electionpb.Resign
 func (s *concurrencyServer) Observe(req *v3electionpb.LeaderRequest, stream grpc.ServerStreamingServer[v3electionpb.LeaderResponse]) error {
 	c, wait, done := s.client(stream.Context())
 	defer done()
-	// etcd's code ends the stream without an error if the user may not read.
+	// Read the election's keys first, so that a missing permission is reported as an error. etcd's
+	// Observe would end the stream without an error in that case.
 	if _, err := c.Get(wait, string(req.Name)+"/", clientv3.WithFirstCreate()...); err != nil {
 		return restoreStatus(wait, err)
 	}
 	err := v3election.NewElectionServer(c).Observe(req, observeStream{ServerStreamingServer: stream, ctx: wait})
 	if err == nil {
-		// When the server stops, etcd's code returns no error if it sees the end of the watch
-		// before the end of the context.
+		// When the server stops, etcd's Observe returns nil if it notices the closed watch before
+		// the canceled context. Return the context's error in that case too.
 		err = wait.Err()
 	}
 	return restoreStatus(wait, err)
 }
 
-// observeStream is a stream that also ends with the server.
+// observeStream is an Observe stream whose context is also canceled when the server stops.
 type observeStream struct {
 	grpc.ServerStreamingServer[v3electionpb.LeaderResponse]
 	ctx context.Context

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestLockAndElectionErrorsAreEtcds(t *testing.T) {
+func TestLockAndElectionErrorsMatchEtcd(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	lock := v3lockpb.NewLockClient(f.client.ActiveConnection())
@@ -51,7 +51,7 @@ func TestLockAndElectionErrorsAreEtcds(t *testing.T) {
 
 // An Observe stream that waits for a leader does not delay a shutdown, and ends with
 // ErrGRPCStopped.
-func TestObserveEndsWithTheServer(t *testing.T) {
+func TestElectionObserveEndsWhenServerStops(t *testing.T) {
 	f := newFixture(t, nil)
 	f.openWatch()
 	stream, err := v3electionpb.NewElectionClient(f.client.ActiveConnection()).Observe(context.Background(), &v3electionpb.LeaderRequest{Name: []byte("e")})

@@ -40,7 +40,8 @@ type Router interface {
 	RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error
 	Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error)
 	HashKV(ctx context.Context, rev int64) (router.Hash, error)
-	// Shards describes all shards. ShardsAmong describes the live shards that choose selects.
+	// Shards returns information about all shards. ShardsAmong does the same for the live shards
+	// that the function choose selects.
 	Shards(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
 	ShardsAmong(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) (infos []router.ShardInfo, version uint64, err error)
 	Shard(ctx context.Context, id uint64) (router.ShardInfo, error)
@@ -68,7 +69,7 @@ type Cluster interface {
 	Members() []*kvdpb.Member
 	// SequencerMember returns the member that is reported to clients as the leader, or 0.
 	SequencerMember() uint64
-	// Term never decreases.
+	// Term returns the Raft term that is reported to clients. It never decreases.
 	Term() uint64
 	// Learner reports whether this member is a learner.
 	Learner() bool
@@ -97,8 +98,8 @@ type EarlySnapshots interface {
 	Begin(ctx context.Context) (*backup.Begun, error)
 }
 
-// Membership changes the members of the cluster. Errors are etcd's. Each method returns all members
-// after the change.
+// Membership adds, removes, updates and promotes cluster members. Each method returns the member
+// list after the change, or one of etcd's errors.
 type Membership interface {
 	AddMember(ctx context.Context, peerURLs []string, learner bool) (added *kvdpb.Member, all []*kvdpb.Member, err error)
 	RemoveMember(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
@@ -106,7 +107,7 @@ type Membership interface {
 	PromoteMember(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
 }
 
-// The types of the deprecated fields of Config.
+// These types are used only by the deprecated fields of Config.
 type (
 	// Operations changes the placement of shards and the cluster settings.
 	Operations = shards.Operations
@@ -122,8 +123,8 @@ type (
 	}
 )
 
-// Storage describes the store. The sizes are those of this member's replicas, to which the quota
-// applies. Applied and Revision cover all shards.
+// Storage holds statistics of the store. The sizes cover only this member's replicas, and are what
+// the quota applies to. Applied and Revision cover all shards.
 type Storage struct {
 	// DiskBytes is the allocated disk space, and LiveBytes the part that is in use.
 	DiskBytes, LiveBytes int64
@@ -143,7 +144,8 @@ type Port struct {
 
 // Config configures a Server.
 type Config struct {
-	// Member is the ID of this member. It is required, and so are the fields up to Storage.
+	// Member is the ID of this member. Member and the following fields through Storage are
+	// required.
 	Member     uint64
 	Router     Router
 	Watcher    Watcher
@@ -151,14 +153,15 @@ type Config struct {
 	Cluster    Cluster
 	Membership Membership
 	Storage    func() Storage
-	// Features are all that the server provides in addition to etcd's API. Only kvd can set this
-	// field. If it is nil, the deprecated fields below describe the features.
+	// Features lists everything that the server provides in addition to etcd's API. Only kvd's own
+	// packages can set this field. If it is nil, the features are built from the deprecated fields
+	// below.
 	Features []feature.Feature
 
 	// Auth checks permissions. If it is nil, the server has no authentication.
 	Auth *auth.Service
-	// CertificateNames reports whether the common name of a client certificate counts as a user.
-	// If it is nil, it never does.
+	// CertificateNames reports whether the common name of a client certificate is accepted as a
+	// user name. If CertificateNames is nil, common names are never accepted.
 	CertificateNames func() bool
 	// Guard enforces alarms and the quota, and Limiter the rate limits. Both may be nil.
 	Guard   Guard
@@ -168,18 +171,22 @@ type Config struct {
 	Defragment func(ctx context.Context) error
 	// Level, which may be nil, returns the cluster compatibility level for /version.
 	Level func() version.Level
-	// ShardsServed checks that every shard has a serving owner that this member reaches, and
-	// Sequenced that the sequencer responds. Nil skips the check.
+	// ShardsServed and Sequenced are used by health checks. ShardsServed checks that every shard
+	// has a serving owner that this member can reach. Sequenced checks that the sequencer responds.
+	// A nil function skips the check.
 	ShardsServed, Sequenced func(context.Context) error
-	// HoldsKey reports whether this member has a replica of a key. If it is nil, it always has.
+	// HoldsKey reports whether this member has a replica of the shard that contains a key. If
+	// HoldsKey is nil, the member is assumed to have all keys.
 	HoldsKey func(key []byte) bool
-	// Alarms returns the alarms for health checks and metrics. The default is those of Cluster.
+	// Alarms returns the active alarms for health checks and metrics. The default uses
+	// Cluster.StandingAlarms.
 	Alarms func() []*pb.AlarmMember
 	// Usage records the requests of this member's clients. If it is nil, the server creates a
 	// recorder, which saves hot keys in HeatFile unless that is empty.
 	Usage    *usage.Recorder
 	HeatFile string
-	// Tenancy describes the cluster's role on a host with tenants.
+	// Tenancy configures multi-tenancy: whether this server belongs to the host cluster or to a
+	// tenant, and the tenant's limits.
 	Tenancy Tenancy
 
 	Ports []Port
@@ -196,11 +203,13 @@ type Config struct {
 	// AnswerBytes is the memory for large range responses, shared by all clients. The default is
 	// half of the process's heap limit.
 	AnswerBytes int64
-	// The keepalive settings are etcd's flags. Zero disables the server's pings.
+	// The keepalive settings correspond to etcd's --grpc-keepalive-* flags. A zero interval or
+	// timeout disables the server's pings.
 	KeepAliveMinTime, KeepAliveInterval, KeepAliveTimeout time.Duration
 	// ElectionTimeout is how often the server checks whether the cluster has a leader.
 	ElectionTimeout time.Duration
-	// RequestTimeout limits health checks.
+	// RequestTimeout is the timeout of health checks and of cluster operations such as Alarm and
+	// MoveLeader.
 	RequestTimeout time.Duration
 
 	Logger *zap.Logger
@@ -214,51 +223,57 @@ type Config struct {
 	// The remaining fields apply only if Features is nil. In that case, Operations is required, and
 	// a method whose field is nil returns Unimplemented.
 
-	// Deprecated: kvd uses the feature shards.
+	// Deprecated: kvd sets Features instead (package internal/feature/shards).
 	Operations Operations
-	// Deprecated: kvd uses the feature shards. The default is Router.Split.
+	// Deprecated: kvd sets Features instead (package internal/feature/shards). The default is
+	// Router.Split.
 	Split func(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
-	// Deprecated: kvd uses the feature shards.
+	// Deprecated: kvd sets Features instead (package internal/feature/shards).
 	ForceRemove func(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
-	// Deprecated: kvd uses the feature shards. By default, all members count as connected.
+	// Deprecated: kvd sets Features instead (package internal/feature/shards). By default, all
+	// members count as connected.
 	Alive func(member uint64) bool
-	// Deprecated: kvd uses the feature status.
+	// Deprecated: kvd sets Features instead (package internal/feature/status).
 	Status func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
-	// Deprecated: kvd uses the feature status.
+	// Deprecated: kvd sets Features instead (package internal/feature/status).
 	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
-	// Deprecated: kvd uses the feature status.
+	// Deprecated: kvd sets Features instead (package internal/feature/status).
 	Versions func(ctx context.Context) placement.Levels
-	// Deprecated: kvd uses the feature status. This is the check caught_up of /readyz.
+	// Deprecated: kvd sets Features instead (package internal/feature/status). Ready is the
+	// "caught_up" check of /readyz.
 	Ready func() error
-	// Deprecated: features add their own checks. These are the checks of /livez.
+	// Deprecated: each entry of Features adds its own health checks. These two fields are the
+	// "serializable_read" and "progress" checks of /livez.
 	ReadsHere, Progresses func(context.Context) error
-	// Deprecated: kvd uses the feature diagnostics.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Tree func(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error)
-	// Deprecated: kvd uses the feature diagnostics.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Space func(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error)
-	// Deprecated: kvd uses the feature diagnostics.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
-	// Deprecated: kvd uses the feature diagnostics.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	// Deprecated: kvd uses the feature diagnostics.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
-	// Deprecated: kvd uses the feature diagnostics.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Watches func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
-	// Deprecated: kvd uses the feature history.
+	// Deprecated: kvd sets Features instead (package internal/feature/history).
 	Past Past
-	// Deprecated: kvd uses the feature undo.
+	// Deprecated: kvd sets Features instead (package internal/feature/undo).
 	Undoer Undoer
-	// Deprecated: kvd uses the feature ratelimits.
+	// Deprecated: kvd sets Features instead (package internal/feature/ratelimits).
 	Limits Limits
-	// Deprecated: kvd uses the feature standbyadmin.
+	// Deprecated: kvd sets Features instead (package internal/feature/standbyadmin).
 	Standby kvdpb.StandbyAdminServer
-	// Deprecated: kvd uses the feature webconsole.
+	// Deprecated: kvd sets Features instead (package internal/feature/webconsole).
 	Console bool
-	// Deprecated: kvd uses the feature debug. These enable profiles and request traces.
+	// Deprecated: kvd sets Features instead (package internal/feature/debug). EnablePprof enables
+	// profiles, and Debug enables request traces.
 	EnablePprof, Debug bool
-	// Deprecated: kvd uses the feature debug. This enables /config/local/log.
+	// Deprecated: kvd sets Features instead (package internal/feature/debug). LogLevel enables the
+	// endpoint /config/local/log.
 	LogLevel *zap.AtomicLevel
-	// Deprecated: features add their own metrics.
+	// Deprecated: each entry of Features adds its own metrics.
 	Collectors []prometheus.Collector
 }
 
@@ -269,7 +284,7 @@ const (
 	overheadBytes = 512 << 10
 )
 
-// maxMessageBytes bounds the message of a request.
+// maxMessageBytes returns the maximum size of a request's gRPC message.
 func (c *Config) maxMessageBytes() int {
 	return int(min(uint64(c.MaxRequestBytes)+overheadBytes, math.MaxInt32))
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConsoleNeedsTheGateway(t *testing.T) {
+func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
 	for _, row := range []struct {
 		gateway, console bool
 		code             int

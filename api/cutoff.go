@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// SetCutOff reports why this member cannot reach the owner of a shard that other members reach, or
-// nil if it reaches all owners. While there is a reason, /health and /readyz fail and watch streams
-// end.
+// SetCutOff tells the server that this member cannot reach the owner of a shard that other members
+// can reach. A nil reason means that all owners are reachable again. While a reason is set, /health
+// and /readyz fail, and watch streams are closed.
 func (s *Server) SetCutOff(reason error) {
 	switch was := s.gate.setCutOff(reason); {
 	case reason != nil && !was:
@@ -39,10 +39,13 @@ func (g *gate) cutOff() error {
 	return g.mu.cutOff
 }
 
-// admitWatch returns the context of a new watch stream, which ends when this member is cut off.
+// admitWatch registers a new watch stream. It returns a context that is canceled when this member
+// becomes unable to reach a shard's owner (see Server.SetCutOff), or an error if that is already
+// the case.
 func (g *gate) admitWatch(ctx context.Context) (_ context.Context, done func(), _ error) {
 	ctx, done = g.track(ctx, g.mu.watches, nil)
-	// The stream is tracked first, so a concurrent setCutOff either cancels it or is seen here.
+	// Register the stream before this check. A concurrent setCutOff then either cancels the stream,
+	// or has already set the error that is read here.
 	if err := g.cutOff(); err != nil {
 		done()
 		return nil, nil, err

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestHealthCoversAllShards(t *testing.T) {
+func TestHealthFailsIfAnyShardHasNoOwner(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
 		c.ShardsServed = func(context.Context) error { return errors.New("shard 7 has no owner") }
 	})
@@ -34,7 +34,7 @@ type idleStream struct {
 
 func (s idleStream) Context() context.Context { return s.ctx }
 
-func TestCutOffMemberEndsWatchesAndFailsHealth(t *testing.T) {
+func TestUnreachableShardOwnerEndsWatchesAndFailsHealthChecks(t *testing.T) {
 	f := newFixture(t, nil)
 	defer http.DefaultClient.CloseIdleConnections()
 	watch := func(whileOpen func()) error {

@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// deprecatedFeatures returns the features that the deprecated fields describe. New calls it after
-// it has set the defaults, and only if Features is nil.
+// deprecatedFeatures builds the list of features from the deprecated fields of Config. New calls it
+// after it has set the defaults, and only if Config.Features is nil.
 func (c Config) deprecatedFeatures() []feature.Feature {
 	if c.Split == nil {
 		c.Split = c.Router.Split

@@ -53,7 +53,7 @@ type fakeRouter struct {
 	split []byte
 	// told is the metadata of the last call of Do.
 	told metadata.MD
-	// shard and owner are where Do says that requests were carried out.
+	// shard and owner are the shard and member that Do reports as having executed each request.
 	shard *kvdpb.Descriptor
 	owner uint64
 	// shards, if set, replaces the default list of two shards.
@@ -397,7 +397,7 @@ func newFixture(t testing.TB, edit func(*Config)) *fixture {
 	return f
 }
 
-// noLeases is a cluster without leases.
+// noLeases is a fake Leases implementation that has no leases.
 type noLeases struct{}
 
 func (noLeases) Grant(context.Context, int64, int64) (lease.Info, error) {

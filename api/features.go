@@ -13,12 +13,14 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// featureSet is the union of a server's features. It is not modified after New.
+// featureSet is all of a server's features (see package feature), merged into one. It is not
+// modified after New.
 type featureSet struct {
 	feature.Feature
 	services map[string]*grpc.ServiceDesc
 	policies policies
-	// routeCosts has the cost of each HTTP route, by its first path segment.
+	// routeCosts says how each HTTP route counts against a tenant's traffic limit. The key is the
+	// first segment of the route's path.
 	routeCosts map[string]feature.Cost
 	onQuorum   []func(lost bool)
 }
@@ -62,7 +64,8 @@ func combine(features []feature.Feature) (*featureSet, error) {
 	return s, nil
 }
 
-// addService assembles a service according to its protobuf definition.
+// addService builds the gRPC description of a service from its protobuf definition and from the
+// methods that the features provide.
 func (s *featureSet) addService(name string, methods map[string]feature.Method) error {
 	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 	service, ok := found.(protoreflect.ServiceDescriptor)
@@ -106,12 +109,14 @@ func checkPolicy(p *feature.Policy, streams bool) error {
 	return nil
 }
 
-// etcdRouteCosts has the cost of the HTTP routes of etcd's API, by their first path segment. No
-// route stores anything by itself, and every request is charged for its memory.
+// etcdRouteCosts says how each HTTP route of etcd's API counts against a tenant's traffic limit.
+// The key is the first segment of the path. Routes need no storage or memory policy: no route
+// stores data itself, and every request counts against the tenant's memory budget.
 var etcdRouteCosts = map[string]feature.Cost{
-	// The JSON gateway calls gRPC methods, which are charged.
+	// The JSON gateway calls gRPC methods, which apply the limits themselves.
 	"v3": feature.ByHandler, "v3beta": feature.ByHandler,
-	// An essential route fails only while the traffic limit is overdrawn.
+	// A route with the cost Essential is rejected only while the tenant is far over its traffic
+	// limit (see limit.Bill.Overdrawn).
 	"metrics": feature.Essential,
 	"health":  feature.Free, "livez": feature.Free, "readyz": feature.Free, "version": feature.Free, "debug": feature.Free,
 }

@@ -21,8 +21,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// example is a small feature. It borrows a service that the client port does not otherwise serve.
-// Its worker sends to events when it starts and when it stops.
+// example returns a small feature for tests. It implements the Fitness service, which the client
+// port does not otherwise serve. Its background worker sends to events when it starts and when it
+// stops.
 func example(policy feature.Policy, events chan<- string) feature.Feature {
 	calls := prometheus.NewCounter(prometheus.CounterOpts{Name: "kvd_example_calls_total", Help: "Calls of the example."})
 	check := func(context.Context, *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
@@ -43,7 +44,7 @@ func example(policy feature.Policy, events chan<- string) feature.Feature {
 	}
 }
 
-func TestFeaturePlugsIn(t *testing.T) {
+func TestServerRunsFeatureMethodsRoutesMetricsAndWorkers(t *testing.T) {
 	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple", BcryptCost: bcrypt.MinCost, RequestTimeout: time.Minute})
 	require.NoError(t, err)
 	defer users.Close()

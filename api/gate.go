@@ -25,13 +25,14 @@ const leaderlessTicks = 3
 const recoveryHint = "; see \"When a majority is lost\" in docs/recovery.md"
 
 var (
-	// errNoMajority rejects a new request, and errMajorityLost ends one that is in progress.
+	// After quorum is lost, errNoMajority rejects new requests, and errMajorityLost ends the
+	// requests that are in progress.
 	errNoMajority   = advised(rpctypes.ErrGRPCNoLeader, "quorum is lost: this member reaches no majority of the cluster"+recoveryHint)
 	errMajorityLost = advised(rpctypes.ErrGRPCTimeout,
 		"quorum was lost: this member has lost the majority of the cluster, so the outcome of the request is unknown"+recoveryHint)
 )
 
-// advised is short for feature.WithAdvice.
+// advised attaches an explanation to one of etcd's errors. It is short for feature.WithAdvice.
 var advised = feature.WithAdvice
 
 // gate keeps requests from waiting indefinitely for a leader.
@@ -48,23 +49,24 @@ var advised = feature.WithAdvice
 type gate struct {
 	cluster  Cluster
 	policies policies
-	// onQuorum are called after lost has changed.
+	// onQuorum holds the callbacks to run whenever quorum is lost or regained.
 	onQuorum []func(lost bool)
-	// lost is set after leaderlessTicks without a leader.
+	// lost is true once there has been no leader for leaderlessTicks election timeouts.
 	lost atomic.Bool
 	mu   struct {
 		sync.Mutex
 		calls map[*pendingCall]struct{}
-		// cutOff is why this member cannot reach a shard's owner, or nil. watches are the open
-		// watch streams.
+		// cutOff is the reason why this member cannot reach a shard's owner, or nil if it reaches
+		// all owners. watches holds the open watch streams, which are canceled when cutOff is set.
 		cutOff  error
 		watches map[*pendingCall]struct{}
 	}
 }
 
-// pendingCall is a call that the gate can cancel.
+// pendingCall is a gRPC call in progress that can be canceled when quorum is lost or a shard's
+// owner becomes unreachable.
 type pendingCall struct {
-	// cause is the error that it fails with when quorum is lost.
+	// cause is the error that the call fails with when quorum is lost.
 	cause  error
 	cancel context.CancelCauseFunc
 }
@@ -99,8 +101,8 @@ func (g *gate) check(ctx context.Context, a feature.Availability) error {
 	return nil
 }
 
-// availability returns the availability of a request, which is that of its method unless the
-// client asks for a local read.
+// availability returns whether a request needs quorum, and whether learners serve it. That is the
+// policy of its method (ofMethod), unless the client asks for a non-linearizable read.
 func availability(req any, ofMethod feature.Availability) feature.Availability {
 	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
 		return feature.OnLearners
@@ -111,8 +113,8 @@ func availability(req any, ofMethod feature.Availability) feature.Availability {
 	return ofMethod
 }
 
-// track adds a call to one of the sets in mu, and returns its context and a function that removes
-// it.
+// track adds a call to the given set, which is g.mu.calls or g.mu.watches. It returns a cancelable
+// context for the call, and a function that removes the call from the set.
 func (g *gate) track(ctx context.Context, in map[*pendingCall]struct{}, cause error) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	b := &pendingCall{cause: cause, cancel: cancel}
@@ -152,7 +154,8 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	return resp, err
 }
 
-// trackedStream is a stream whose context the gate can cancel.
+// trackedStream is a server stream with a replaced context, through which the gate type can cancel
+// the stream.
 type trackedStream struct {
 	grpc.ServerStream
 	ctx context.Context
@@ -184,7 +187,9 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 	return handler(srv, &trackedStream{ServerStream: ss, ctx: ctx})
 }
 
-// run checks for a leader at every tick, until ctx is canceled.
+// run periodically checks whether the cluster has a leader, until ctx is canceled. After
+// leaderlessTicks checks without a leader, it marks quorum as lost and cancels the calls that need
+// a leader.
 func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 	missing := 0
 	for range tick.After(ctx, every) {

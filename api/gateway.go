@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/api/gateway"
 )
 
-// gatewayBuffer is the buffer between the gateway and the gRPC server, in each direction.
+// gatewayBuffer is the buffer size, in each direction, of the in-memory connection between the JSON
+// gateway and the gRPC server.
 const gatewayBuffer = 32 << 10
 
 // ownGateway is the JSON gateway of this member. It calls the gRPC server over an in-memory
@@ -44,9 +45,9 @@ func newGateway(maxMessage int, options []grpc.DialOption) (*ownGateway, error) 
 	return g, nil
 }
 
-// close ends the gateway's calls.
+// close closes the JSON gateway's connection to the gRPC server, which ends its calls.
 func (g *ownGateway) close() {
-	// Both fail only if they are closed twice.
+	// The errors can be ignored: Close fails only if it is called twice.
 	_ = g.conn.Close()
 	_ = g.pipe.Close()
 }

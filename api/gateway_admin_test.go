@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestGatewayHasTheAdminService(t *testing.T) {
+func TestJSONGatewayServesShardAdminMethods(t *testing.T) {
 	f := newFixture(t, withGateway)
 	defer http.DefaultClient.CloseIdleConnections()
 	code, body, _ := f.post("/v3/shardadmin/transfer", `{"id":"4","member_id":"6","unknown":1}`)
@@ -46,7 +46,7 @@ func TestGatewayHasTheAdminService(t *testing.T) {
 	}
 }
 
-func TestGatewayBoundsTheAdminService(t *testing.T) {
+func TestJSONGatewayRejectsOversizedShardAdminRequests(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Gateway, c.MaxRequestBytes = true, 1 })
 	defer http.DefaultClient.CloseIdleConnections()
 	for _, body := range []func() (*http.Response, error){

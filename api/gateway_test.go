@@ -42,7 +42,7 @@ func (f *fixture) post(path, body string, headers ...string) (int, string, http.
 
 func withGateway(c *Config) { c.Gateway = true }
 
-func TestGatewaySpeaksEtcdsJSON(t *testing.T) {
+func TestGatewayJSONFormatMatchesEtcd(t *testing.T) {
 	f := newFixture(t, withGateway)
 	defer http.DefaultClient.CloseIdleConnections()
 	const header = `"header":{"cluster_id":"1152921504606846976", "member_id":"5", "revision":"2", "raft_term":"42"}`
@@ -79,7 +79,7 @@ func (f *fixture) openWatch() {
 	f.hub.Opened(1, &kvdpb.Descriptor{Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}, 1, 1)
 }
 
-// created is the first message of a watch through the gateway.
+// created is the JSON form of the first response to a watch request through the gateway.
 type created struct {
 	Result struct {
 		Header  struct{ Revision string }
@@ -131,7 +131,7 @@ func TestGatewayStreamsOverWebsocket(t *testing.T) {
 	}
 }
 
-func TestForeignHostsAndOrigins(t *testing.T) {
+func TestHTTPRequestsObeyHostWhitelistAndCORS(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
 		c.Gateway, c.HostWhitelist, c.CORS = true, []string{"127.0.0.1", "good.example"}, []string{"https://good.example"}
 	})
@@ -179,7 +179,7 @@ func TestGatewayRejectsCommonNameAuth(t *testing.T) {
 	}
 }
 
-func TestWithoutGateway(t *testing.T) {
+func TestDisabledJSONGatewayReturnsNotFound(t *testing.T) {
 	f := newFixture(t, nil)
 	defer http.DefaultClient.CloseIdleConnections()
 	code, _, _ := f.post("/v3/kv/put", `{"key":"Zm9v"}`)
@@ -258,7 +258,7 @@ func TestGatewayStreamLimitIsPerMessage(t *testing.T) {
 	require.True(t, websocket.IsCloseError(err, websocket.CloseMessageTooBig), "%v", err)
 }
 
-func TestGatewayCallsOverWebsocket(t *testing.T) {
+func TestGatewayServesUnaryCallsOverWebsocket(t *testing.T) {
 	f := newFixture(t, withGateway)
 	header := http.Header{"Sec-Websocket-Protocol": {"Bearer, secret.1"}}
 	conn, resp, err := websocket.DefaultDialer.Dial("ws://"+f.addr+"/v3/kv/put", header)

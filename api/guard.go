@@ -5,8 +5,8 @@ import (
 	"math"
 )
 
-// Guard rejects the requests that an alarm or a lack of disk space rules out. It is called for
-// every write, so it must not block in a healthy cluster.
+// Guard rejects requests while an alarm is active or disk space is short. It is called for every
+// write, so it must not block in a healthy cluster.
 type Guard interface {
 	// Change admits a request that changes data or history. It returns etcd's ErrCorrupt while the
 	// alarm CORRUPT is active.

@@ -47,7 +47,8 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if reason == "" && !serializable && s.cfg.Cluster.SequencerMember() == 0 {
 		reason = "RAFT NO LEADER"
 	}
-	// The serializable check is used as a liveness probe, so it must not read from another member.
+	// A serializable /health request is used as a liveness probe, so it must not depend on another
+	// member. Skip its read if this member has no replica of the key.
 	if reason == "" && (!serializable || s.holdsFirstKey()) {
 		err := s.readCheck(serializable)(r.Context())
 		if err == nil && !serializable && s.cfg.ShardsServed != nil {
@@ -57,7 +58,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 			reason = fmt.Sprintf("RANGE ERROR:%s", err)
 		}
 	}
-	// Strings always marshal.
+	// Marshaling a struct of strings cannot fail.
 	b, _ := json.Marshal(struct {
 		Health string `json:"health"`
 		Reason string `json:"reason"`
@@ -69,7 +70,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.meters.healthy.Add(1)
-	// The client may have disconnected.
+	// Ignore the error: the client may have disconnected.
 	_, _ = w.Write(b)
 }
 
@@ -96,7 +97,8 @@ func (s *Server) holdsFirstKey() bool {
 	return s.cfg.HoldsKey == nil || s.cfg.HoldsKey([]byte(firstKey))
 }
 
-// readCheck reads the first key, as etcd's checks do. It bypasses authentication.
+// readCheck returns a health check that reads the lowest possible key, as etcd's checks do. The
+// read bypasses authentication.
 func (s *Server) readCheck(serializable bool) feature.Check {
 	return func(ctx context.Context) error {
 		if !serializable && s.gate.alone() {
@@ -112,12 +114,15 @@ func (s *Server) readCheck(serializable bool) feature.Check {
 	}
 }
 
-// firstKeyTimeout is how long readyCheck waits for the shard of the first key.
+// firstKeyTimeout is how long readyCheck waits for its test read before it falls back to checking
+// that the cluster responds.
 const firstKeyTimeout = time.Second
 
-// readyCheck is readCheck for load balancers. If the shard of the first key has lost quorum, all
-// members would fail readCheck, which would make the other shards unreachable too. In that case it
-// is enough that the cluster responds, which for a linearizable read includes the sequencer.
+// readyCheck returns the read check of /readyz, which load balancers use. It is more lenient than
+// readCheck. If the shard of the lowest key has lost quorum, readCheck fails on all members, and a
+// load balancer would then make the healthy shards unreachable too. So if the read times out,
+// readyCheck passes as long as the cluster responds. For a linearizable check, the sequencer must
+// respond as well.
 func (s *Server) readyCheck(serializable bool) feature.Check {
 	read, responds := s.readCheck(serializable), s.cfg.Sequenced
 	if serializable || responds == nil {
@@ -163,7 +168,8 @@ func isLearner(c Cluster, member uint64) bool {
 	return slices.ContainsFunc(c.Members(), func(m *kvdpb.Member) bool { return m.Id == member && m.Learner })
 }
 
-// checks registers one endpoint for all checks of a kind, and one for each check.
+// checks registers the HTTP endpoints for one kind of health check (livez or readyz): /<kind> runs
+// all checks, and /<kind>/<name> runs a single one.
 func (s *Server) checks(mux *routes, kind string, all map[string]feature.Check) {
 	path := "/" + kind
 	mux.HandleFunc(path, getOnly(func(w http.ResponseWriter, r *http.Request) {

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// routes is a ServeMux that remembers its patterns, so that a test can check their costs.
+// routes is a ServeMux that remembers its patterns, so that a test can check that every route
+// declares how it counts against a tenant's traffic limit.
 type routes struct {
 	http.ServeMux
 	patterns []string
@@ -71,7 +72,7 @@ func getOnly(f http.HandlerFunc) http.HandlerFunc {
 func (s *Server) serveVersion(w http.ResponseWriter, _ *http.Request) {
 	v := struct {
 		etcd.Versions
-		// KVD and Level are kvd's own version and the cluster's level.
+		// KVD is kvd's own version, and Level is the cluster compatibility level.
 		KVD   string         `json:"kvd,omitempty"`
 		Level *version.Level `json:"kvd_level,omitempty"`
 	}{Versions: etcd.Versions{Server: version.Etcd(), Cluster: version.Cluster(), Storage: version.Cluster()}}
@@ -80,7 +81,7 @@ func (s *Server) serveVersion(w http.ResponseWriter, _ *http.Request) {
 		v.KVD, v.Level = version.Version, &level
 	}
 	w.Header().Set("Content-Type", "application/json")
-	// Strings always marshal, and the client may have disconnected.
+	// Ignore both errors: marshaling this struct cannot fail, and the client may have disconnected.
 	b, _ := json.Marshal(&v)
 	_, _ = w.Write(b)
 }

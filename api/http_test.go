@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 )
 
-// ask sends a request without the gateway's headers.
+// ask sends a plain HTTP request to the server, and returns the status code and the body.
 func (f *fixture) ask(method, path, body string) (int, string) {
 	f.t.Helper()
 	req, err := http.NewRequest(method, "http://"+f.addr+path, strings.NewReader(body))
@@ -31,7 +31,7 @@ func (f *fixture) ask(method, path, body string) (int, string) {
 	return resp.StatusCode, string(answer)
 }
 
-func TestAlarmsAreUnhealthy(t *testing.T) {
+func TestActiveAlarmsFailHealthChecksUnlessExcluded(t *testing.T) {
 	var alarms []*pb.AlarmMember
 	f := newFixture(t, func(c *Config) { c.Alarms = func() []*pb.AlarmMember { return alarms } })
 	defer http.DefaultClient.CloseIdleConnections()
@@ -125,7 +125,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	require.Equal(t, zap.DebugLevel, level.Level())
 }
 
-func TestDebugPages(t *testing.T) {
+func TestDebugTraceEndpointsAreServedOnlyWhenEnabled(t *testing.T) {
 	for _, debug := range []bool{false, true} {
 		f := newFixture(t, func(c *Config) { c.Debug = debug })
 		want := 404

@@ -34,7 +34,7 @@ type kvServer struct {
 	busy            *busy.Sampler
 	maxTxnOps       int
 	maxRequestBytes int
-	// turn is Tenancy.Turn.
+	// turn, if not nil, waits until the tenant may run another request. See Tenancy.Turn.
 	turn func(context.Context) (done func(), err error)
 }
 
@@ -103,7 +103,8 @@ func kvMethod[T any, M interface {
 	}
 }
 
-// serve executes a request. It uses own unless the call already has an admission.Request.
+// serve admits and executes a KV request, and fills in reply. The memory and concurrency slot of
+// the request are tracked in the admission.Request of ctx if there is one, and in own otherwise.
 func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, own *admission.Request) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err
@@ -127,7 +128,9 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	if off {
 		res, err = s.do(ctx, r, m, raw)
 	}
-	// The owner may know that authentication was enabled before this member does.
+	// Run the request with a permission check if authentication is enabled. Do so too if the
+	// shard's owner rejected the first attempt, because the owner can learn that authentication was
+	// enabled before this member does.
 	if !off || (err != nil && auth.IsOld(err)) {
 		err = s.admit.RunKV(ctx, m, func(ctx context.Context) (err error) {
 			res, err = s.do(ctx, r, m, raw)
@@ -156,7 +159,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	return nil
 }
 
-// do has the router execute a request once it is admitted.
+// do waits until the request is admitted, and then passes it to the router.
 func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte) (res router.Response, err error) {
 	if s.turn != nil && !admission.Concurrency.Exempt(ctx, m) {
 		done, err := s.turn(ctx)
@@ -270,7 +273,8 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		return err
 	}
 	if req.SortTarget != pb.RangeRequest_KEY {
-		// The keys have to be sorted in memory, like those of a plain range.
+		// Sorting by anything but the key has to be done in memory, so serve the request like a
+		// plain Range and send a single message.
 		reply := &codec.Reply{Streamed: true}
 		if err := s.serve(stream.Context(), req, nil, reply, &execution{}, &admission.Request{}); err != nil {
 			return err
@@ -302,7 +306,9 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if off {
 		err = do(stream.Context())
 	}
-	// The owner may know that authentication was enabled before this member does.
+	// Run the request with a permission check if authentication is enabled. Do so too if the
+	// shard's owner rejected the first attempt, because the owner can learn that authentication was
+	// enabled before this member does.
 	if !off || (err != nil && auth.IsOld(err)) {
 		err = s.admit.RunKV(stream.Context(), req, do)
 	}

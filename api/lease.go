@@ -26,7 +26,7 @@ type leaseServer struct {
 	stopping context.Context
 }
 
-// leaseBytes is about what a lease takes on disk, as etcd counts it.
+// leaseBytes is the approximate disk space of a lease, as etcd counts it for the quota.
 const leaseBytes = 64
 
 // LeaseGrant implements pb.LeaseServer.
@@ -97,8 +97,8 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesReques
 	return resp, nil
 }
 
-// maxKeepAlives is how many keep-alives of one stream run concurrently, so that an unreachable
-// owner does not block the others.
+// maxKeepAlives is how many keep-alives of one stream may run concurrently. They run concurrently
+// so that a lease whose shard owner is unreachable does not block the other leases.
 const maxKeepAlives = 64
 
 // LeaseKeepAlive implements pb.LeaseServer. Responses can be out of order; each names its lease.
@@ -161,7 +161,7 @@ func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKee
 	}
 }
 
-// keepAlive responds with a TTL of 0 if the lease does not exist.
+// keepAlive renews a lease. The response has a TTL of 0 if the lease does not exist.
 func (s *leaseServer) keepAlive(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	l, err := s.leases.KeepAlive(ctx, id)
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {

@@ -26,7 +26,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// exhausted returns a limiter whose limit for the prefix a/ is deep in debt.
+// exhausted returns a limiter whose limit for the prefix a/ is exceeded by so much that it admits
+// no more requests.
 func exhausted(t *testing.T) *limit.Limiter {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "team", Prefix: []byte("a/"), Writes: 1, Bytes: 1}, {Name: "leases", Writes: 1 << 40}}, 1)
@@ -112,7 +113,7 @@ func TestRateLimitsApplyToEveryAPI(t *testing.T) {
 	require.True(t, errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded, "%v", err)
 }
 
-func TestTransactionsCountTheirOperations(t *testing.T) {
+func TestTxnOperationsCountAgainstRateLimits(t *testing.T) {
 	put := func(key string) *pb.RequestOp {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("12")}}}
 	}
@@ -147,9 +148,9 @@ func TestTransactionsCountTheirOperations(t *testing.T) {
 	}
 }
 
-// Fair queuing: an admitted request releases its turn, a rejected one gets the reason, and deletes
-// skip the queue.
-func TestFairQueuingOfRequests(t *testing.T) {
+// With Tenancy.Turn set, an admitted request calls its done function, a rejected request gets the
+// reason as an error detail, and deletes skip the queue.
+func TestFullTenantQueueRejectsReadsButNotDeletes(t *testing.T) {
 	var full atomic.Bool
 	var done atomic.Int64
 	f := newFixture(t, func(c *Config) {

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// manyShards are n shards of a hundred keys each.
+// manyShards returns n fake shards of 100 keys each.
 func manyShards(n int) (all []router.ShardInfo) {
 	for i := range n {
 		d := &kvdpb.Descriptor{Shard: uint64(i + 10), Start: keyspace.User(fmt.Appendf(nil, "k%06d", i*100)),
@@ -32,7 +32,7 @@ func manyShards(n int) (all []router.ShardInfo) {
 	return all
 }
 
-func TestListAPageOfShards(t *testing.T) {
+func TestShardListSupportsPagingSearchAndSorting(t *testing.T) {
 	f := newFixture(t, nil)
 	f.router.shards = manyShards(100)
 	f.router.shards[70].Status = nil

@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// fakeUsers is a placement group with root, alice, and auth turned on.
+// fakeUsers is a fake placement group with authentication enabled and the users root and alice.
 type fakeUsers struct {
 	state *authstate.State
 	cut   atomic.Bool

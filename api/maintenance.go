@@ -20,12 +20,12 @@ type maintenanceServer struct {
 	storage   func() Storage
 	snapshots Snapshots
 	guard     Guard
-	// defragment may be nil.
+	// defragment frees the disk space of compacted data. It may be nil.
 	defragment func(context.Context) error
-	// timeout bounds changes of the cluster.
+	// timeout limits cluster operations: Alarm, MoveLeader and Downgrade.
 	timeout time.Duration
-	// index is the largest Raft index that was reported. It is a sum over the shards, and must not
-	// decrease after a merge.
+	// index is the highest Raft index that Status has reported. The reported index is a sum over
+	// all shards, so it would otherwise decrease when shards are merged.
 	index atomic.Uint64
 }
 
@@ -71,8 +71,8 @@ func (s *maintenanceServer) raise(index uint64) uint64 {
 	}
 }
 
-// Defragment implements pb.MaintenanceServer. It frees the disk space of what was compacted, and
-// blocks no other request. As in etcd, the response has no header.
+// Defragment implements pb.MaintenanceServer. It frees the disk space of compacted data, and blocks
+// no other request. As in etcd, the response has no header.
 func (s *maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	if s.defragment != nil {
 		if err := s.defragment(ctx); err != nil {

@@ -25,29 +25,31 @@ type meters struct {
 	checks             *prometheus.GaugeVec
 	checksTotal        *prometheus.CounterVec
 	unary, stream      versionCounts
-	// requests are the durations of the fast path's methods, for failed and successful calls.
+	// requests holds the latency histograms of the unary KV methods, indexed by method and then by
+	// outcome (0 for failure, 1 for success).
 	requests [numStats][2]*histogram.Histogram
 	// hash and hashRev are the durations of Maintenance.Hash and HashKV.
 	hash, hashRev *histogram.Histogram
-	// snapshot are the durations of Maintenance.Snapshot.
+	// snapshot is the latency histogram of Maintenance.Snapshot.
 	snapshot *histogram.Histogram
 	watches  watchMeters
 }
 
-// watchMeters are the durations of sending watch responses: those with events, the same per event,
-// responses to requests, and progress notifications.
+// watchMeters holds histograms of the time it takes to send a watch response. events covers
+// responses with events, and perEvent is the same time divided by the number of events. control
+// covers responses to create and cancel requests, and progress covers progress notifications.
 type watchMeters struct {
 	events, perEvent, control, progress *histogram.Histogram
 }
 
-// The bounds are etcd's.
+// The histogram buckets are the same as etcd's, except where noted.
 const (
 	lowestRequest  = 100 * time.Microsecond
 	requestBuckets = 20
 	lowestHash     = 10 * time.Millisecond
 	hashBuckets    = 15
-	// lowestSend is below etcd's 1 ms, where nearly everything would fall into the
-	// first bucket.
+	// lowestSend, the first bucket of the watch histograms, is lower than etcd's 1 ms. With 1 ms,
+	// nearly all sends would fall into the first bucket.
 	lowestSend  = 125 * time.Microsecond
 	sendBuckets = 17
 )
@@ -82,7 +84,7 @@ func (m *meters) checked(kind, name string, err error) {
 	m.checksTotal.WithLabelValues(kind, name, status).Inc()
 }
 
-// request counts a call of the fast path.
+// request records the client version and the latency of a unary KV call.
 func (m *meters) request(ctx context.Context, stat callStat, took time.Duration, err error) {
 	m.unary.count(ctx)
 	ok := 1
@@ -111,7 +113,7 @@ func (m *meters) interceptStream(srv any, stream grpc.ServerStream, info *grpc.S
 	return handler(srv, stream)
 }
 
-// sent counts a response to a watching client.
+// sent records how long it took to send a watch response.
 func (w *watchMeters) sent(r *watch.Response, took time.Duration) {
 	n := r.EventCount()
 	switch {
@@ -125,8 +127,8 @@ func (w *watchMeters) sent(r *watch.Response, took time.Duration) {
 	}
 }
 
-// maxVersions limits the distinct client versions, which clients can choose freely. Further
-// versions count as "other".
+// maxVersions limits the number of distinct client API versions in the metrics, because a client
+// can report any string. Further versions are counted as "other".
 const maxVersions = 32
 
 // versionCounts counts requests by the API version that the client reports.
@@ -177,7 +179,8 @@ func (v *versionCounts) find(version string) *versionCount {
 	return c
 }
 
-// validLabel reports whether a version can be used as a label.
+// validLabel reports whether a client's version string is short and printable, and so can be used
+// as a metric label.
 func validLabel(version string) bool {
 	if len(version) > 32 {
 		return false

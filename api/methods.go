@@ -14,9 +14,12 @@ import (
 )
 
 var (
-	// rootUnconfirmed is for methods that contact the sequencer anyway.
+	// rootUnconfirmed requires the root role, but does not first confirm with the sequencer that
+	// this member's users and roles are current. It is for methods that contact the sequencer
+	// anyway.
 	rootUnconfirmed = &feature.Permission{Check: func(c *auth.Caller, _ any) error { return c.Root() }}
-	// rootOnly applies to a method whose policy names no permission.
+	// rootOnly requires the root role. It is the default for a method whose policy names no
+	// permission.
 	rootOnly = &feature.Permission{Check: rootUnconfirmed.Check, Confirm: true}
 
 	alarmPermission = &feature.Permission{Confirm: true, Check: func(c *auth.Caller, req any) error {
@@ -38,14 +41,16 @@ func listsAlarms(req any) bool {
 	return ok && r.Action == pb.AlarmRequest_GET
 }
 
-// selfChecking are the services whose handlers check permissions, or that are public. Locks and
-// elections call the other services on behalf of the client.
+// selfChecking lists the services that the authorizer skips, because their handlers check
+// permissions themselves or because they are public. The Lock and Election services call the other
+// services on behalf of the client, and are checked there.
 var selfChecking = map[string]bool{
 	"etcdserverpb.Auth": true, "etcdserverpb.KV": true, "etcdserverpb.Watch": true,
 	"v3lockpb.Lock": true, "v3electionpb.Election": true, "grpc.health.v1.Health": true,
 }
 
-// etcdPolicies has the policy of every method of etcd's API. Features bring their own.
+// etcdPolicies holds the policy (permission, rate limiting, auditing and so on) of every method of
+// etcd's API. The methods that kvd adds declare their policies in their feature.Feature.
 var etcdPolicies = byFullName(map[string]feature.Policies{
 	"etcdserverpb.KV": {
 		"Range":               {Cost: feature.ByHandler, Memory: feature.HoldsKeys},
@@ -85,7 +90,7 @@ var etcdPolicies = byFullName(map[string]feature.Policies{
 
 		"AuthEnable AuthDisable UserDelete UserRevokeRole RoleDelete RoleRevokePermission": {Cost: feature.Essential, Audit: feature.AuditAll},
 	},
-	// Locks and elections call the services above, and are charged there.
+	// Locks and elections call the services above, and count against rate limits there.
 	"v3lockpb.Lock": {
 		"Lock":   {Cost: feature.ByHandler, Memory: feature.HoldsWaiter, Storage: feature.StoresData, Waits: true},
 		"Unlock": {Cost: feature.ByHandler},
@@ -119,12 +124,13 @@ type policies map[string]*feature.Policy
 // unknownPolicy applies to calls of methods that do not exist.
 var unknownPolicy = &feature.Policy{Availability: feature.WithoutQuorum}
 
-// of returns the policy of one of these methods, or of one of etcd's.
+// of returns the policy of a method, which is either one of etcd's methods or an entry of this map.
+// It returns unknownPolicy for any other name.
 func (all policies) of(method string) *feature.Policy {
 	return cmp.Or(etcdPolicies[method], all[method], unknownPolicy)
 }
 
-// serviceOf splits the full name of a method.
+// serviceOf splits a full gRPC method name into the service and the method.
 func serviceOf(method string) (service, name string) {
 	service, name, _ = strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	return service, name

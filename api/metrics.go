@@ -91,7 +91,7 @@ var (
 	revisionDesc = describe("etcd_debugging_mvcc_current_revision", "The current revision of store.")
 )
 
-// requestTypes are the types of requests in etcd's metrics.
+// requestTypes holds the "type" label of each unary KV method in etcd's request duration metric.
 var requestTypes = [numStats]string{"Range", "Put", "DeleteRange", "Txn", "Compaction"}
 
 // collector exports the server's own metrics.
@@ -145,7 +145,8 @@ func (c collector) collectMethods(ch chan<- prometheus.Metric) {
 		}
 		received, sent := m.received.Load(), m.sent.Load()
 		if kv[m] {
-			// The fast path does not count messages; they follow from the other counters.
+			// The handlers of the unary KV methods do not count messages. Derive the counts: each
+			// call receives one message, and each successful call sends one.
 			received, sent = m.begun.Load(), m.ended[codes.OK].Load()
 		}
 		count(startedDesc, m.begun.Load())

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestOperations(t *testing.T) {
+func TestShardAdminForwardsOperationsAndTheirErrors(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	admin := kvdpb.NewShardAdminClient(f.client.ActiveConnection())
@@ -67,7 +67,7 @@ func TestOperations(t *testing.T) {
 }
 
 // The admin service reports each member's version, and /version reports this member's.
-func TestVersionsAreShown(t *testing.T) {
+func TestVersionsRPCAndEndpointReportKVDVersions(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
 		c.Level = func() version.Level { return version.Level1 }
 		c.Versions = func(context.Context) placement.Levels {

@@ -9,31 +9,33 @@ import (
 	"github.com/kvd-io/kvd/console"
 )
 
-// ownPath reports whether a path is not part of etcd's API. The default of --cors, which is etcd's,
-// lets any web page call etcd's paths, but none of kvd's own.
+// ownPath reports whether an HTTP path is one of kvd's additions rather than part of etcd's API.
+// With the default --cors, any web page may call etcd's paths, as in etcd, but not kvd's own.
 func ownPath(path string) bool {
 	etcd := path == "/" || etcdRouteCosts[firstSegment(path)] != 0 || etcdPolicies[path] != nil
 	return !etcd || gateway.Own(path)
 }
 
-// names reports whether the set lists a name explicitly.
+// names reports whether the set contains the name itself. Unlike has, it ignores the wildcard "*".
 func (s nameSet) names(name string) bool { return name != "*" && slices.Contains(s, name) }
 
-// crossOrigin reports whether a request for one of kvd's own paths comes from a web page of an
-// origin that --cors does not list. Tools send none of the headers that reveal this, and browsers
-// do not let scripts change them.
+// crossOrigin reports whether a request for a kvd-specific path comes from a web page of another
+// origin that --cors does not list. It relies on the Origin and Sec-Fetch-Site headers.
+// Command-line tools do not send them, and browsers do not let scripts change them.
 func crossOrigin(r *http.Request, cors nameSet) bool {
 	if !ownPath(r.URL.Path) || cors.names(r.Header.Get("Origin")) {
 		return false
 	}
 	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.Header.Get("Upgrade") == "" {
-		// Other sites may link to the console. A GET changes nothing, unless it opens a WebSocket.
+		// Allow GET and HEAD, so that other sites can link to the console. Such a request changes
+		// nothing, unless it opens a WebSocket.
 		return false
 	}
 	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get(console.PageHeader) != "" {
-		// Without TLS, browsers omit Sec-Fetch-Site, and a reverse proxy may have replaced the host
-		// that the origin is compared with. Other origins cannot set this header without
-		// permission.
+		// Accept the console's own header as proof of the same origin, because a page of another
+		// origin cannot set it without CORS permission. The standard check below is unreliable
+		// here: without TLS, browsers omit Sec-Fetch-Site, and a reverse proxy may have replaced
+		// the Host header that Origin is compared with.
 		return false
 	}
 	asked := *r
@@ -44,6 +46,6 @@ func crossOrigin(r *http.Request, cors nameSet) bool {
 func rejectCrossOrigin(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusForbidden)
-	// The client may have disconnected.
+	// Ignore the error: the client may have disconnected.
 	_, _ = io.WriteString(w, `{"code":7,"message":"kvd: cross-origin request rejected: add the page's origin to --cors to allow it"}`)
 }

@@ -35,7 +35,7 @@ func certificate(t testing.TB, name string) (tls.Certificate, *x509.CertPool) {
 	return c.Certificate, c.Pool
 }
 
-func TestSecurePort(t *testing.T) {
+func TestTLSPortServesGRPCAndHTTPWithAnyALPN(t *testing.T) {
 	serverCert, serverPool := certificate(t, "server")
 	clientCert, clientPool := certificate(t, "client")
 	f := newFixture(t, func(c *Config) {
@@ -52,7 +52,8 @@ func TestSecurePort(t *testing.T) {
 	_, err = client.Put(context.Background(), "k", "v")
 	require.NoError(t, err)
 
-	// Browsers and curl offer both protocols, and so do some clients and reverse proxies of gRPC.
+	// Test clients that offer both HTTP/2 and HTTP/1.1 in ALPN: browsers, curl, and some gRPC
+	// clients and reverse proxies.
 	both := secure()
 	both.NextProtos = []string{"h2", "http/1.1"}
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: both.Clone(), ForceAttemptHTTP2: true}}
@@ -110,7 +111,7 @@ func TestSecurePort(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// noALPN does the handshake of a client that offers no protocols.
+// noALPN is gRPC client credentials whose TLS handshake offers no ALPN protocols.
 type noALPN struct{ config *tls.Config }
 
 func (c noALPN) ClientHandshake(ctx context.Context, _ string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -130,7 +131,7 @@ func (c noALPN) Clone() credentials.TransportCredentials { return c }
 func (c noALPN) OverrideServerName(string) error         { return nil }
 
 // Stop also waits for gRPC calls that arrived through the HTTP server.
-func TestStopWaitsForWebCalls(t *testing.T) {
+func TestStopWaitsForGRPCCallsOnHTTPServer(t *testing.T) {
 	cert, pool := certificate(t, "server")
 	f := newFixture(t, func(c *Config) {
 		c.Ports[0].Secure, c.TLS = true, &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
@@ -194,7 +195,7 @@ func TestPortAcceptsTLSAndPlaintext(t *testing.T) {
 	}
 }
 
-func TestSeparateGRPCHTTPAndMetricsPorts(t *testing.T) {
+func TestGRPCHTTPAndMetricsCanUseSeparatePorts(t *testing.T) {
 	grpcOnly, httpOnly, metrics := closedListener(t), closedListener(t), closedListener(t)
 	f := newFixture(t, func(c *Config) {
 		_ = c.Ports[0].Close()
@@ -223,7 +224,7 @@ func TestSeparateGRPCHTTPAndMetricsPorts(t *testing.T) {
 }
 
 // Idle connections and garbage input affect neither other clients nor a shutdown.
-func TestSilentAndGarbageConnections(t *testing.T) {
+func TestIdleOrGarbageConnectionsBlockNeitherClientsNorStop(t *testing.T) {
 	f := newFixture(t, nil)
 	silent, err := net.Dial("tcp", f.addr)
 	require.NoError(t, err)

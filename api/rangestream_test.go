@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// outdatedStream sends the keys of one shard. The next shard's owner has a newer auth version.
+// outdatedStream is a router whose RangeStream sends the keys of one shard and then fails with
+// ErrOldAuth, as if the next shard's owner knew of newer users and roles.
 type outdatedStream struct{ *fakeRouter }
 
 func (outdatedStream) RangeStream(_ context.Context, _ *pb.RangeRequest, send func(*pb.RangeResponse) error) error {

@@ -15,7 +15,8 @@ import (
 // ResponseBytes returns the memory that the cluster's responses hold while they are built and sent.
 func (s *Server) ResponseBytes() int64 { return s.room.Stats().Bytes }
 
-// MemoryBytes returns all memory that is charged to the cluster's clients.
+// MemoryBytes returns the memory that this cluster's clients occupy on this member: their responses
+// and, for a tenant, everything else that counts against its memory budget.
 func (s *Server) MemoryBytes() int64 {
 	if s.memory == nil {
 		return s.ResponseBytes()
@@ -23,8 +24,9 @@ func (s *Server) MemoryBytes() int64 {
 	return s.ResponseBytes() + s.memory.Bytes()
 }
 
-// hold ties the memory of a response to the connection of its request. It returns the callbacks
-// for the codec, which may be nil.
+// hold keeps the memory of a response reserved until the response is sent or the client's
+// connection is closed. It returns the Progress and Sent callbacks for codec.Reply, which may be
+// nil.
 func hold(ctx context.Context, a *room.Answer) (progress, sent func()) {
 	if call := httpCallOf(ctx); call != nil && call.id != "" {
 		call.response.Store(a)
@@ -37,7 +39,8 @@ func hold(ctx context.Context, a *room.Answer) (progress, sent func()) {
 		return a.Progress, a.Release
 	}
 	a.Sending(c.abort)
-	// gRPC drops what is queued on a closed connection without freeing it.
+	// Release the memory when the connection is closed, because gRPC drops the responses that are
+	// queued on a closed connection without freeing them.
 	stop := context.AfterFunc(c.ctx, a.Release)
 	return a.Progress, func() {
 		stop()
@@ -56,13 +59,15 @@ func abortOf(ctx context.Context) func() {
 	return func() {}
 }
 
-// trackedCredentials make the connection of a call available to its handler (connOf).
+// trackedCredentials are transport credentials that wrap each connection in a trackedConn, so that
+// a handler can find the connection of its call with connOf.
 type trackedCredentials struct{ clientport.Credentials }
 
 // ServerHandshake implements credentials.TransportCredentials.
 func (t trackedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.Credentials.ServerHandshake(raw)
-	// All clients of the JSON gateway share one connection, which must stay open.
+	// Do not track the JSON gateway's in-memory connection. All gateway clients share it, so it
+	// must never be closed because of one client.
 	if err != nil || conn.LocalAddr().Network() == "bufconn" {
 		return conn, info, err
 	}
@@ -81,13 +86,15 @@ func track(conn net.Conn) *trackedConn {
 // Clone implements credentials.TransportCredentials.
 func (t trackedCredentials) Clone() credentials.TransportCredentials { return t }
 
-// trackedConn is a client's connection.
+// trackedConn is a client connection that gRPC handlers can look up (see connOf), close, and watch
+// for closure.
 type trackedConn struct {
 	net.Conn
 	// ctx ends when the connection is closed.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// untracked is the size of the small responses of a tenant that have not been charged yet.
+	// untracked is the total size of the small responses on this connection that have not yet been
+	// counted against the tenant's memory budget.
 	untracked atomic.Int64
 	backlog   backlog
 }
@@ -107,8 +114,9 @@ func (c *trackedConn) Close() error {
 
 func (c *trackedConn) abort() { _ = c.Close() }
 
-// LocalAddr implements net.Conn. gRPC passes the address to handlers, so it carries the connection.
-// A stats handler could do the same, but costs allocations in every call.
+// LocalAddr implements net.Conn. The returned address contains a pointer to the connection, because
+// gRPC passes the address on to handlers. A stats handler could pass the connection too, but would
+// allocate in every call.
 func (c *trackedConn) LocalAddr() net.Addr { return trackedAddr{c.Conn.LocalAddr(), c} }
 
 type trackedAddr struct {

@@ -23,7 +23,8 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// longLists responds to a range with Limit values of 256 KiB each.
+// longLists is a router that responds to a range request with as many 256 KiB values as the
+// request's Limit.
 type longLists struct{ *fakeRouter }
 
 func (l longLists) Do(ctx context.Context, req proto.Message, raw []byte) (router.Response, error) {
@@ -73,8 +74,9 @@ func TestLargeResponsesShareMemoryBudget(t *testing.T) {
 	require.Eventually(t, func() bool { return f.server.ResponseBytes() == 0 }, time.Minute, time.Millisecond, "a sent response holds no memory")
 }
 
-// gRPC does not free what it has queued for a connection that breaks.
-func TestBrokenConnectionReleasesItsResponse(t *testing.T) {
+// The server must release the memory of an unsent response itself, because gRPC does not free the
+// data that is queued on a broken connection.
+func TestBrokenConnectionReleasesResponseMemory(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Router = longLists{c.Router.(*fakeRouter)} })
 	dialed := make(chan net.Conn, 1)
 	conn, err := grpc.NewClient("passthrough:///kvd", grpc.WithTransportCredentials(insecure.NewCredentials()),

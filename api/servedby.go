@@ -15,7 +15,7 @@ import (
 )
 
 // reportServedBy tells a client which member executed its request, and which key range that member
-// owns. The range is cut to the keys that the user may read.
+// owns. The range is narrowed to the keys that the user may read.
 func (s *kvServer) reportServedBy(ctx context.Context, req proto.Message, res *router.Response) {
 	m := &kvdpb.ServedBy{GatewayMemberId: s.member}
 	defer func() { servedby.Answer(ctx, m) }()

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/proto/servedby"
 )
 
-func TestServedByTrailer(t *testing.T) {
+func TestServedByTrailerReportsShardOwnerOnRequest(t *testing.T) {
 	f := newFixture(t, nil)
 	kv := pb.NewKVClient(f.client.ActiveConnection())
 	put := func(asks bool) *kvdpb.ServedBy {
@@ -64,7 +64,7 @@ func TestKeyRangeIntersection(t *testing.T) {
 	}
 }
 
-func TestFirstKey(t *testing.T) {
+func TestFirstKeyIsFoundInEveryRequestType(t *testing.T) {
 	key := []byte("k")
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key}}}
 	read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}

@@ -31,10 +31,10 @@ import (
 )
 
 const (
-	// streamWorkers is how many goroutines are kept for requests, so that their stacks are already
-	// grown. Further requests get new goroutines.
+	// streamWorkers is the number of goroutines that gRPC reuses for requests, which saves growing
+	// a new stack each time. Requests beyond that number get new goroutines.
 	streamWorkers = 256
-	// Flow control windows for what clients send.
+	// The HTTP/2 flow control windows, in bytes, for data that clients send.
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
 	// readHeaderTimeout limits the time to receive the headers of an HTTP request.
@@ -62,7 +62,7 @@ type Server struct {
 	gateway    *ownGateway
 	grpc       *grpc.Server
 	web        *webCalls
-	// inner are the services that Lock and Election use.
+	// inner holds the services that the Lock and Election servers call in process.
 	inner      *inner.Services
 	health     *health.Server
 	httpServer *http.Server
@@ -187,11 +187,11 @@ func (s *Server) serveHTTP() {
 }
 
 func (s *Server) newHTTPServer(pages http.Handler) *http.Server {
-	// Errors of clients are not worth logging.
+	// Discard net/http's error log: errors that clients cause are not worth logging.
 	quiet := zap.NewStdLog(zap.NewNop())
 	return &http.Server{
 		HTTP2: &http.HTTP2Config{
-			// net/http ignores larger values.
+			// net/http ignores values above MaxInt32.
 			MaxConcurrentStreams:      int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32)),
 			MaxReceiveBufferPerStream: int(s.streamWindow()),
 			SendPingTimeout:           s.cfg.KeepAliveInterval, PingTimeout: s.cfg.KeepAliveTimeout,
@@ -284,7 +284,8 @@ func (s *Server) register() {
 		headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches,
 		admit: s.cfg.Tenancy.AdmitWatch, router: s.cfg.Router,
 	}
-	// The internal watches of locks and elections end with their calls.
+	// Locks and elections use a copy of the watch server that does not end its streams when the
+	// server stops. Their watches end with the Lock or Election call.
 	inside := watches
 	watches.stopping = s.ctx
 	pb.RegisterWatchServer(outer, &watches)
@@ -475,7 +476,7 @@ func (s *Server) closeHTTP() {
 	defer cancel()
 	_ = s.httpServer.Shutdown(flush)
 	for _, h := range []*http.Server{s.httpServer, s.metrics} {
-		// Other HTTP requests are not worth waiting for.
+		// Close the remaining connections without waiting for their requests.
 		_ = h.Close()
 	}
 }

@@ -29,7 +29,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-func TestRequestsAndHeaders(t *testing.T) {
+func TestKVResponsesHaveCorrectDataAndHeaders(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	head := func(h *pb.ResponseHeader, rev int64) {
@@ -103,7 +103,7 @@ func TestRequestValidationMatchesEtcd(t *testing.T) {
 	require.NotZero(t, f.server.stats.kv[statPut].ended[codes.ResourceExhausted].Load())
 }
 
-func TestRangeStream(t *testing.T) {
+func TestRangeStreamSendsAllKeysAndRejectsCustomSort(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	for i := range 5 {
@@ -134,15 +134,15 @@ func TestRangeStream(t *testing.T) {
 	require.Equal(t, codes.Unimplemented, status.Code(err))
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchDeliversSmallAndLargeEvents(t *testing.T) {
 	f := newFixture(t, nil)
 	d := &kvdpb.Descriptor{Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}
 	f.hub.Opened(1, d, 1, 1)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// A watch joins its group shortly after the client sees "created". Events applied in between
-	// are read from disk, which the fixture lacks. An earlier watch on the same stream makes the
-	// hub keep them in memory.
+	// Open another watch on the stream first, so that the hub keeps events in memory. A watch joins
+	// its watch group shortly after the client sees "created", and events that are applied in
+	// between would otherwise be read from disk, which this fixture does not have.
 	require.True(t, (<-f.client.Watch(ctx, "other", clientv3.WithCreatedNotify())).Created)
 	events := f.client.Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	created := <-events
@@ -164,7 +164,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-func TestRequireLeader(t *testing.T) {
+func TestRequestsThatNeedLeaderFailAfterQuorumLoss(t *testing.T) {
 	f := newFixture(t, nil)
 	f.hub.Opened(1, &kvdpb.Descriptor{Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}, 1, 1)
 	ctx := clientv3.WithRequireLeader(context.Background())
@@ -200,7 +200,7 @@ func TestRequireLeader(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestFeaturesLearnOfQuorum(t *testing.T) {
+func TestOnQuorumCallbackRunsOnQuorumLossAndRecovery(t *testing.T) {
 	lost := make(chan bool, 2)
 	f := newFixture(t, func(c *Config) { c.Features = []feature.Feature{{OnQuorum: func(l bool) { lost <- l }}} })
 	f.cluster.setLeader(0)
@@ -240,7 +240,7 @@ func TestQuorumLossCancelsPendingCalls(t *testing.T) {
 	require.Empty(t, g.mu.calls)
 }
 
-func TestClusterAndMaintenance(t *testing.T) {
+func TestClusterAndMaintenanceRPCsReportMemberState(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	list, err := f.client.MemberList(ctx)
@@ -286,7 +286,7 @@ func TestClusterAndMaintenance(t *testing.T) {
 	require.Equal(t, healthpb.HealthCheckResponse_SERVING, check.Status)
 }
 
-func TestShardAdmin(t *testing.T) {
+func TestShardAdminListsAndSplitsShards(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	admin := kvdpb.NewShardAdminClient(f.client.ActiveConnection())
@@ -316,7 +316,7 @@ func TestShardAdmin(t *testing.T) {
 	require.Equal(t, "m", string(halves.Right.Start))
 }
 
-func TestHTTPEndpoints(t *testing.T) {
+func TestHealthVersionAndMetricsEndpointsReportMemberState(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.EnablePprof = true })
 	get := func(path string) (int, string) {
 		t.Helper()
@@ -418,7 +418,7 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 	require.Zero(t, l.count.Load())
 }
 
-func TestConfigIsChecked(t *testing.T) {
+func TestNewRejectsIncompleteConfig(t *testing.T) {
 	_, err := New(Config{Ports: []Port{{Secure: true, Listener: closedListener(t)}}})
 	require.ErrorContains(t, err, "member id is zero")
 	require.ErrorContains(t, err, "Router, Watcher, Leases, Cluster, Membership, Operations and Storage")

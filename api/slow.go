@@ -20,11 +20,12 @@ import (
 )
 
 const (
-	// slowPerSecond limits the warnings, so that logging does not add to an overload.
+	// slowPerSecond is the maximum number of slow request warnings per second, so that logging does
+	// not add to an overload.
 	slowPerSecond = 10
 	// contentBytes limits the logged content of a request.
 	contentBytes = 512
-	// maxKeyBytes limits the keys in the list of slow requests.
+	// maxKeyBytes limits the length of each key in the list of slow requests.
 	maxKeyBytes = 256
 )
 
@@ -32,12 +33,13 @@ const (
 // it logs all requests.
 type slowLog struct {
 	log *zap.Logger
-	// after is the threshold; 0 disables the warnings.
+	// after is the duration above which a request is logged as slow. 0 disables the warnings.
 	after time.Duration
 	// recent keeps the slowest recent requests, and user returns the user of a request.
 	recent *slowest.List[*kvdpb.SlowRequest]
 	user   func(ctx context.Context) string
-	// second is the Unix second that count belongs to.
+	// These fields limit the rate of warnings. count is the number of warnings in the Unix second
+	// given by second. omitted is the number suppressed since the last logged warning.
 	second, count, omitted atomic.Int64
 }
 

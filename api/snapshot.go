@@ -48,7 +48,9 @@ func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerSt
 	return stream.Send(&pb.SnapshotResponse{Blob: w.sum.Sum(nil), Version: f.Version()})
 }
 
-// save builds the file. Meanwhile, it slowly sends the first page, which is the same in every file.
+// save builds the snapshot file. While the file is being built, save keeps the connection alive by
+// sending the first page byte by byte. That is possible because the first page is the same in every
+// snapshot file.
 func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backup.File, error) {
 	early, ok := s.snapshots.(EarlySnapshots)
 	if !ok {
@@ -79,7 +81,7 @@ func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backu
 	}
 	b := <-done
 	if err != nil && b.file != nil {
-		_ = b.file.Close() // as above
+		_ = b.file.Close() // a leftover file is removed at the next start
 	}
 	return b.file, errors.Join(err, b.err)
 }
@@ -88,8 +90,9 @@ const (
 	// trickleEvery is how often the client gets a byte while the file is built, so that proxies do
 	// not close the connection as idle.
 	trickleEvery = 2 * time.Second
-	// The interval grows to the elapsed time divided by trickleShare, so that the first page lasts
-	// for twelve hours.
+	// trickleShare slows down the sending of bytes during a long build: the interval between two
+	// bytes grows to the elapsed time divided by trickleShare. The bytes of the first page then
+	// last for twelve hours.
 	trickleShare = 1000
 )
 
@@ -132,7 +135,8 @@ type snapshotWriter struct {
 	left    int64
 	sum     hash.Hash
 	buf     []byte
-	// ahead is how many of the next bytes trickle has already sent.
+	// ahead is the number of bytes at the start of the file that trickle has already sent, and that
+	// flush must skip.
 	ahead int
 }
 
@@ -164,7 +168,8 @@ func (w *snapshotWriter) flush() error {
 	if w.left < 0 {
 		return errors.New("the file is longer than expected")
 	}
-	// The first chunk is longer than the first page.
+	// Skip the bytes that trickle has already sent. They are all in the first chunk, which is
+	// longer than the first page.
 	b, w.ahead = b[min(w.ahead, len(b)):], 0
 	return w.send(&pb.SnapshotResponse{RemainingBytes: uint64(w.left), Blob: b, Version: w.version})
 }

@@ -61,8 +61,8 @@ func TestSnapshotSendsBytesWhileBuilding(t *testing.T) {
 	}
 }
 
-// TestTrickleEndsWithTheClient: a client that has gone is noticed while the file is built.
-func TestTrickleEndsWithTheClient(t *testing.T) {
+// A client that disconnects is noticed while the snapshot file is still being built.
+func TestSnapshotKeepAliveStopsWhenClientDisconnects(t *testing.T) {
 	gone := errors.New("gone")
 	w := &snapshotWriter{sum: sha256.New(), send: func(*pb.SnapshotResponse) error { return gone }}
 	require.ErrorIs(t, w.trickle(t.Context(), etcdfile.FirstPage()), gone)

@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// callStat is a method of the fast path.
+// callStat identifies one of the unary KV methods, whose hand-written handlers bypass the
+// interceptors (the fast path).
 type callStat int
 
 const (
@@ -37,9 +38,10 @@ type methodStats struct {
 	service, name, kind   string
 	begun, received, sent atomic.Uint64
 	ended                 [numCodes]atomic.Uint64
-	// durations is nil unless histograms are wanted.
+	// durations is nil unless Config.Histograms is set.
 	durations *histogram.Histogram
-	// waits is feature.Policy.Waits.
+	// waits is set for a method that is expected to block, and so is never logged as slow. See
+	// feature.Policy.Waits.
 	waits bool
 }
 
@@ -64,9 +66,10 @@ func (m *methodStats) handled(err error, took time.Duration) {
 
 // callStats counts the calls of all methods.
 type callStats struct {
-	// kv are the methods of the fast path, which count themselves.
+	// kv holds the counters of the unary KV methods. Their handlers bypass the interceptors and
+	// update the counters themselves.
 	kv [numStats]*methodStats
-	// all is not modified after prepare.
+	// all maps each full method name to its counters. It is not modified after prepare.
 	all  map[string]*methodStats
 	slow *slowLog
 }
@@ -108,7 +111,7 @@ func methodKind(m grpc.MethodInfo) string {
 	return "unary"
 }
 
-// interceptUnary counts the calls that do not take the fast path.
+// interceptUnary counts unary calls, except those of the KV service, which bypass the interceptors.
 func (s *callStats) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	began, m := time.Now(), s.all[info.FullMethod]
 	if m == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRequestTotals(t *testing.T) {
+func TestWorkCountsAllAndFailedKVRequests(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	for range 3 {

@@ -21,39 +21,50 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Tenancy describes a cluster's role on a host with tenants. The zero value is a cluster without
-// tenants.
+// Tenancy configures a server for multi-tenancy, either as the host cluster or as a tenant. The
+// zero value is a cluster without tenants.
 type Tenancy struct {
-	// Deprecated: kvd uses the feature tenantadmin. Admin applies only if Config.Features is nil.
+	// Deprecated: kvd sets Config.Features instead (package internal/feature/tenantadmin). Admin
+	// applies only if Config.Features is nil.
 	Admin kvdpb.TenantAdminServer
-	// Divert returns the tenant that takes over a connection to the host cluster's port.
+	// Divert returns the tenant that should serve a connection which arrived at the host cluster's
+	// port for the given host name.
 	Divert func(name string) clientport.Destination
-	// CheckAuthDisable returns why the host cluster must keep authentication enabled; may be nil.
+	// CheckAuthDisable returns an error if the host cluster must keep authentication enabled. It
+	// may be nil.
 	CheckAuthDisable func() error
-	// Tenant is set for a tenant. A tenant has no ports, receives its connections through Take, and
-	// exposes nothing about the process.
+	// Tenant is true if this server belongs to a tenant. A tenant's server has no ports of its own,
+	// and receives its connections through Server.Take. It exposes no process-wide data, such as Go
+	// runtime metrics.
 	Tenant bool
-	// Whose classifies a host name, with or without a port. If it is nil, every name is
-	// AnybodysName.
+	// Whose reports which cluster a host name refers to. The name may include a port. If Whose is
+	// nil, every name is treated as AnybodysName.
 	Whose func(host string) Name
-	// AdmitWatch returns why a watch cannot be created; nil admits all.
+	// AdmitWatch returns an error if no watch may be created now. If it is nil, all watches are
+	// admitted.
 	AdmitWatch func() error
-	// AdmitAuth returns why a tenant cannot add users, roles or permissions; nil admits all.
+	// AdmitAuth returns an error if the tenant may not add users, roles or permissions. If it is
+	// nil, there is no restriction.
 	AdmitAuth func() error
 	// Limit is the name of the rate limit that the hosts impose on a tenant.
 	Limit string
-	// Name returns the current name of a tenant, and Audit is its audit log. Config.Logger is not
-	// suitable, because it has the name that the tenant had at the start.
+	// Name returns the tenant's current name, and Audit is the logger for its audit log.
+	// Config.Logger is not suitable for auditing, because it is labeled with the name that the
+	// tenant had when the server started.
 	Name  func() string
 	Audit *zap.Logger
-	// Turn, unless nil, is called before each request for keys except deletions, and done after it.
-	// kvd itself queues requests with Bulk.
+	// Turn, if not nil, is called before each KV request except deletions, and may block to queue
+	// the request. The returned function done is called after the request. kvd itself uses Bulk for
+	// queuing instead.
 	Turn func(context.Context) (done func(), err error)
-	// Room is the memory for large responses, if several clusters share it.
+	// Room is the memory budget for large responses. Set it if several clusters in one process
+	// share that budget.
 	Room *room.Room
-	// Memory is the budget of a tenant for all other memory that its clients occupy.
+	// Memory is a tenant's budget for all memory that its clients occupy, other than large
+	// responses.
 	Memory *room.Budget
-	// Bulk gives turns to the requests of a tenant. It may be nil.
+	// Bulk limits how many of the tenant's requests run concurrently, and queues the others (see
+	// package admission). It may be nil.
 	Bulk *admission.Tenant
 }
 
@@ -61,20 +72,22 @@ type Tenancy struct {
 type Name uint8
 
 const (
-	// AnybodysName, such as an IP address, does not identify a cluster.
+	// AnybodysName is a host name that identifies no particular cluster, such as an IP address.
 	AnybodysName Name = iota
 	OwnName
 	// ForeignName is the name of another tenant, or of a tenant that does not exist.
 	ForeignName
-	// UnservedName is below a tenant domain that other members have, or that this member had.
+	// UnservedName is a name in a tenant domain (--tenant-domain) that this member does not serve:
+	// other members are configured with that domain, or this member was in the past.
 	UnservedName
 )
 
-// A connection belongs to one cluster. A proxy or a browser may reuse it for another name, and this
-// cluster must not serve such a request.
+// misdirected is the error text for a request that names a different cluster than its connection.
+// Each connection belongs to one cluster, but a proxy or a browser may reuse it for another host
+// name.
 const misdirected = "kvd: this connection was not made for the name in the request: use a separate connection for each tenant"
 
-// rejections are the responses to requests for names that this cluster must not serve.
+// rejections holds the error text for each kind of host name that this cluster must not serve.
 var rejections = map[Name]string{
 	ForeignName:  misdirected,
 	UnservedName: "kvd: this member cannot serve tenants by name because its --tenant-domain differs from the domain of this host name",
@@ -96,8 +109,8 @@ func (t Tenancy) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 	return ctx, nil
 }
 
-// announce adds the tenant's name to the member list, which every user may read, so that the
-// console and kvctl can tell which tenant they are connected to.
+// announce adds the tenant's name as a gRPC header to MemberList responses, which every user may
+// request. The console and kvctl use the header to tell which tenant they are connected to.
 func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if t.Name != nil && info.FullMethod == pb.Cluster_MemberList_FullMethodName {
 		_ = grpc.SetHeader(ctx, metadata.Pairs(suggest.TenantHeader, t.Name())) // fails only if the call has ended
@@ -105,7 +118,8 @@ func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerIn
 	return handler(ctx, req)
 }
 
-// checkHost rejects HTTP requests for other clusters, and restores the TLS state of the rest.
+// checkHost rejects HTTP requests whose Host header names another cluster. For all other requests,
+// it sets Request.TLS from the connection's TLS state.
 func (t Tenancy) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if why := rejections[t.whose(r.Host)]; why != "" {
@@ -120,8 +134,8 @@ func (t Tenancy) checkHost(next http.Handler) http.Handler {
 	})
 }
 
-// Take serves a connection of a tenant's client. It closes the connection unless the server is
-// running. grpc is set if the connection carries only gRPC.
+// Take hands a client connection to a tenant's server. It closes the connection if the server is
+// not running. grpc is true if the connection carries only gRPC.
 func (s *Server) Take(conn net.Conn, grpc bool) {
 	conn, err := s.memory.admitConn(conn)
 	to := s.grpcConns

@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/internal/ctxerror"
 )
 
-// hideContextErrors applies ctxerror.Hide to etcd's services. kvd's own services use
+// hideContextErrors replaces internal context errors with etcd's timeout error (ctxerror.Hide), so
+// that clientv3 does not repeat a write. It skips kvd's own services, which deliberately return
 // DeadlineExceeded, with an explanation, for operations that are safe to repeat.
 func hideContextErrors(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	resp, err := handle(ctx, req)

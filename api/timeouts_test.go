@@ -17,7 +17,8 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// failsOnce fails the first request, as if an internal timeout had hidden its outcome.
+// failsOnce is a router that fails the first request with err, like an internal timeout that leaves
+// the outcome unknown.
 type failsOnce struct {
 	Router
 	err   error
@@ -43,7 +44,7 @@ func TestInternalTimeoutsDoNotMakeClientsRepeatWrites(t *testing.T) {
 	}
 }
 
-func TestOnlyEtcdsServicesHideContextErrors(t *testing.T) {
+func TestOnlyEtcdServicesConvertContextErrorsToTimeouts(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	call := func(ctx context.Context, method string) error {

@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// watchServer serves etcd's Watch service on the hub.
+// watchServer serves etcd's Watch service, using this member's watch.Hub.
 type watchServer struct {
 	pb.UnsafeWatchServer
 	headers
@@ -29,10 +29,10 @@ type watchServer struct {
 	admission *admission.Control
 	// streams is nil on a server without authentication.
 	streams *guardedStreams
-	// stopping, which may be nil, ends the streams early in a shutdown, so that clients resume them
-	// on other members while this member is still running.
+	// stopping is canceled when the server begins to shut down. That ends the watch streams, so
+	// that clients resume them on other members while this member is still running. It may be nil.
 	stopping context.Context
-	// admit is Tenancy.AdmitWatch.
+	// admit, if not nil, returns an error if no watch may be created now. See Tenancy.AdmitWatch.
 	admit func() error
 }
 
@@ -84,7 +84,8 @@ type sender struct {
 func (s *sender) send(r *watch.Response) error {
 	began := time.Now()
 	h := watch.Header{ClusterID: s.cluster.ClusterID(), MemberID: s.member, RaftTerm: s.cluster.Term()}
-	// gRPC has encoded the message when SendMsg returns.
+	// s.msg can be reused for every response, because gRPC has encoded it by the time SendMsg
+	// returns.
 	s.msg.Envelope = r.AppendEnvelope(s.msg.Envelope[:0], h)
 	s.msg.Events = s.msg.Events[:0]
 	for _, b := range r.Batches {
@@ -133,7 +134,9 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		}
 	}
 	if service := s.admission.Auth; service != nil {
-		// If the rules change now, guardedStreams may check the stream before it has this watch.
+		// If users or roles change while this watch is being created, guardedStreams may recheck
+		// the stream before the watch is added to it. In that case, recheck the stream again
+		// afterwards.
 		before := service.Rules().Version()
 		defer func() {
 			if rules := service.Rules(); rules.Version() != before {

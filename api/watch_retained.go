@@ -15,8 +15,9 @@ type historyRouter interface {
 	Oldest(ctx context.Context) (int64, ownership.Grant, error)
 }
 
-// start creates a watch that has been authorized. On request, it may begin in the retained history,
-// which every user can read for the keys that the user can read now.
+// start creates a watch that has passed its permission check. If the client asks for it (see
+// package retained), the watch may start below the compaction revision, in the history that
+// replicas still retain. Any user may read that history for the keys that the user may read now.
 func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
 	history, ok := s.router.(historyRouter)
 	if !ok || req.StartRevision <= 0 || !retained.Requested(ctx) {

@@ -45,7 +45,7 @@ func (u *changingUsers) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.onWatch(u)}}, true
 }
 
-// watchAsAlice opens a stream and requests n watches.
+// watchAsAlice opens a watch stream as the user alice and requests n watches.
 func watchAsAlice(t *testing.T, n int, onWatch func(*changingUsers) uint64) pb.Watch_WatchClient {
 	users, role := &changingUsers{fakeUsers: newFakeUsers(t), onWatch: onWatch}, &kvdpb.AuthGrant{User: "alice", Role: "root"}
 	apply := func(c *kvdpb.AuthCommand) *authstate.State {
@@ -90,7 +90,7 @@ func requireDenied(t *testing.T, stream pb.Watch_WatchClient, id int64) {
 	}
 }
 
-func TestRevokeBeforeWatchStartsKeepsStreamOpen(t *testing.T) {
+func TestRoleRevokedBeforeWatchStartsDeniesWatchButKeepsStream(t *testing.T) {
 	stream := watchAsAlice(t, 1, func(u *changingUsers) uint64 {
 		u.changed.Store(true)
 		return u.next.Version()
@@ -100,7 +100,7 @@ func TestRevokeBeforeWatchStartsKeepsStreamOpen(t *testing.T) {
 
 // The role is revoked, and all watches are checked, while the sequencer's response to the second
 // watch is in transit.
-func TestRevokeWhileWatchStartsCancelsIt(t *testing.T) {
+func TestRoleRevokedWhileWatchStartsCancelsWatch(t *testing.T) {
 	delayed, deliver := context.WithCancel(t.Context())
 	defer deliver()
 	watches := 0

@@ -15,11 +15,12 @@ type webCalls struct {
 	grpc *grpc.Server
 	// cors are the origins whose pages may call kvd's own services.
 	cors nameSet
-	// running is read-locked by each call, and locked permanently by finish.
+	// running is read-locked for the duration of each call. finish takes the write lock and never
+	// releases it.
 	running sync.RWMutex
 }
 
-// or serves gRPC calls, and passes all other requests to pages.
+// or returns a handler that serves gRPC calls, and passes all other HTTP requests to pages.
 func (c *webCalls) or(pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !isGRPC(r) {
@@ -43,5 +44,6 @@ func isGRPC(r *http.Request) bool {
 	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
-// finish rejects new calls and waits for the others, which gRPC's own graceful stop would abort.
+// finish rejects new calls and waits for the calls in progress. grpc.Server.GracefulStop would
+// abort those calls instead of waiting for them.
 func (c *webCalls) finish() { c.running.Lock() }

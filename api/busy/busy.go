@@ -20,7 +20,7 @@ import (
 const (
 	// tickEvery is how often rates are computed.
 	tickEvery = 2 * time.Second
-	// targetSamples is about how many requests are sampled between two ticks.
+	// targetSamples is the approximate number of requests to sample in each tickEvery interval.
 	targetSamples = 500
 	// maxEntries is how many prefixes, and how many clients, are remembered.
 	maxEntries = 512
@@ -34,7 +34,8 @@ type Sampler struct {
 	// requests that the sample represents. It must be set before the first request, and must not
 	// keep the key.
 	Seen func(key []byte, write bool, weight float64)
-	// SeenFrom is like Seen, with the client's host and user. They are empty if unknown.
+	// SeenFrom is like Seen, but also receives the client's host and user name, which are empty if
+	// unknown.
 	SeenFrom func(key []byte, write bool, weight float64, client, user string)
 
 	// User, if set, returns the user of a sampled request, or "". It must be set before the first
@@ -48,21 +49,21 @@ type Sampler struct {
 	mu struct {
 		sync.Mutex
 		prefixes, clients, users tally
-		// notes counts the samples since the last tick, which was at last.
+		// notes counts the samples since the last tick. last is the time of that tick.
 		notes int
 		last  time.Time
 	}
 }
 
-// rates holds pairs of reads and writes: now has the counts since the last tick, and before the
-// smoothed rates per second as of that tick.
+// rates holds the traffic of one prefix, client or user, as [reads, writes] pairs. now has the
+// counts since the last tick. before has the smoothed rates per second as of that tick.
 type rates struct{ now, before [2]float64 }
 
 func (r *rates) weight() float64 { return r.now[0] + r.now[1] + r.before[0] + r.before[1] }
 
 type tally map[string]*rates
 
-// Note samples a request of the KV service.
+// Note is called for every KV request. It counts the request if the request is picked as a sample.
 func (s *Sampler) Note(ctx context.Context, req any) {
 	mask := s.mask.Load()
 	if mask != 0 && rand.Uint32()&mask != 0 {
@@ -115,7 +116,7 @@ func subject(req any) (key []byte, write bool) {
 	return nil, false
 }
 
-// client returns the host of a request, or "" for a request from this member.
+// client returns the host that a request came from, or "" for a request from this member itself.
 func client(ctx context.Context) string {
 	from := Remote(ctx)
 	if host, _, err := net.SplitHostPort(from); err == nil {
@@ -172,7 +173,7 @@ func (t tally) dropLeast() {
 	delete(t, least)
 }
 
-// Run computes rates until ctx ends.
+// Run recomputes the request rates periodically until ctx is canceled.
 func (s *Sampler) Run(ctx context.Context) {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()

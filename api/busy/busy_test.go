@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/api/heat"
 )
 
-func TestPrefix(t *testing.T) {
+func TestPrefixGroupsKeysByLeadingSegments(t *testing.T) {
 	for key, want := range map[string]string{
 		"/registry/pods/default/a": "/registry/pods/",
 		"app/users/17":             "app/users/",
@@ -39,7 +39,7 @@ func from(address string) context.Context {
 
 func put(key string) *pb.PutRequest { return &pb.PutRequest{Key: []byte(key)} }
 
-func TestFewRequestsAreCountedExactly(t *testing.T) {
+func TestSamplerCountsEveryRequestUnderLowLoad(t *testing.T) {
 	var s Sampler
 	begin := time.Now()
 	s.tick(begin)
@@ -72,7 +72,7 @@ func TestFewRequestsAreCountedExactly(t *testing.T) {
 	require.Empty(t, s.mu.prefixes)
 }
 
-func TestManyRequestsAreSampled(t *testing.T) {
+func TestSamplerEstimatesRatesFromSampleUnderHighLoad(t *testing.T) {
 	var s Sampler
 	begin := time.Now()
 	s.tick(begin)

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-func TestRemote(t *testing.T) {
+func TestClientAddressTrustsForwardedForOnlyFromGateway(t *testing.T) {
 	from := func(addr net.Addr, passed ...string) context.Context {
 		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: addr})
 		return metadata.NewIncomingContext(ctx, metadata.Pairs(passed...))

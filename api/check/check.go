@@ -56,14 +56,15 @@ func DeleteRange(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// Txn checks a transaction. As in etcd, its size is the length of the longest of its compare,
-// success and failure lists, and must not exceed maxOps. Each nested transaction may use the
-// remainder.
+// Txn validates a transaction. As in etcd, the size of a transaction is the length of the longest
+// of its compare, success and failure lists, and must not exceed maxOps. The limit for each nested
+// transaction is maxOps minus the size of the transactions that enclose it.
 func Txn(r *pb.TxnRequest, maxOps int) error {
 	if err := txnOps(r, maxOps); err != nil {
 		return err
 	}
-	// A single put cannot overlap.
+	// Check each branch for overlapping writes. A branch with a single, non-nested operation cannot
+	// have any.
 	if len(r.Success) > 1 || nests(r.Success) {
 		if _, err := branch(r.Success); err != nil {
 			return err
@@ -115,7 +116,7 @@ func requestOp(op *pb.RequestOp, maxOps int) error {
 	case *pb.RequestOp_RequestTxn:
 		return txnOps(o.RequestTxn, maxOps)
 	}
-	// etcd's text for an operation without content.
+	// etcd returns this error for an empty operation.
 	return rpctypes.ErrGRPCKeyNotFound
 }
 

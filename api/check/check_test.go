@@ -32,7 +32,7 @@ func nest(then, otherwise []*pb.RequestOp) *pb.RequestOp {
 
 func ops(o ...*pb.RequestOp) []*pb.RequestOp { return o }
 
-func TestSimpleRequests(t *testing.T) {
+func TestInvalidRangePutAndDeleteReturnEtcdErrors(t *testing.T) {
 	k := []byte("k")
 	for _, tc := range []struct {
 		name string
@@ -67,7 +67,7 @@ func TestSimpleRequests(t *testing.T) {
 	}
 }
 
-func TestTxnOperationsAreCounted(t *testing.T) {
+func TestTxnRejectsTooManyOrInvalidOperations(t *testing.T) {
 	many := func(n int) (o []*pb.RequestOp) {
 		for i := range n {
 			o = append(o, put(fmt.Sprint(i)))
@@ -106,7 +106,7 @@ func TestTxnOperationsAreCounted(t *testing.T) {
 	}
 }
 
-func TestOverlaps(t *testing.T) {
+func TestTxnRejectsOverlappingPutsAndDeletes(t *testing.T) {
 	dup := rpctypes.ErrGRPCDuplicateKey
 	for _, tc := range []struct {
 		name string
@@ -138,8 +138,9 @@ func TestOverlaps(t *testing.T) {
 	}
 }
 
-// TestIntervalsAgainstList compares the set with a list that is searched.
-func TestIntervalsAgainstList(t *testing.T) {
+// TestIntervalSetMatchesLinearSearch compares lookups in the interval set with a linear search
+// through a list of the same ranges.
+func TestIntervalSetMatchesLinearSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		key := rapid.StringMatching("[a-e]{1,2}")
 		var s intervals
@@ -174,7 +175,7 @@ func TestIntervalsAgainstList(t *testing.T) {
 	})
 }
 
-func TestReadOnly(t *testing.T) {
+func TestTxnIsReadOnlyOnlyIfAllOperationsAreRanges(t *testing.T) {
 	require.True(t, ReadOnly(&pb.TxnRequest{Success: ops(get("a")), Failure: ops(get("b"))}))
 	require.False(t, ReadOnly(&pb.TxnRequest{Failure: ops(put("b"))}))
 	require.False(t, ReadOnly(&pb.TxnRequest{Success: ops(nest(ops(get("a")), nil))}))

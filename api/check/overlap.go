@@ -8,19 +8,20 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// effects are the keys that one branch of a transaction may put, and what it may
-// delete, those of nested transactions included.
+// effects holds the keys that one branch of a transaction may put and the ranges that it may
+// delete, including those of nested transactions.
 type effects struct {
 	puts map[string]struct{}
 	dels intervals
 }
 
-// branch collects the effects of a branch. It fails where a key is put twice in
-// ways that do not exclude each other, or put inside an interval that is
-// deleted. As in etcd, a put is compared with the deletes of its own level and
-// with those of nested transactions that come before it or belong to its
-// children; a delete of a nested transaction does not forbid puts of an earlier
-// sibling.
+// branch collects the puts and deletes of one branch of a transaction. It returns
+// ErrGRPCDuplicateKey if a key is put twice (unless the two puts are in mutually exclusive
+// branches), or if a put falls inside a deleted range.
+//
+// As in etcd, a put is compared with the deletes at its own nesting level, with those of its child
+// transactions, and with those of earlier nested transactions. A delete in a nested transaction
+// does not conflict with the puts of an earlier sibling transaction.
 func branch(ops []*pb.RequestOp) (effects, error) {
 	e := effects{puts: make(map[string]struct{})}
 	for _, op := range ops {
@@ -48,7 +49,7 @@ func branch(ops []*pb.RequestOp) (effects, error) {
 		}
 		for k := range otherwise.puts {
 			if _, both := then.puts[k]; both {
-				// Only one of the two branches runs.
+				// A put in both branches is not a duplicate, because only one of the branches runs.
 				continue
 			}
 			if err := e.put(k); err != nil {

@@ -15,11 +15,11 @@ import (
 
 // Codec implements encoding.CodecV2.
 type Codec struct {
-	// Bytes, if set, counts what is encoded and decoded.
+	// Bytes, if set, counts the bytes of all encoded and decoded messages.
 	Bytes *Bytes
 }
 
-// Bytes counts the bytes of messages.
+// Bytes counts the message bytes that were sent and received.
 type Bytes struct {
 	Sent, Received atomic.Uint64
 }
@@ -27,8 +27,8 @@ type Bytes struct {
 // Name implements encoding.CodecV2.
 func (Codec) Name() string { return "proto" }
 
-// Request is a KV request and the bytes that it came in. The bytes and the
-// message share memory; neither may be changed.
+// Request is a decoded KV request together with its original encoding (Raw). Message and Raw share
+// memory, so neither may be modified.
 type Request struct {
 	// Message is set by the handler to an empty message of the method's type.
 	Message proto.Message
@@ -47,21 +47,23 @@ type Reply struct {
 	Sent func()
 	// Progress, if set together with Sent, is called as parts of a long reply are written.
 	Progress func()
-	// Streamed encodes the reply to a range as the only message of a RangeStream.
+	// Streamed makes the codec wrap a range reply in a RangeStreamResponse, for use as the only
+	// message of a RangeStream call.
 	Streamed bool
 }
 
-// Tracked is any message with the callbacks of a Reply. Sent may be nil.
+// Tracked wraps any message with the Sent and Progress callbacks, which work like those of [Reply].
+// Sent may be nil.
 type Tracked struct {
 	Message        any
 	Sent, Progress func()
 }
 
-// Watch is a WatchResponse in pieces: everything but its events, and runs of
-// events that are encoded already and shared by many responses. Neither is
-// changed.
+// Watch is a WatchResponse that is already encoded, in two parts. Envelope has all fields except
+// the events. Events has batches of encoded events, which many responses share. The codec modifies
+// neither.
 type Watch struct {
-	// Envelope is copied.
+	// Envelope is copied during encoding, so the caller may reuse it afterwards.
 	Envelope []byte
 	// Events are not copied, and must not be modified until they are written.
 	Events [][]byte
@@ -71,7 +73,8 @@ type Watch struct {
 // than sending a second buffer.
 const joinBelow = 4 << 10
 
-// longReply is the size from which a range response is encoded in pieces.
+// longReply is the size in bytes above which a range response is encoded into several buffers
+// instead of one.
 const longReply = 1 << 20
 
 // rangeResponseField is the field number of RangeStreamResponse.range_response.
@@ -225,8 +228,8 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return fmt.Errorf("cannot decode a %T", v)
 }
 
-// own returns the bytes of data in memory that gRPC does not reuse. It copies unless the message is
-// small.
+// own returns the bytes of data in memory that gRPC will not reuse. It copies them, unless the
+// message is so small that gRPC did not use a pooled buffer for it.
 func own(data mem.BufferSlice) []byte {
 	if len(data) == 1 {
 		if b, ok := data[0].(mem.SliceBuffer); ok {

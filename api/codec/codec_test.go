@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 )
 
-// marshal encodes v, and gives the buffers back as gRPC does.
+// marshal encodes v and returns a copy of the bytes. It frees the codec's buffers, as gRPC does.
 func marshal(t testing.TB, v any) []byte {
 	data, err := Codec{}.Marshal(v)
 	require.NoError(t, err)
@@ -30,7 +30,7 @@ func response(n int) *pb.RangeResponse {
 	return m
 }
 
-func TestReplies(t *testing.T) {
+func TestEncodedReplyDecodesToOriginalResponse(t *testing.T) {
 	header := pb.ResponseHeader{ClusterId: 1, MemberId: 2, Revision: 3, RaftTerm: 4}
 	for _, n := range []int{0, 1, 20, 100, 5000} {
 		want := response(n)
@@ -54,7 +54,7 @@ func TestReplies(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestLongReply(t *testing.T) {
+func TestLargeReplyCallsSentOnceWhenBuffersAreFreed(t *testing.T) {
 	for name, size := range map[string]int{"small values": 100, "large values": 30_000, "values of all sizes": 0} {
 		want := response(20_000)
 		if size > 10_000 {
@@ -94,7 +94,7 @@ func TestLongReply(t *testing.T) {
 	}
 }
 
-func TestWatchPieces(t *testing.T) {
+func TestPreEncodedWatchEventsDecodeAsOneResponse(t *testing.T) {
 	want := &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: 5}, WatchId: 3}
 	envelope, err := proto.Marshal(want)
 	require.NoError(t, err)
@@ -114,7 +114,7 @@ func TestWatchPieces(t *testing.T) {
 	}
 }
 
-func TestRequestKeepsItsBytes(t *testing.T) {
+func TestDecodedRequestSurvivesReuseOfGRPCBuffers(t *testing.T) {
 	for _, size := range []int{10, 500, 5000, 2 << 20} {
 		raw, err := proto.Marshal(&pb.PutRequest{Key: []byte("k"), Value: bytes.Repeat([]byte("v"), size)})
 		require.NoError(t, err)
@@ -146,7 +146,7 @@ func TestRequestKeepsItsBytes(t *testing.T) {
 	require.Error(t, Codec{}.Unmarshal(nil, "no message"))
 }
 
-func TestOtherMessages(t *testing.T) {
+func TestNonKVMessagesRoundTrip(t *testing.T) {
 	want := &pb.StatusResponse{Version: "x", DbSize: 5, Errors: []string{string(make([]byte, 3000))}}
 	got := &pb.StatusResponse{}
 	require.NoError(t, Codec{}.Unmarshal(mem.BufferSlice{mem.SliceBuffer(marshal(t, want))}, got))

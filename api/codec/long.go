@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// markerBytes is the least capacity of a buffer for which gRPC reports that it is written.
+	// markerBytes is the minimum capacity of a buffer that signals when gRPC has written it. gRPC
+	// does not return smaller buffers to their pool, so they would trigger no callback.
 	markerBytes = 2 << 10
 	// progressBytes is about how much of a reply is written between two calls of Progress.
 	progressBytes = 128 << 10
 )
 
-// marshalLong encodes a long reply in pieces that share its large values, and consumes the message,
-// so that a list is not in memory twice.
+// marshalLong encodes a large range response into several buffers, which reference the large values
+// instead of copying them. It consumes r, so that the response is not in memory twice.
 func (m *Reply) marshalLong(r *pb.RangeResponse) mem.BufferSlice {
 	pieces := wire.Pieces(r, room.Shared)
 	head := wire.AppendHeaderField(make([]byte, 0, wire.SizeHeaderField(&m.Header)), &m.Header)
@@ -29,8 +30,8 @@ func (m *Reply) marshalLong(r *pb.RangeResponse) mem.BufferSlice {
 	return out
 }
 
-// tracked returns the same bytes in buffers that call progress and sent as gRPC frees them. It
-// takes over the buffers of data.
+// tracked returns the bytes of data in new buffers that report gRPC's progress. As gRPC frees the
+// buffers, they call progress, and the last one calls sent. tracked takes ownership of data.
 func tracked(data mem.BufferSlice, progress, sent func()) mem.BufferSlice {
 	if sent == nil {
 		return data
@@ -51,8 +52,8 @@ func tracked(data mem.BufferSlice, progress, sent func()) mem.BufferSlice {
 					part = append(make([]byte, 0, markerBytes), part...)
 				}
 				last := new(part)
-				// gRPC can drop a reply without freeing it, if the client cancels the call at that
-				// moment.
+				// Also call sent if the buffer is garbage collected. gRPC can drop a reply without
+				// freeing its buffers if the client cancels the call at that moment.
 				dropped := runtime.AddCleanup(last, func(sent func()) { sent() }, sent)
 				out = append(out, mem.NewBuffer(last, onFree(func() {
 					dropped.Stop()

@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxClients is how many clients are kept per range in the current step, and pastClients in a
-// completed step.
+// maxClients is how many clients are remembered per key range in the current time interval.
+// pastClients is the same limit for a completed interval.
 const (
 	maxClients  = 8
 	pastClients = 4
@@ -18,7 +18,8 @@ const (
 // Client is the host and, with authentication, the user that sent a request.
 type Client struct{ Address, User string }
 
-// share is a client's part of the requests for a range. Slices of shares are never modified.
+// share counts the requests that one client sent for a key range. Slices of shares are never
+// modified.
 type share struct {
 	client        unique.Handle[Client]
 	reads, writes float32
@@ -26,9 +27,10 @@ type share struct {
 
 func (s *share) weight() float32 { return s.reads + s.writes }
 
-// mergeShares adds the shares of two ranges and keeps at most limit. A client with more than
-// 1/(limit+1) of all requests is always kept, because the share of the first dropped client is
-// subtracted from each (the Misra-Gries algorithm).
+// mergeShares adds up the per-client request counts of two key ranges, and keeps at most limit
+// clients. It uses the Misra-Gries algorithm: the count of the busiest dropped client is subtracted
+// from every remaining client. A client with more than 1/(limit+1) of all requests is therefore
+// always kept.
 func mergeShares(a, b []share, limit int) []share {
 	if len(b) == 0 && len(a) <= limit {
 		return a
@@ -57,10 +59,10 @@ func mergeShares(a, b []share, limit int) []share {
 	return slices.Clone(slices.DeleteFunc(all, func(s share) bool { return s.weight() <= 0 }))
 }
 
-// tally sums the shares of clients over several steps.
+// tally sums the requests of each client over several time intervals.
 type tally map[unique.Handle[Client]]*kvdpb.Traffic
 
-// add counts a part of the requests for a range.
+// add adds the per-client request counts of a key range, multiplied by part.
 func (t tally) add(s spot, part float64) {
 	for _, c := range s.clients {
 		sum := t[c.client]
@@ -73,7 +75,7 @@ func (t tally) add(s spot, part float64) {
 	}
 }
 
-// busiest are the n with the most requests.
+// busiest returns the n clients with the most requests.
 func (t tally) busiest(n int) []*kvdpb.HeatClient {
 	all := make([]*kvdpb.HeatClient, 0, len(t))
 	for client, traffic := range t {
@@ -83,7 +85,7 @@ func (t tally) busiest(n int) []*kvdpb.HeatClient {
 	return Busiest(all, n)
 }
 
-// Busiest returns the n clients with the most requests. It may reorder all.
+// Busiest returns the n clients with the most requests. It sorts the given slice in place.
 func Busiest(all []*kvdpb.HeatClient, n int) []*kvdpb.HeatClient {
 	slices.SortFunc(all, func(a, b *kvdpb.HeatClient) int {
 		return cmp.Or(cmp.Compare(b.Traffic.Reads+b.Traffic.Writes, a.Traffic.Reads+a.Traffic.Writes),

@@ -19,18 +19,19 @@ import (
 )
 
 const (
-	// maxRecord limits the size of a record, both compressed and uncompressed. A step with the
-	// longest keys takes a tenth of it.
+	// maxRecord limits the size in bytes of a record in the file, both compressed and uncompressed.
+	// Even with the longest keys, the record of one time interval needs only a tenth of this size.
 	maxRecord = 1 << 20
-	// maxAdded is how many steps are appended before the file is rewritten without the merged ones.
-	// A full history has 800 steps.
+	// maxAdded is how many records are appended before the file is rewritten. The rewrite drops the
+	// time intervals that have since been merged into longer ones. A full history has about 800
+	// intervals.
 	maxAdded = 2000
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// journal stores steps in a file, one record each, oldest first. A record is a 4-byte length, a
-// 4-byte checksum and a compressed kvdpb.HeatStep.
+// journal stores the completed time intervals (steps) of the heat map in a file, one record each,
+// oldest first. A record is a 4-byte length, a 4-byte checksum and a compressed kvdpb.HeatStep.
 type journal struct {
 	path string
 	file *os.File
@@ -38,18 +39,20 @@ type journal struct {
 	size   int64
 	added  int
 	packer *flate.Writer
-	// onError is called for the first of consecutive failures.
+	// onError is called when a file operation fails, but only once for a series of consecutive
+	// failures.
 	onError func(error)
 	failing bool
 }
 
-// Keep makes Run load a file and append new steps to it. A missing or corrupt file is not an error.
-// onError is called whenever writes start to fail.
+// Keep makes the recorder persist its history: Run loads the file at path, and appends each
+// completed time interval to it. A missing or corrupt file is not an error. onError is called
+// whenever writes start to fail.
 func (r *Recorder) Keep(path string, onError func(error)) {
 	r.journal = &journal{path: path, onError: onError}
 }
 
-// load restores the steps in the journal.
+// load restores the recorded history from the journal file.
 func (r *Recorder) load() {
 	past, err := r.journal.open(r.mu.since)
 	r.journal.report(err)
@@ -76,8 +79,8 @@ func (j *journal) open(now time.Time) ([][]column, error) {
 	return past, j.file.Truncate(j.size)
 }
 
-// read returns the steps before the first corrupt one. It skips steps in the future, because the
-// clock may have been set back.
+// read adds the time intervals in the file to past, and stops at the first corrupt record. It skips
+// intervals that end in the future, which can happen if the system clock was set back.
 func (j *journal) read(from io.Reader, past [][]column, now time.Time) [][]column {
 	for {
 		step, length, err := readRecord(from)
@@ -108,7 +111,8 @@ func (j *journal) read(from io.Reader, past [][]column, now time.Time) [][]colum
 	}
 }
 
-// add appends a completed step, and occasionally rewrites the file.
+// add appends a completed time interval to the file. After maxAdded records, it rewrites the file
+// from past instead.
 func (j *journal) add(c column, past [][]column) {
 	if j.file == nil || j.added >= maxAdded {
 		j.report(j.rewrite(past))
@@ -123,7 +127,7 @@ func (j *journal) add(c column, past [][]column) {
 	j.report(err)
 }
 
-// rewrite replaces the file.
+// rewrite replaces the file with one that contains only the time intervals in past.
 func (j *journal) rewrite(past [][]column) error {
 	j.close()
 	var all []byte
@@ -155,7 +159,7 @@ func (j *journal) close() {
 	}
 }
 
-// pack encodes a step as a record.
+// pack encodes a time interval as a record of the file.
 func (j *journal) pack(c column, tier int) []byte {
 	step := &kvdpb.HeatStep{From: c.from.UnixNano(), To: c.to.UnixNano(), Tier: uint32(tier), Pace: c.pace}
 	for _, s := range c.spots {

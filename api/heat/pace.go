@@ -20,8 +20,9 @@ func (r *Recorder) work() *kvdpb.Work {
 	return r.sums()
 }
 
-// between returns the request counts of a step as the difference of two totals. It leaves Writes
-// unset, because writes are estimated from the spots.
+// between returns the request counts of one time interval, as the difference between the running
+// totals at its start and end. It leaves Writes unset, because writes are estimated from the
+// sampled key ranges.
 func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	if after == nil {
 		return nil
@@ -44,14 +45,15 @@ func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	return step
 }
 
-// Pace sums the number and duration of requests. The zero value is empty.
+// Pace accumulates request counts and a latency histogram over time intervals. The zero value is
+// ready to use.
 type Pace struct {
 	Seconds, Writes, Failed float64
 	// byLimit counts requests by the upper bound of their duration in microseconds.
 	byLimit map[int64]float64
 }
 
-// Add adds a step's counts, scaled by the fraction part.
+// Add adds the request counts of one time interval, multiplied by the fraction part.
 func (p *Pace) Add(s *kvdpb.PaceStep, part float64) {
 	if s == nil || part <= 0 {
 		return
@@ -67,7 +69,7 @@ func (p *Pace) Add(s *kvdpb.PaceStep, part float64) {
 	}
 }
 
-// Step returns the sum in the form that members exchange.
+// Step returns the accumulated counts as the protobuf message that members exchange.
 func (p *Pace) Step() *kvdpb.PaceStep {
 	s := &kvdpb.PaceStep{Seconds: p.Seconds, Writes: p.Writes, Failed: p.Failed, LimitsMicros: slices.Sorted(maps.Keys(p.byLimit))}
 	for _, limit := range s.LimitsMicros {
@@ -99,7 +101,8 @@ func (p *Pace) Quantile(share float64) float64 {
 	return longest
 }
 
-// PaceReport returns the request counts in steps of equal length, up to now.
+// PaceReport returns the request counts and latencies in time intervals of equal length, the last
+// of which ends now.
 func (r *Recorder) PaceReport(req *kvdpb.PaceReportRequest, now time.Time) *kvdpb.PaceReport {
 	r.mu.Lock()
 	past, before := r.mu.past, r.mu.before

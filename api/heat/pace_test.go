@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// counter counts requests as a member does.
+// counter simulates a member's request counters: a latency histogram and the number of failures.
 type counter struct {
 	all    *histogram.Histogram
 	failed uint64
@@ -39,7 +39,7 @@ func paces(r *Recorder, now time.Time, seconds, columns uint32) []Pace {
 
 // Request counts, latencies and failures are recorded per minute. They survive a restart and
 // downsampling.
-func TestRequestRateAndLatencyHistory(t *testing.T) {
+func TestRateAndLatencyHistorySurvivesRestartAndDownsampling(t *testing.T) {
 	path, now := filepath.Join(t.TempDir(), "heat"), roundDown(time.Now(), time.Hour).Add(30*time.Second)
 	start := func() (*Recorder, *counter) {
 		r, c := New(now), newCounter()

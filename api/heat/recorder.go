@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	// maxKey is how much of a key is kept.
+	// maxKey is the number of leading bytes of a key that are recorded.
 	maxKey = 96
-	// maxSpots is how many ranges a step of time keeps.
+	// maxSpots is the maximum number of key ranges that are kept for a completed time interval.
 	maxSpots = 96
-	// maxPresent is the number of ranges in the current step. maxFresh is how many samples are
-	// buffered between two flushes.
+	// maxPresent is the maximum number of key ranges in the current time interval. maxFresh is the
+	// maximum number of samples that are buffered between two flushes.
 	maxPresent = 1024
 	maxFresh   = 8192
 	flushEvery = 5 * time.Second
 )
 
-// tier is one resolution of the history: a step length, and how many steps are kept before the
-// oldest are merged into the next tier.
+// tier is one resolution of the history. step is the length of its time intervals. keep is how many
+// intervals it holds before the oldest are merged into the next, coarser tier.
 type tier struct {
 	step time.Duration
 	keep int
@@ -33,24 +33,27 @@ var tiers = []tier{{time.Minute, 180}, {5 * time.Minute, 288}, {time.Hour, 14 * 
 
 // Recorder keeps the history of requests by key range.
 type Recorder struct {
-	// journal is nil if nothing is kept on disk. It belongs to Run.
+	// journal persists the history, and is nil if nothing is kept on disk. Only Run's goroutine
+	// uses it.
 	journal *journal
-	// sums is nil unless Count was called.
+	// sums returns the request totals since the process started. It is nil unless Count was called.
 	sums func() *kvdpb.Work
 
-	// Except for appends to fresh, the slices that mu guards are replaced and never modified. A
-	// reader can therefore use them after releasing mu, which requests wait for.
+	// The slices that mu guards are replaced and never modified in place, except that samples are
+	// appended to fresh. A reader can therefore release mu before it uses them. That matters
+	// because client requests wait for mu.
 	mu struct {
 		sync.Mutex
-		// fresh are the buffered samples, moving those that are being merged, and present the rest
-		// of the current step, which started at since.
+		// These fields hold the current time interval, which started at since. fresh has the newly
+		// buffered samples, moving has the samples that flush is merging, and present has those
+		// already merged.
 		fresh, moving, present []spot
 		since                  time.Time
-		// before are the totals at the start of the current step.
+		// before holds the request totals at the start of the current time interval.
 		before *kvdpb.Work
-		// past are the steps that have ended, by tier, the oldest first.
+		// past holds the completed time intervals of each resolution (tier), oldest first.
 		past [][]column
-		// began is the start of the oldest step.
+		// began is the start of the oldest time interval.
 		began time.Time
 	}
 }
@@ -58,25 +61,27 @@ type Recorder struct {
 // column holds the requests of one time interval (a step). It is one column of the heat map.
 type column struct {
 	from, to time.Time
-	// spots are in the order of their keys.
+	// spots holds the accessed key ranges, sorted by key.
 	spots []spot
-	// pace has the totals that the spots do not provide; nil unless Count was called.
+	// pace holds the total request counts and latencies of the interval. It is nil unless
+	// Recorder.Count was called.
 	pace *kvdpb.PaceStep
 }
 
-// New returns a recorder that begins now.
+// New returns a recorder whose history starts at the given time.
 func New(now time.Time) *Recorder {
 	r := &Recorder{}
 	r.mu.began, r.mu.since, r.mu.past = now, now, make([][]column, len(tiers))
 	return r
 }
 
-// Add records a weighted sample without a client.
+// Add is like AddFrom, for a request whose client is unknown.
 func (r *Recorder) Add(key []byte, write bool, weight float64) {
 	r.AddFrom(key, write, weight, Client{})
 }
 
-// AddFrom records a weighted sample of a client.
+// AddFrom records a sampled request of a client. weight is the number of requests that the sample
+// represents.
 func (r *Recorder) AddFrom(key []byte, write bool, weight float64, client Client) {
 	name := string(key[:min(len(key), maxKey)])
 	one := spot{first: name, last: name}
@@ -119,19 +124,22 @@ func (r *Recorder) Run(ctx context.Context) {
 	}
 }
 
-// roundDown rounds a time down to a multiple of a step, so that the steps of all members align.
+// roundDown rounds a time down to a multiple of step, so that the time intervals of all members are
+// aligned.
 func roundDown(now time.Time, step time.Duration) time.Time {
 	return now.Add(-time.Duration(now.UnixNano()) % step)
 }
 
-// flush merges the buffered samples. It completes the current step if that is due, or if the
-// recorder is stopping. Only Run's goroutine modifies the steps.
+// flush merges the buffered samples into the current time interval. It completes that interval if
+// its time is up, or if the recorder is stopping (last). Only Run's goroutine may call flush, which
+// modifies the intervals.
 func (r *Recorder) flush(now time.Time, last bool) {
 	r.mu.Lock()
 	r.mu.moving, r.mu.fresh = r.mu.fresh, nil
 	present, since, past, before := slices.Concat(r.mu.present, r.mu.moving), r.mu.since, r.mu.past, r.mu.before
 	r.mu.Unlock()
-	// A clock that is set back must not make a step endless.
+	// Also complete the interval once its full length has elapsed, so that it ends even if the
+	// system clock was set back.
 	if last || roundDown(now, tiers[0].step).After(since) || now.Sub(since) >= tiers[0].step {
 		after := r.work()
 		ended := column{from: since, to: now, spots: condensed(present), pace: between(before, after, now.Sub(since))}
@@ -148,8 +156,9 @@ func (r *Recorder) flush(now time.Time, last bool) {
 	r.mu.moving, r.mu.present, r.mu.since, r.mu.past, r.mu.before = nil, present, since, past, before
 }
 
-// advance returns past with a completed step added. If a tier overflows, its oldest steps are
-// merged into the next tier, or dropped from the last one.
+// advance returns a copy of the history past with the completed time interval c added. If a
+// resolution (tier) then has too many intervals, its oldest are merged into the next, coarser tier.
+// The coarsest tier drops its oldest interval.
 func advance(past [][]column, c column) [][]column {
 	past = slices.Clone(past)
 	past[0] = append(slices.Clip(past[0]), c)
@@ -168,7 +177,8 @@ func advance(past [][]column, c column) [][]column {
 	return past
 }
 
-// contiguousSteps counts the steps before the first gap, during which the member was not running.
+// contiguousSteps returns the number of time intervals before the first gap. A gap is a period in
+// which the member was not running.
 func contiguousSteps(all []column, step time.Duration) int {
 	for i := 1; i < len(all); i++ {
 		if all[i].from.Sub(all[i-1].to) > step {
@@ -178,7 +188,7 @@ func contiguousSteps(all []column, step time.Duration) int {
 	return len(all)
 }
 
-// join merges consecutive steps into one.
+// join merges consecutive time intervals into one.
 func join(all []column) column {
 	one := column{from: all[0].from, to: all[len(all)-1].to}
 	var spots []spot
@@ -194,7 +204,8 @@ func join(all []column) column {
 	return one
 }
 
-// condensed returns the part of a completed step that is kept.
+// condensed reduces the key ranges of a completed time interval to maxSpots, and the clients of
+// each range to pastClients.
 func condensed(spots []spot) []spot {
 	spots = condense(spots, maxSpots)
 	for i := range spots {
@@ -203,9 +214,10 @@ func condensed(spots []spot) []spot {
 	return spots
 }
 
-// borders returns the start of each column of a report, and the end of the last. All but the newest
-// column are aligned to the clock, so that a peak keeps its height and position between reports.
-// The newest is the current step, plus the previous one if the current step has only just started.
+// borders returns the n+1 times that divide a report into n columns. The columns start at multiples
+// of step, so that a traffic peak keeps its height and position from one report to the next. The
+// newest column runs up to end. If it would be shorter than a sixth of step, it also includes the
+// preceding step.
 func borders(end time.Time, step time.Duration, n int) []time.Time {
 	all := make([]time.Time, n+1)
 	all[0], all[n] = end.Add(-step), end
@@ -222,7 +234,7 @@ func borders(end time.Time, step time.Duration, n int) []time.Time {
 	return all
 }
 
-// part returns the fraction of the step that falls between from and to.
+// part returns the fraction of the column's time interval that falls between from and to.
 func (c *column) part(from, to time.Time) float64 {
 	if c.from.After(from) {
 		from = c.from
@@ -233,8 +245,8 @@ func (c *column) part(from, to time.Time) float64 {
 	return max(0, float64(to.Sub(from))/float64(max(c.to.Sub(c.from), 1)))
 }
 
-// Report returns the requests for the keys from start to end, in steps of equal length. An empty
-// end means no upper bound. The counts of clients are lower bounds.
+// Report returns the requests for the keys from req.Start to req.End, in time intervals of equal
+// length. An empty End means no upper bound. The per-client request counts are lower bounds.
 func (r *Recorder) Report(req *kvdpb.HeatReportRequest, now time.Time) *kvdpb.HeatReport {
 	r.mu.Lock()
 	began, past, present := r.mu.began, r.mu.past, column{from: r.mu.since, to: now, spots: slices.Concat(r.mu.present, r.mu.moving, r.mu.fresh)}

@@ -25,7 +25,7 @@ func report(r *Recorder, now time.Time, seconds, columns uint32) (*kvdpb.HeatRep
 	return rep, sums
 }
 
-func TestHotKeysStandOut(t *testing.T) {
+func TestHotKeyGetsItsOwnRangeInHeatReport(t *testing.T) {
 	begin := time.Unix(1_000_000_000, 0) // the 20 s below fall within one 30 s step
 	r := New(begin)
 	random := rand.New(rand.NewPCG(1, 1))
@@ -84,12 +84,13 @@ func TestOldHistoryIsDownsampled(t *testing.T) {
 }
 
 // A report names the busiest clients for a key range and a past time interval.
-func TestClientsOfARange(t *testing.T) {
+func TestReportNamesBusiestClientsOfKeyRange(t *testing.T) {
 	begin := time.Now()
 	r, now := New(begin), begin
 	random := rand.New(rand.NewPCG(1, 1))
 	for minute := range 60 {
-		// Many small clients come first in the order of keys, and must not keep out the large ones.
+		// Add many clients with few requests each. Their keys sort first, but they must not
+		// displace the busy clients from the report.
 		for i := range 400 {
 			r.AddFrom(fmt.Appendf(nil, "k%03d", random.IntN(1000)), false, 1, Client{Address: fmt.Sprintf("10.0.1.%d", i%200)})
 		}
@@ -123,7 +124,7 @@ func TestClientsOfARange(t *testing.T) {
 	}
 }
 
-func TestNothingWithoutRequests(t *testing.T) {
+func TestReportIsEmptyWithoutRequests(t *testing.T) {
 	r := New(time.Now())
 	rep, _ := report(r, time.Now(), 60, 3)
 	require.Len(t, rep.Columns, 3)
@@ -140,8 +141,8 @@ func BenchmarkAdd(b *testing.B) {
 	}
 }
 
-// A peak keeps its height, whenever the report is requested.
-func TestPeakHeightIsStable(t *testing.T) {
+// A traffic peak has the same height in the report, no matter when the report is requested.
+func TestTrafficPeakKeepsItsHeightAcrossReports(t *testing.T) {
 	begin := time.Unix(1_000_000_020, 0)
 	r := New(begin)
 	r.Add([]byte("k"), true, 600)
@@ -157,7 +158,8 @@ func TestPeakHeightIsStable(t *testing.T) {
 // The history survives a restart, even if the end of the file is corrupt, and the file's size is
 // bounded.
 func TestHistorySurvivesRestart(t *testing.T) {
-	// Shortly after a whole minute the newest column has the minute before, too.
+	// Start 30 s into a minute, because shortly after a full minute the newest column of a report
+	// also includes the previous minute.
 	path, now := filepath.Join(t.TempDir(), "heat"), roundDown(time.Now(), time.Minute).Add(-20*24*time.Hour+30*time.Second)
 	run := func(minutes int, damage func([]byte) []byte) (found []float64) {
 		if content, err := os.ReadFile(path); err == nil && damage != nil {
@@ -201,9 +203,9 @@ func TestHistorySurvivesRestart(t *testing.T) {
 	require.Less(t, info.Size(), int64((maxAdded+1000)*250))
 }
 
-// TestRequestsAreNotSpreadOverDowntime: requests are not spread over the time in which the member
-// did not run.
-func TestRequestsAreNotSpreadOverDowntime(t *testing.T) {
+// When time intervals are merged, no merged interval may span a period in which the member was not
+// running.
+func TestDownsamplingDoesNotMergeIntervalsAcrossDowntime(t *testing.T) {
 	now := time.Now()
 	past := make([][]column, len(tiers))
 	for i := range 2 * tiers[0].keep {

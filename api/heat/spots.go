@@ -17,8 +17,9 @@ type spot struct {
 
 func (s *spot) weight() float64 { return s.reads + s.writes }
 
-// condense sorts spots and merges neighbors until at most limit remain. Hot keys stay separate,
-// and may lie within another spot. It may modify its argument.
+// condense sorts key ranges (spots) and merges adjacent ones until at most limit remain. A hot key
+// keeps its own spot, which may lie within the range of another spot. condense may modify its
+// argument.
 func condense(spots []spot, limit int) []spot {
 	slices.SortFunc(spots, byKey)
 	var merged []spot
@@ -38,12 +39,14 @@ func condense(spots []spot, limit int) []spot {
 	return kept
 }
 
-// hotFraction is the inverse of the share of spots that are reserved for hot keys.
+// hotFraction means that up to 1/hotFraction of a time interval's key ranges are reserved for
+// single hot keys.
 const hotFraction = 8
 
 func byKey(a, b spot) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last)) }
 
-// splitHot separates at most limit hot keys from the other spots. It modifies its argument.
+// splitHot picks at most limit single hot keys, and returns them separately from the remaining key
+// ranges. It modifies its argument.
 func splitHot(spots []spot, limit int) (hot, rest []spot) {
 	counts := make([]hotkeys.Count, len(spots))
 	for i, s := range spots {
@@ -61,14 +64,15 @@ func splitHot(spots []spot, limit int) (hot, rest []spot) {
 	return hot, rest
 }
 
-// mergeNeighbors merges sorted spots into at most limit spots of similar weight.
+// mergeNeighbors merges sorted, adjacent key ranges into at most limit ranges with similar request
+// counts.
 func mergeNeighbors(spots []spot, limit int) []spot {
 	sum := 0.0
 	for _, s := range spots {
 		sum += s.weight()
 	}
-	// Merge neighbors while their combined weight is at most share. Every remaining pair then
-	// weighs more than share, which leaves about limit spots at most.
+	// Merge adjacent ranges while their combined request count is at most share. Any two adjacent
+	// ranges in the result then exceed share together, so no more than about limit ranges remain.
 	share := 2 * sum / float64(limit)
 	kept := make([]spot, 0, limit)
 	for _, s := range spots {

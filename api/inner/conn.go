@@ -83,11 +83,11 @@ func (s *Services) As(ctx context.Context) *Conn {
 type Conn struct {
 	services *Services
 	metadata metadata.MD
-	// peer is nil where the caller had none, as in tests.
+	// peer is nil if the caller's context had no gRPC peer, as in tests.
 	peer *peer.Peer
 }
 
-// as replaces the identity in a context with the caller's.
+// as returns ctx with the metadata and peer of the client that this connection acts for.
 func (c *Conn) as(ctx context.Context) context.Context {
 	ctx = metadata.NewIncomingContext(ctx, c.metadata)
 	p := c.peer
@@ -125,7 +125,7 @@ func (c *Conn) Invoke(ctx context.Context, name string, args, reply any, _ ...gr
 	return nil
 }
 
-// asStatus converts an error as gRPC would.
+// asStatus converts a handler's error to a status error, as a gRPC server would.
 func asStatus(err error) error {
 	if s, ok := status.FromError(err); ok {
 		return s.Err()

@@ -67,7 +67,8 @@ func (s *fakeServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 }
 
-// world is a connection as one caller, and what its interceptors saw.
+// world is the test fixture: a connection that acts as one caller, and a log of the calls that its
+// interceptors saw.
 type world struct {
 	server *fakeServer
 	conn   *Conn
@@ -104,7 +105,7 @@ func newWorld() *world {
 	return w
 }
 
-func TestCallsUseClientIdentity(t *testing.T) {
+func TestInProcessCallsUseOriginalClientIdentity(t *testing.T) {
 	w := newWorld()
 	// The identity in the call's own context is ignored.
 	ctx := metadata.NewIncomingContext(context.Background(), metadata.Pairs("token", "root"))
@@ -134,7 +135,7 @@ func TestCallsUseClientIdentity(t *testing.T) {
 	require.Contains(t, w.seen[len(w.seen)-1], "by nobody")
 }
 
-func TestErrorsMatchNetworkGRPC(t *testing.T) {
+func TestInProcessErrorsMatchThoseOfNetworkGRPC(t *testing.T) {
 	w := newWorld()
 	leases := pb.NewLeaseClient(w.conn)
 	for _, c := range []struct {
@@ -169,7 +170,7 @@ func TestStreamsEndWithTheirContext(t *testing.T) {
 	cancel()
 	_, err = stream.Recv()
 	require.Equal(t, codes.Canceled, status.Code(err))
-	// Nobody receives: the server waits until the context ends.
+	// If the client never receives, the server's Send blocks until the context is canceled.
 	ctx, cancel = context.WithCancel(context.Background())
 	stream, err = pb.NewWatchClient(w.conn).Watch(ctx)
 	require.NoError(t, err)

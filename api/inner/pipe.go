@@ -11,18 +11,18 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// pipe is a stream. Its channels are unbuffered, so no message is in flight when the handler
-// returns.
+// pipe is an in-process gRPC stream. Its channels are unbuffered, so no message is in flight when
+// the handler returns.
 type pipe struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	codec  encoding.CodecV2
 
 	requests, responses chan mem.BufferSlice
-	// finished is closed when the client sends no more.
+	// finished is closed when the client calls CloseSend.
 	finished chan struct{}
 	finish   sync.Once
-	// ended is closed when the handler has returned; err is set before.
+	// ended is closed when the handler has returned. err is set before that.
 	ended chan struct{}
 	err   error
 }
@@ -52,10 +52,10 @@ type clientSide struct{ *pipe }
 // Context implements grpc.ClientStream.
 func (p clientSide) Context() context.Context { return p.ctx }
 
-// Header implements grpc.ClientStream: there is none.
+// Header implements grpc.ClientStream. In-process streams have no headers.
 func (p clientSide) Header() (metadata.MD, error) { return nil, nil }
 
-// Trailer implements grpc.ClientStream: there is none.
+// Trailer implements grpc.ClientStream. In-process streams have no trailers.
 func (p clientSide) Trailer() metadata.MD { return nil }
 
 // CloseSend implements grpc.ClientStream.
@@ -64,8 +64,8 @@ func (p clientSide) CloseSend() error {
 	return nil
 }
 
-// SendMsg implements grpc.ClientStream: io.EOF says that the stream has ended, and
-// RecvMsg why.
+// SendMsg implements grpc.ClientStream. It returns io.EOF if the stream has ended. RecvMsg then
+// returns the reason.
 func (p clientSide) SendMsg(v any) error {
 	data, err := copyOf(p.codec, v)
 	if err != nil {
@@ -106,10 +106,10 @@ func (p serverSide) Context() context.Context { return p.ctx }
 // SetHeader implements grpc.ServerStream. Headers are dropped.
 func (p serverSide) SetHeader(metadata.MD) error { return nil }
 
-// SendHeader implements grpc.ServerStream, as SetHeader.
+// SendHeader implements grpc.ServerStream. Headers are dropped.
 func (p serverSide) SendHeader(metadata.MD) error { return nil }
 
-// SetTrailer implements grpc.ServerStream, as SetHeader.
+// SetTrailer implements grpc.ServerStream. Trailers are dropped.
 func (p serverSide) SetTrailer(metadata.MD) {}
 
 // SendMsg implements grpc.ServerStream.

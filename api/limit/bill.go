@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Bill is the cost of one request under each limit that applies to it; nil if none applies.
+// Bill lists what one request costs under each rate limit that applies to it. It is nil if no limit
+// applies.
 type Bill []item
 
 type item struct {
@@ -18,13 +19,15 @@ type item struct {
 	amount Amount
 }
 
-// Payer is the user of a request, and the limits that were in force when it arrived.
+// Payer holds the user who sent a request, and the rate limits that were in force when the request
+// arrived.
 type Payer struct {
 	table *table
 	user  string
 }
 
-// Payer returns the payer of a request. It calls user only if there are limits for users.
+// Payer returns the [Payer] for a new request. It calls the function user to get the user name only
+// if per-user limits exist.
 func (l *Limiter) Payer(user func() string) Payer {
 	p := Payer{table: l.table.Load()}
 	if p.table != nil && len(p.table.users) > 0 {
@@ -62,7 +65,7 @@ func (b Bill) add(l *limit, amount Amount) Bill {
 	return append(b, item{l, amount})
 }
 
-// Plus adds another bill.
+// Plus adds the costs of another bill to b, and returns the result.
 func (b Bill) Plus(other Bill) Bill {
 	for _, one := range other {
 		b = b.add(one.limit, one.amount)
@@ -70,7 +73,8 @@ func (b Bill) Plus(other Bill) Bill {
 	return b
 }
 
-// Or returns the bill of a request that does one of two things: the maximum of each amount.
+// Or combines the bills of two alternatives, of which a request executes only one. The result has
+// the maximum of each amount.
 func (b Bill) Or(other Bill) Bill {
 	for _, one := range other {
 		b = b.add(one.limit, Amount{})
@@ -85,8 +89,9 @@ func (b Bill) Or(other Bill) Bill {
 	return b
 }
 
-// lanes yields the lanes that a request must pass. Every request passes the lane of bytes, because
-// the size of its response is not known yet.
+// lanes yields each token bucket (lane) that the request must take tokens from, with the amount.
+// Byte limits are included even if the amount is zero, because the size of the response is not
+// known yet.
 func (b Bill) lanes() iter.Seq2[*lane, float64] {
 	return func(yield func(*lane, float64) bool) {
 		for i := range b {
@@ -99,7 +104,7 @@ func (b Bill) lanes() iter.Seq2[*lane, float64] {
 	}
 }
 
-// Read charges a response of the given size.
+// Read counts a response of the given size against the byte limits in the bill.
 func (b Bill) Read(bytes int) {
 	for i := range b {
 		if at := b[i].limit.lanes[kvdpb.LimitUse_BYTES]; at != nil {
@@ -108,7 +113,7 @@ func (b Bill) Read(bytes int) {
 	}
 }
 
-// refund returns what was taken from the first n lanes.
+// refund gives back the tokens that the request took from its first n token buckets (lanes).
 func (b Bill) refund(n int) {
 	for at, amount := range b.lanes() {
 		if n == 0 {
@@ -146,7 +151,7 @@ func (e *Exceeded) Error() string {
 	return fmt.Sprintf("the limit %s allows %s per second %s, and that rate was exceeded", e.Limit.Name, number, Subject(e.Limit))
 }
 
-// Subject describes what a limit applies to.
+// Subject describes the user and key prefix that a limit applies to, for use in messages.
 func Subject(l *kvdpb.Limit) string {
 	var words []string
 	if l.User != "" {

@@ -3,16 +3,18 @@ package limit
 import "time"
 
 const (
-	// burst is how long unused tokens accumulate.
+	// burst sets the capacity of a token bucket: it holds the tokens that accrue in this time.
 	burst = 250 * time.Millisecond
-	// minWait keeps waiters for small amounts from waking up too often.
+	// minWait is the shortest sleep of a queued request, so that requests for few tokens do not
+	// wake up too often.
 	minWait = time.Millisecond
-	// maxWait is how long a waiter may take to notice a change of the rate.
+	// maxWait is the longest sleep of a queued request, so that the request soon notices a change
+	// of the rate.
 	maxWait = 100 * time.Millisecond
 )
 
-// bucket is a token bucket. Its balance can be negative: a request that finds any tokens may take
-// more than there are.
+// bucket is a token bucket whose balance can be negative. As long as one token is left, a request
+// may take more tokens than the bucket has.
 type bucket struct {
 	// rate is in tokens per second.
 	rate, balance float64
@@ -42,7 +44,8 @@ func (b *bucket) setRate(rate float64, now time.Time) {
 	b.rate = rate
 }
 
-// take takes an amount if the bucket is not empty. Otherwise it returns when to try again.
+// take removes amount tokens and returns 0 if the bucket has at least one token. Otherwise it
+// returns how long to wait before trying again.
 func (b *bucket) take(amount float64, now time.Time) (again time.Duration) {
 	b.refill(now)
 	if b.balance >= 1 {

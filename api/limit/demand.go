@@ -7,27 +7,31 @@ import (
 )
 
 const (
-	// headroom is how much more a member requests than it uses, so that small changes cause no
-	// waiting. If clients had to wait, the demand is unknown, and the member multiplies its request
-	// by growth until they no longer wait.
+	// headroom and growth determine the rate that a member asks the sequencer for. Normally, it
+	// asks for its measured usage times headroom, so that small fluctuations cause no waiting. If
+	// clients had to wait, their real demand is unknown, so the member asks for its usage times
+	// growth until they no longer wait.
 	headroom = 1.1
 	growth   = 4
-	// smooth is the weight of the last measurement in the reported rates.
+	// smooth is the weight of the newest measurement in the moving averages of the reported rates.
 	smooth = 0.25
 	// negligible is the fraction of a limit below which a rate counts as zero.
 	negligible = 0.001
 )
 
-// measurement is the last measurement of a lane's usage.
+// measurement is the most recent usage measurement of one rate of a limit (a lane).
 type measurement struct {
-	// used and refused are the lane's totals at that measurement.
+	// used and refused are the running totals of admitted usage and rejected requests at the time
+	// of the measurement.
 	used, refused uint64
-	// usedRate and refusedRate are per second. need is the demand that was reported.
+	// usedRate and refusedRate are moving averages per second. need is the demand per second that
+	// was reported to the sequencer.
 	usedRate, refusedRate, need float64
 }
 
-// measure returns the demand per second, and whether the lane has been idle for so long that it
-// needs no measurement before the next request.
+// measure returns the clients' demand per second for this rate. past is the time since the previous
+// measurement. rests is true if the rate has been unused for so long that measuring can pause until
+// the next request.
 func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -40,15 +44,16 @@ func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests b
 		need = growth*used + n.queued
 	}
 	need += max(0, -n.bucket.balance)
-	// Demand falls by at most half per measurement, so a briefly idle member keeps part of its
-	// share.
+	// The reported demand falls by at most half per measurement, so that a briefly idle member
+	// keeps part of its share of the limit.
 	p.need = roundToZero(min(max(need, p.need/2), n.allowed), need, n.allowed)
 	p.usedRate = roundToZero(p.usedRate+smooth*(used-p.usedRate), used, n.allowed)
 	p.refusedRate = roundToZero(p.refusedRate+smooth*(refused-p.refusedRate), refused, n.allowed)
 	return p.need, p.need == 0 && p.usedRate == 0 && p.refusedRate == 0
 }
 
-// roundToZero cuts off a decaying rate.
+// roundToZero returns 0 for a decaying average rate once it is negligible and the last measurement
+// was zero. Otherwise it returns rate.
 func roundToZero(rate, last, allowed float64) float64 {
 	if last == 0 && rate < negligible*allowed {
 		return 0
@@ -56,7 +61,7 @@ func roundToZero(rate, last, allowed float64) float64 {
 	return rate
 }
 
-// use returns the counters.
+// use returns the usage counters and rates as a protobuf message.
 func (n *lane) use(m kvdpb.LimitUse_Measure) *kvdpb.LimitUse {
 	n.mu.Lock()
 	defer n.mu.Unlock()

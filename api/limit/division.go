@@ -12,7 +12,8 @@ import (
 // forgetAfter is how long a member's demand is kept without a new report.
 const forgetAfter = 2 * time.Second
 
-// Division divides limits among the members by demand. It is not safe for concurrent use.
+// Division divides each cluster-wide rate limit among the members, according to their reported
+// demand. It is not safe for concurrent use.
 type Division struct {
 	// claims holds the reported demands, by limit name and then by member ID.
 	claims map[string]map[uint64]claim
@@ -63,8 +64,9 @@ func (d *Division) sweep(now time.Time) {
 	})
 }
 
-// Divide divides an amount with max-min fairness. Any remainder is added in equal parts, so that a
-// member can use slightly more without asking first.
+// Divide divides an amount among the given demands with max-min fairness. Any remainder is
+// distributed equally, so that a member can use slightly more than its demand without asking the
+// sequencer first.
 func Divide(amount float64, needs []float64) (shares []float64) {
 	order := make([]int, len(needs))
 	for i := range order {

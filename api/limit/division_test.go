@@ -33,7 +33,7 @@ func divideNaively(amount float64, needs []float64) []float64 {
 	return shares
 }
 
-func TestDivideMatchesModel(t *testing.T) {
+func TestDivideMatchesNaiveMaxMinFairness(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
 		needs := make([]float64, 1+random.IntN(6))
@@ -50,7 +50,7 @@ func TestDivideMatchesModel(t *testing.T) {
 	}
 }
 
-func TestDivisionExpiresStaleDemand(t *testing.T) {
+func TestMemberLosesLimitShareWhenItStopsReportingDemand(t *testing.T) {
 	var d Division
 	now := time.Unix(1000, 0)
 	l := &kvdpb.Limit{Name: "a", Writes: 90}

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxPlaces limits the queued requests of a member, and maxLanePlaces those of one lane. A
-	// request takes one place, plus one for every placeBytes of its size.
+	// maxPlaces is the number of queue slots on a member, and maxLanePlaces the number for one rate
+	// of one limit. A queued request takes one slot, plus one for every placeBytes of its size.
 	maxPlaces     = 8192
 	maxLanePlaces = 1024
 	placeBytes    = 16 << 10
@@ -19,7 +19,8 @@ const (
 // lane enforces one rate of a limit (requests, writes or bytes) on this member. It is a token
 // bucket with a FIFO queue.
 type lane struct {
-	// turn is held by the first waiter. Go wakes the others in order of arrival.
+	// turn is a semaphore that the request at the head of the queue holds. Go wakes the other
+	// waiting requests in order of arrival.
 	turn   chan struct{}
 	places atomic.Int64
 
@@ -27,21 +28,23 @@ type lane struct {
 	// allowed is the rate for the whole cluster. The bucket's rate is this member's share.
 	allowed float64
 	bucket  bucket
-	// queued is the sum that the waiters need.
+	// queued is the total number of tokens that the waiting requests need.
 	queued                float64
 	used, waited, refused uint64
-	// returned is what was refunded. It is not counted when it is taken again, so that used never
-	// decreases.
+	// returned is the number of refunded tokens. They are not added to used when they are taken
+	// again, so that a refund never has to decrease used.
 	returned    float64
 	measurement measurement
 }
 
-// newLane returns a lane with a default share, which applies until the sequencer assigns one.
+// newLane returns a lane for the cluster-wide rate allowed. share is this member's part of that
+// rate until the sequencer assigns one.
 func newLane(allowed, share float64, now time.Time) *lane {
 	return &lane{turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
 }
 
-// allow changes the rate of the cluster, and scales the share until a new one is assigned.
+// allow changes the cluster-wide rate. This member's share of it is scaled proportionally until the
+// sequencer assigns a new share.
 func (n *lane) allow(allowed float64, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,7 +60,7 @@ func (n *lane) setShare(share float64, now time.Time) {
 	n.bucket.setRate(share, now)
 }
 
-// take takes an amount, or returns when to try again.
+// take removes amount tokens and returns 0, or returns how long to wait before trying again.
 func (n *lane) take(amount float64, now time.Time) (again time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -67,14 +70,15 @@ func (n *lane) take(amount float64, now time.Time) (again time.Duration) {
 	return again
 }
 
-// count records an amount that was taken. The caller holds mu.
+// count adds tokens that were taken to the usage counter. The caller must hold mu.
 func (n *lane) count(amount float64) {
 	again := min(amount, n.returned)
 	n.returned -= again
 	n.used += uint64(amount - again)
 }
 
-// owe charges an amount that was already used.
+// owe removes tokens for usage that has already happened. It never waits, and may make the balance
+// negative.
 func (n *lane) owe(amount float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -82,7 +86,7 @@ func (n *lane) owe(amount float64) {
 	n.count(amount)
 }
 
-// refund returns an amount that was not used.
+// refund puts back tokens that were taken but not used.
 func (n *lane) refund(amount float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -90,10 +94,11 @@ func (n *lane) refund(amount float64) {
 	n.returned += amount
 }
 
-// errTimeout is the cause of a wait that took too long.
+// errTimeout is the context cause when a request has been queued for too long.
 var errTimeout = errors.New("waited for long enough")
 
-// wait queues for an amount and takes it. It returns false if ctx is canceled or the queue is full.
+// wait queues until it can take amount tokens, and takes them. It returns false if ctx is canceled
+// or the queue is full.
 func (n *lane) wait(ctx context.Context, amount float64, places int64, everywhere *atomic.Int64) (served bool) {
 	here, all := n.places.Add(places), everywhere.Add(places)
 	n.join(amount)

@@ -15,16 +15,17 @@ import (
 // Every is how often a member measures its clients' demand while any limit is in use.
 const Every = 250 * time.Millisecond
 
-// Patience is how long a request waits before it is rejected.
+// Patience is how long a request may be queued for a rate limit before it is rejected.
 const Patience = time.Second
 
-// measures is how many numbers a limit has: one for each kvdpb.LimitUse_Measure.
+// measures is the number of rates in a limit: requests, writes and bytes (see
+// kvdpb.LimitUse_Measure).
 const measures = 3
 
-// Amount has a quantity for each measure.
+// Amount holds a number of requests, writes and bytes, indexed by kvdpb.LimitUse_Measure.
 type Amount [measures]float64
 
-// allowed returns the rates of a limit, with 0 for a measure that it does not limit.
+// allowed returns the requests, writes and bytes per second that a limit allows. 0 means unlimited.
 func allowed(l *kvdpb.Limit) Amount {
 	return Amount{float64(l.Requests), float64(l.Writes), float64(l.Bytes)}
 }
@@ -33,9 +34,9 @@ func allowed(l *kvdpb.Limit) Amount {
 type Limiter struct {
 	// table is nil while there are no limits.
 	table atomic.Pointer[table]
-	// places counts the queue places that are in use.
+	// places counts the queue slots in use across all limits (see maxPlaces).
 	places atomic.Int64
-	// busy is set by the first request after an idle period, which signals begun.
+	// The first request after an idle period sets busy and signals the channel begun.
 	busy  atomic.Bool
 	begun chan struct{}
 
@@ -47,20 +48,22 @@ type Limiter struct {
 	}
 }
 
-// limit is the state of one limit.
+// limit is the state of one rate limit on this member.
 type limit struct {
 	spec *kvdpb.Limit
-	// A lane is nil if its measure is not limited.
+	// lanes has one token bucket each for requests, writes and bytes. An entry is nil if that rate
+	// is unlimited.
 	lanes [measures]*lane
-	// told is set once a demand was reported to the sequencer.
+	// told is true if the last demand that was reported to the sequencer was not zero.
 	told bool
 }
 
 // New makes a limiter without limits.
 func New() *Limiter { return &Limiter{begun: make(chan struct{}, 1)} }
 
-// Set replaces the limits of a cluster with the given number of members. A limit with an unchanged
-// name keeps its counters and its debt.
+// Set replaces all rate limits. members is the size of the cluster, which determines this member's
+// initial share of a new limit. A limit whose name is unchanged keeps its counters and its token
+// balance.
 func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,14 +106,16 @@ func (l *Limiter) find(name string) *limit {
 // None reports whether there are no limits.
 func (l *Limiter) None() bool { return l == nil || l.table.Load() == nil }
 
-// Enter admits a request and charges its bill. It waits for up to timeout, and then returns an
-// *Exceeded, unless ctx is canceled first. size is the memory that the request holds.
+// Enter waits until the rate limits admit a request, and counts its cost b against them. It returns
+// an *Exceeded error after timeout, or the context's error if ctx is canceled first. size is the
+// memory in bytes that the request occupies while it is queued.
 func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Duration) error {
 	_, err := l.Admit(ctx, b, size, timeout)
 	return err
 }
 
-// Admit is Enter, and also returns when the request began to wait, or zero if it did not.
+// Admit is like Enter, but also returns the time at which the request was queued. The time is zero
+// if the request did not wait.
 func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Duration) (queued time.Time, err error) {
 	if len(b) == 0 {
 		return queued, nil
@@ -140,15 +145,16 @@ func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Dura
 	return queued, nil
 }
 
-// Begun receives when a limit is used after an idle period.
+// Begun returns a channel that is signaled when a request uses a rate limit after an idle period.
 func (l *Limiter) Begun() <-chan struct{} { return l.begun }
 
-// Measure returns this member's demand. Call it at every interval Every after Begun, until it
-// reports that all limits are idle.
+// Measure returns this member's demand for each rate limit. After the channel from Begun is
+// signaled, call Measure at the interval [Every] until rests is true, which means that all limits
+// are idle.
 func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// The next request signals begun again.
+	// Clear busy, so that the next request signals the channel begun again.
 	l.busy.Store(false)
 	past := min(max(now.Sub(l.mu.last), Every/2), 4*Every)
 	l.mu.last, rests = now, true
@@ -164,13 +170,13 @@ func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool
 		if one.told || need != (Amount{}) {
 			needs = append(needs, need.Message(one.spec.Name))
 		}
-		// A demand of zero is reported once.
+		// When the demand drops to zero, report that once and then stop reporting this limit.
 		one.told = need != (Amount{})
 	}
 	return needs, rests
 }
 
-// SetShares applies the shares that the sequencer has assigned to this member.
+// SetShares applies this member's share of each rate limit, as assigned by the sequencer.
 func (l *Limiter) SetShares(shares []*kvdpb.LimitAmount) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 
 var write, read = Amount{1, 1, 10}, Amount{1, 0, 0}
 
-// one makes a limiter of a cluster of one member.
+// one returns a limiter for a single-member cluster with the given limits.
 func one(limits ...*kvdpb.Limit) *Limiter {
 	l := New()
 	l.Set(limits, 1)
@@ -27,7 +27,7 @@ func enter(ctx context.Context, l *Limiter, key string, amount Amount) error {
 	return l.Enter(ctx, l.Payer(func() string { return "" }).Charge(nil, []byte(key), amount), 0, Patience)
 }
 
-func TestWritesWaitAndReadsDoNot(t *testing.T) {
+func TestWriteLimitQueuesWritesButNotReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Prefix: []byte("a/"), Writes: 100, Requests: 1000})
 		var order []int
@@ -80,7 +80,7 @@ func TestQueuedRequestTimesOut(t *testing.T) {
 	})
 }
 
-func TestQueueIsBounded(t *testing.T) {
+func TestFullRateLimitQueueRejectsRequestsImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Writes: 1})
 		require.NoError(t, enter(t.Context(), l, "x", write))
@@ -202,7 +202,7 @@ func clients(t *testing.T, l *Limiter, n int, key string, pause, during time.Dur
 	return int(w.Load()), int(r.Load())
 }
 
-func TestALimitHoldsOverAllMembers(t *testing.T) {
+func TestRateLimitIsEnforcedAcrossAllMembers(t *testing.T) {
 	const span = 20 * time.Second
 	for _, c := range []struct {
 		name string
@@ -244,7 +244,7 @@ func TestALimitHoldsOverAllMembers(t *testing.T) {
 	}
 }
 
-func TestMembersKeepSharesWithoutSequencer(t *testing.T) {
+func TestMembersKeepRateLimitSharesWhileSequencerIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster(t, 2, &kvdpb.Limit{Name: "a", Writes: 500})
 		clients(t, c.all[0], 20, "x", time.Millisecond, 5*time.Second)
@@ -256,7 +256,7 @@ func TestMembersKeepSharesWithoutSequencer(t *testing.T) {
 	})
 }
 
-func TestLimiterReturnsToIdle(t *testing.T) {
+func TestIdleLimiterStopsReportingDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Writes: 500})
 		require.NoError(t, enter(t.Context(), l, "x", write))

@@ -30,11 +30,12 @@ func newTable(limits []*limit) *table {
 	return t
 }
 
-// prefixes are limits, sorted by prefix. The prefixes of a key are nested, so outer leads from the
-// longest to all others.
+// prefixes is a list of limits, sorted by key prefix. All prefixes that match one key are nested,
+// so following outer from the longest match finds all other matches.
 type prefixes struct {
 	limits []*limit
-	// outer has, for each limit, the index of the next limit whose prefix contains its own, or -1.
+	// outer[i] is the index of the limit with the longest prefix that encloses the prefix of
+	// limits[i], or -1 if there is none.
 	outer []int
 }
 
@@ -47,7 +48,8 @@ func newPrefixes(limits []*limit) prefixes {
 	return p
 }
 
-// around follows outer from a limit to the first limit that covers a key.
+// around returns the index of the first limit whose prefix matches key, starting at index i and
+// moving to ever shorter enclosing prefixes. It returns -1 if none matches.
 func (p *prefixes) around(key []byte, i int) int {
 	for i >= 0 && !bytes.HasPrefix(key, p.limits[i].spec.Prefix) {
 		i = p.outer[i]
@@ -55,10 +57,11 @@ func (p *prefixes) around(key []byte, i int) int {
 	return i
 }
 
-// of yields the limits whose prefix a key begins with.
+// of yields all limits whose prefix matches the key.
 func (p *prefixes) of(key []byte) iter.Seq[*limit] {
 	return func(yield func(*limit) bool) {
-		// The longest match is the last prefix at or before the key, or contains that prefix.
+		// Find the last prefix that sorts at or before the key. The longest match is either that
+		// prefix or one that encloses it.
 		last := sort.Search(len(p.limits), func(i int) bool { return bytes.Compare(p.limits[i].spec.Prefix, key) > 0 }) - 1
 		for i := p.around(key, last); i >= 0; i = p.outer[i] {
 			if !yield(p.limits[i]) {

@@ -21,7 +21,7 @@ func text(random *rand.Rand) []byte {
 	return b
 }
 
-func TestTableAgainstList(t *testing.T) {
+func TestLimitLookupMatchesLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	for range 100 {
 		limits := make([]*kvdpb.Limit, random.IntN(60))

@@ -6,15 +6,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A limit is overdrawn when its debt exceeds both overdraftBytes and overdraftTime at its full
-// rate.
+// A byte limit is overdrawn when its token bucket is negative by more than overdraftBytes, and also
+// by more than the cluster-wide rate allows in overdraftTime.
 const (
 	overdraftBytes = 4 << 20
 	overdraftTime  = 10 * time.Second
 )
 
-// Traffic returns a bill of some bytes for one limit that covers all keys and users. It is nil if
-// there is no such limit, or if the limit does not restrict bytes.
+// Traffic returns a bill that counts the given bytes against the named limit, which must apply to
+// all keys and users. It returns nil if there is no such limit, or if the limit does not restrict
+// bytes.
 func (l *Limiter) Traffic(name string, bytes int) Bill {
 	if l == nil {
 		return nil
@@ -31,7 +32,8 @@ func (l *Limiter) Traffic(name string, bytes int) Bill {
 	return nil
 }
 
-// Overdrawn reports whether far more bytes have been read than a limit of the bill allows.
+// Overdrawn reports whether clients have read far more bytes than one of the bill's rate limits
+// allows.
 func (b Bill) Overdrawn() bool {
 	for i := range b {
 		if at := b[i].limit.lanes[kvdpb.LimitUse_BYTES]; at != nil && at.overdrawn(time.Now()) {

@@ -18,7 +18,8 @@ import (
 const (
 	// slowWriteEvery is how often the slowest requests are saved.
 	slowWriteEvery = time.Minute
-	// maxSlowFile is twice the size of a full file with the longest keys.
+	// maxSlowFile limits how many bytes of the file are read. It is twice the size of a full list
+	// of slow requests with the longest keys.
 	maxSlowFile = 1 << 20
 )
 
@@ -27,10 +28,11 @@ const (
 type slowFile struct {
 	path string
 	list *slowest.List[*kvdpb.SlowRequest]
-	// onError is called for the first of consecutive failures.
+	// onError is called when a read or write fails, but only once for a series of consecutive
+	// failures.
 	onError func(error)
 	failing bool
-	// newest is the end of the newest saved request.
+	// newest is the time at which the most recent saved request finished.
 	newest time.Time
 }
 
@@ -79,7 +81,8 @@ func (f *slowFile) read(now time.Time) error {
 	}
 	for _, r := range past.Slowest {
 		at := info.ModTime().Add(-seconds(r.SecondsAgo))
-		// The clock may have been set back.
+		// Skip requests that are too old, or that are in the future because the system clock was
+		// set back.
 		if age := now.Sub(at); age < 0 || age > slowSpan {
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestSlowRequestsOutliveARestart(t *testing.T) {
+func TestSlowRequestListSurvivesRestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "requests")
 	open := func() *slowFile {
 		return &slowFile{path: path, list: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan), onError: func(err error) { require.NoError(t, err) }}

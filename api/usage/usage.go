@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// slowKept is how many slow requests are kept for the current and the previous slowSpan.
+	// slowKept is how many slow requests are kept. They are kept for the current and the previous
+	// period of length slowSpan.
 	slowKept = 256
 	slowSpan = 5 * time.Minute
 )
@@ -24,7 +25,8 @@ const (
 // Config configures a Recorder.
 type Config struct {
 	Member uint64
-	// HeatFile and SlowFile save hot keys and slow requests across restarts. Both may be empty.
+	// HeatFile and SlowFile are the paths of the files that save hot keys and slow requests across
+	// restarts. An empty path disables the file.
 	HeatFile, SlowFile string
 	Logger             *zap.Logger
 }
@@ -55,11 +57,12 @@ func New(cfg Config) *Recorder {
 	return r
 }
 
-// Count sets the duration histograms of each method, for failed and successful calls. It must be
-// called before the first report.
+// Count gives the recorder the latency histograms that it reports from: one pair per method, for
+// failed and for successful calls. Count must be called before the first report.
 func (r *Recorder) Count(durations [][2]*histogram.Histogram) { r.durations = durations }
 
-// Run keeps the records until ctx ends.
+// Run does the recorder's background work, such as computing rates and saving files, until ctx is
+// canceled.
 func (r *Recorder) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { r.Busy.Run(ctx) })
