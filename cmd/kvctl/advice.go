@@ -14,30 +14,32 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// serverAdvice collects the advice that members attach to errors. etcd's client keeps only an
-// error's text, and etcdctl's commands exit with it. So the advice is captured in the gRPC picker,
-// which sees how every call ends.
+// serverAdvice collects the explanations ("advice") that members attach to errors as gRPC status
+// details. etcd's client keeps only the text of an error, and etcdctl's commands exit right after
+// printing that text. So kvctl captures the details in the gRPC picker, which sees the result of
+// every call.
 var serverAdvice = &advice{words: map[string]string{}}
 
 func init() { balancer.Register(listeningBuilder{balancer.Get(roundrobin.Name)}) }
 
 type advice struct {
 	mu sync.Mutex
-	// words maps an error's text to its advice.
+	// words maps the text of an error to the explanation that the member attached to it.
 	words map[string]string
-	// prompt receives advice immediately. If nil, explain prints it at the end.
+	// prompt, if not nil, is where each explanation is printed as soon as it arrives. Otherwise
+	// explain prints it when the command ends.
 	prompt io.Writer
 }
 
-// printImmediately makes advice print as it arrives. It is for commands that exit the process
-// themselves.
+// printImmediately prints each error explanation from a member as soon as it arrives. It is for
+// etcdctl's commands, which exit the process on failure, so that nothing can be printed afterwards.
 func (a *advice) printImmediately(to io.Writer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.prompt = to
 }
 
-// record records the advice that is attached to a call's error.
+// record stores the explanation that a member attached to a call's error, if there is one.
 func (a *advice) record(err error) {
 	s := status.Convert(err)
 	for _, detail := range s.Details() {
@@ -55,7 +57,8 @@ func (a *advice) record(err error) {
 	}
 }
 
-// explain prints the advice for a command's final error.
+// explain prints the explanation that a member attached to the error with which the command failed,
+// if there is one.
 func (a *advice) explain(to io.Writer, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

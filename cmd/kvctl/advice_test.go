@@ -14,8 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Advice that a member attaches to an error is printed once, and only with that error.
-func TestServerAdviceIsPrintedOnce(t *testing.T) {
+// The explanation that a member attaches to an error is printed once, and only if the command fails
+// with that error.
+func TestServerErrorExplanationIsPrintedOnce(t *testing.T) {
 	refusal, err := status.Convert(rpctypes.ErrGRPCNoLeader).WithDetails(&errdetails.LocalizedMessage{Locale: "en", Message: "what to do"})
 	require.NoError(t, err)
 	address := serve(t, &fakeStatus{err: refusal.Err()})
@@ -39,8 +40,9 @@ func TestServerAdviceIsPrintedOnce(t *testing.T) {
 	require.Equal(t, "Note: what to do\n", shown.String())
 }
 
-// gRPC reports no error to the picker if a rejection arrives before the request was written.
-func TestAdviceOfAnEarlyRejectionIsFound(t *testing.T) {
+// If a member rejects a call before the client has written the request, gRPC passes no error to the
+// picker. The explanation must then be read from the trailer.
+func TestErrorDetailsAreReadFromTrailerAfterEarlyRejection(t *testing.T) {
 	refusal, err := status.Convert(rpctypes.ErrGRPCNoLeader).WithDetails(&errdetails.LocalizedMessage{Message: "what to do"})
 	require.NoError(t, err)
 	sent, err := proto.Marshal(refusal.Proto())

@@ -61,15 +61,18 @@ type backupStatus struct {
 	Members  []backupMember `json:"members"`
 	// Tenants is set if the backup includes all tenants.
 	Tenants bool `json:"tenants,omitempty"`
-	// cluster is the queried cluster, for suggested commands.
+	// cluster identifies the queried cluster (the host cluster or a tenant) in the commands that
+	// the output suggests.
 	cluster suggest.Cluster
-	// Included is set if this is a tenant's part of its host cluster's backup. AlsoIncluded
-	// describes that part if the tenant has a backup of its own as well.
+	// Included is true if this status describes a tenant that is backed up as part of the host
+	// cluster's backup. If the tenant also has a backup of its own, this status describes that one,
+	// and AlsoIncluded describes the tenant's part of the host cluster's backup.
 	Included     bool          `json:"included,omitempty"`
 	AlsoIncluded *backupStatus `json:"alsoIncluded,omitempty"`
-	// TenantProblems describes, by tenant, what is wrong with its part of the backup.
+	// TenantProblems maps the name of a tenant to the problem with that tenant's backup.
 	TenantProblems map[string]string `json:"tenantProblems,omitempty"`
-	// own is set if the cluster has a backup of its own.
+	// own is true if the cluster has its own backup, as opposed to being only part of the host
+	// cluster's.
 	own bool
 }
 
@@ -86,13 +89,15 @@ type backupMember struct {
 	Oldest *time.Time `json:"oldest,omitempty"`
 	// Keys is the number of public keys that the backup is encrypted for.
 	Keys uint32 `json:"keys"`
-	// GapFrom and GapTo are the newest revisions that are missing permanently.
+	// GapFrom and GapTo are the most recent range of revisions that is permanently missing from the
+	// backup.
 	GapFrom int64 `json:"gapFrom,omitempty"`
 	GapTo   int64 `json:"gapTo,omitempty"`
-	// Line is the timeline that the member writes, and Windows are its restorable periods.
+	// Line is the backup timeline that the member writes. Windows lists the periods of that
+	// timeline that can be restored.
 	Line    string         `json:"line,omitempty"`
 	Windows []backupWindow `json:"windows,omitempty"`
-	// Problem is a fault other than lag.
+	// Problem describes anything that is wrong with the backup other than lag.
 	Problem string `json:"problem,omitempty"`
 }
 
@@ -144,7 +149,7 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 	})
 }
 
-// add adds a member's report.
+// add adds one member's backup report to the status.
 func (b *backupStatus) add(member string, r *kvdpb.ArchiverReport) {
 	if r.Included {
 		if b.own {

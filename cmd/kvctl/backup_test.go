@@ -50,7 +50,7 @@ func TestBackupRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-func TestBackupStatusOutput(t *testing.T) {
+func TestBackupStatusShowsTargetProgressAndProblems(t *testing.T) {
 	oldest := time.Date(2026, 12, 1, 14, 5, 0, 0, time.UTC)
 	b := &backupStatus{Target: "file:///mnt", KeepDays: 30, Members: []backupMember{
 		{Member: "m1", Writing: true, BehindSeconds: 90, Error: "there is\nno directory"},
@@ -67,7 +67,7 @@ func TestBackupStatusOutput(t *testing.T) {
 	require.Contains(t, out.String(), "There is no continuous backup")
 }
 
-func TestBackupVerifyOutput(t *testing.T) {
+func TestBackupVerifyPrintsRestorableRevisions(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, showVerified(&out, &archive.Verified{From: 5, To: 9, Files: 1, Changes: 4, Keys: 1, Hashes: 2}))
 	require.Equal(t, "Every revision from 5 to 9 can be restored. Read 1 file with 4 changes.\nRevision 9 has 1 key.\n"+

@@ -62,7 +62,8 @@ func showOverview(out io.Writer, o *recovery.Overview) error {
 	rows := func(name, url string, periods []recovery.Period) {
 		shown := false
 		for _, p := range periods {
-			// Round inward, so that both printed times can be restored.
+			// Round the start up and the end down to whole seconds, so that both printed times can
+			// be restored.
 			if from, to := p.From.Add(time.Second-1).Truncate(time.Second), p.To.Truncate(time.Second); !from.After(to) {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", oneLine(name), showTime(from.Local()), showTime(to.Local()), oneLine(url))
 				shown = true

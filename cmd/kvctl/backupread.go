@@ -26,12 +26,14 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
-// backupFlags say how to read a backup.
+// backupFlags holds the flags of the commands that read a backup.
 type backupFlags struct {
-	// line is the timeline to read, identities are files of private keys.
+	// line is the backup timeline to read (--line). identities are the files with the private keys
+	// that decrypt the backup (--identity).
 	line       string
 	identities []string
-	// lostState is recovery.Selection.LostState.
+	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
+	// be read. See recovery.Selection.LostState.
 	lostState func(error) error
 }
 
@@ -40,7 +42,7 @@ func (f *backupFlags) add(set *pflag.FlagSet) {
 	set.StringArrayVar(&f.identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
 }
 
-// askPassphrase asks a person for the passphrase of a key.
+// askPassphrase prompts on the terminal for the passphrase of a private key file.
 func askPassphrase(path string) ([]byte, error) {
 	if !terminal(os.Stdin) {
 		return nil, errors.New("cannot ask for the passphrase: standard input is not a terminal")
@@ -49,7 +51,8 @@ func askPassphrase(path string) ([]byte, error) {
 	return []byte(answer), err
 }
 
-// allowLostState adds the flag that accepts the loss of files without keys.
+// allowLostState adds the flag --allow-lost-state. It lets a restore continue if a backup file is
+// corrupt or missing that holds only changes to users, roles, leases or settings.
 func (f *backupFlags) allowLostState(cmd *cobra.Command) {
 	allowed := cmd.Flags().Bool("allow-lost-state", false,
 		"continue if changes to users, roles, leases or settings are in a corrupt or missing file; keys are never left out")
@@ -89,8 +92,9 @@ func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection
 	return b, err
 }
 
-// openFor is open for a tenant, or for the cluster itself if the name is empty. If the URL is that
-// of the host cluster's backup, it returns the part of the tenant that had the name at a time.
+// openFor opens the backup of the named tenant, or of the cluster itself if name is empty. If the
+// URL points to the host cluster's backup, openFor returns the part that belongs to the tenant
+// which had that name at the given time.
 func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*recovery.Backup, *recovery.Tenant, error) {
 	b, err := f.open(ctx, url, recovery.Selection{}, notes)
 	if err != nil || name == "" || archive.IsTenantTarget(url) {
@@ -104,7 +108,8 @@ func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Tim
 	return &t.Backup, t, nil
 }
 
-// resolve opens a backup like openFor, and finds a point in it.
+// resolve opens a backup like openFor, and finds the revision to restore for the time or revision
+// in p.
 func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.Point, notes io.Writer) (*recovery.Backup, archive.Wanted, error) {
 	b, t, err := f.openFor(ctx, url, name, p.Time, notes)
 	if err != nil {
@@ -128,13 +133,14 @@ func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.P
 	return b, wanted, err
 }
 
-// selectedTenant returns the value of --tenant, also in a command that connects to no cluster.
+// selectedTenant returns the tenant from --tenant or its environment variable. Unlike clusterOf, it
+// also works in a command that connects to no cluster.
 func selectedTenant(cmd *cobra.Command) string {
 	return cmp.Or(string(clusterOf(cmd)), os.Getenv(flags.FlagToEnv(etcdctlPrefix, tenantFlag)))
 }
 
-// tempDir returns a directory for temporary files. Containers often have no /tmp, so it tries
-// others as well.
+// tempDir returns a writable directory for temporary files. It tries several, because containers
+// often have no /tmp.
 func tempDir() string {
 	for _, dir := range []string{os.TempDir(), "/var/tmp", ".", "/dev/shm"} {
 		if probe, err := os.MkdirTemp(dir, "kvctl-"); err == nil && os.Remove(probe) == nil {

@@ -70,7 +70,8 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 	return start
 }
 
-// withCluster connects for a procedure that sets its own timeouts.
+// withCluster connects to the cluster and calls work, which sets its own timeouts instead of being
+// limited as a whole by --command-timeout.
 func withCluster(cmd *cobra.Command, global *command.GlobalFlags, work func(provision.Fleet) error) error {
 	return withClient(cmd, global, func(_ context.Context, client *clientv3.Client, _ kvdpb.ShardAdminClient) error {
 		return work(fleetOf(client, global))
@@ -81,7 +82,8 @@ func stopBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return withCluster(cmd, global, func(f provision.Fleet) error { return recovery.Stop(cmd.Context(), f, printer(cmd.OutOrStdout())) })
 }
 
-// snapshotBackup waits without a timeout, because a snapshot may be large.
+// snapshotBackup makes the continuous backup store a new base snapshot. It waits without a timeout,
+// because the snapshot may be large.
 func snapshotBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return withCluster(cmd, global, func(f provision.Fleet) error {
 		resp, err := kvdpb.NewBackupAdminClient(f.Host).Snapshot(cmd.Context(), &kvdpb.BackupSnapshotRequest{})
@@ -123,7 +125,7 @@ func readRecipients(keys []string) (*seal.Recipients, error) {
 	return to, err
 }
 
-// parseDays reads a period such as 30d; empty is 0.
+// parseDays parses a number of days such as "30d". It returns 0 for an empty string.
 func parseDays(text string) (int, error) {
 	if text == "" {
 		return 0, nil

@@ -16,7 +16,8 @@ import (
 // members are not queried at the same instant.
 const maxRevisionLag = 10_000
 
-// connectToBest connects to the endpoint that is best suited for a long read, and prints which.
+// connectToBest connects to the endpoint that is best suited for downloading a snapshot. If there
+// are several endpoints, it prints the one that it chose.
 func connectToBest(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
 	client, err := connect(cmd, global)
 	if err != nil || len(client.Endpoints()) == 1 {
@@ -63,8 +64,9 @@ type candidate struct {
 	err      error
 }
 
-// choose prefers healthy, up-to-date voters, and among them a follower, which has less load. Ties
-// go to the first.
+// choose returns the best endpoint to take a snapshot from. It prefers healthy, up-to-date voting
+// members, and among those a follower, which has less load than the leader. In a tie, the first
+// endpoint wins.
 func choose(all []candidate) (string, error) {
 	newest := int64(0)
 	for _, c := range all {

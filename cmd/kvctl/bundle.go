@@ -74,12 +74,13 @@ type bundle struct {
 	query          *statusQuery
 	keyNames       bool
 	profileSeconds int
-	// tenant is set with --tenant, whose relay carries only gRPC.
+	// tenant is true if --tenant is set. The connection to a tenant then carries only gRPC, so the
+	// members' HTTP endpoints cannot be collected.
 	tenant bool
 
 	mu    sync.Mutex
 	files map[string][]byte
-	// missing maps the data that could not be collected to the reason.
+	// missing maps the name of each item that could not be collected to the reason.
 	missing map[string]string
 }
 
@@ -102,7 +103,7 @@ func (b *bundle) check(path string) error {
 	return nil
 }
 
-// add stores a file, or the reason why it is missing.
+// add stores a file in the bundle or, if err is not nil, the reason why the file is missing.
 func (b *bundle) add(name string, content []byte, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

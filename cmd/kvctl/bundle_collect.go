@@ -20,10 +20,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// bundleSource is a reachable endpoint.
+// bundleSource is a reachable endpoint from which the support bundle collects data.
 type bundleSource struct {
 	endpoint string
-	// dir is the directory of its files in the bundle.
+	// dir is the directory in the bundle that holds this endpoint's files.
 	dir string
 	// client and self are nil if the endpoint has rejected the user or has not responded. Its HTTP
 	// endpoints may still work.
@@ -35,7 +35,8 @@ type bundleSource struct {
 
 func (s *bundleSource) member() uint64 { return s.self.GetHeader().GetMemberId() }
 
-// collect gathers all data. Its connections are closed when ctx ends.
+// collect gathers all data for the support bundle. The connections that it opens are closed when
+// ctx is canceled.
 func (b *bundle) collect(ctx context.Context) {
 	sources := b.connectAll(ctx)
 	var wg sync.WaitGroup
@@ -53,7 +54,7 @@ func (b *bundle) collect(ctx context.Context) {
 	}))
 }
 
-// connectAll returns one source for each reachable member. It prefers the given endpoints, which
+// connectAll connects to each reachable member once. It prefers the addresses in --endpoints, which
 // may be tunnels, to the members' advertised URLs.
 func (b *bundle) connectAll(ctx context.Context) []*bundleSource {
 	endpoints := slices.Compact(slices.Sorted(slices.Values(b.query.config.Endpoints)))
@@ -90,8 +91,8 @@ func (b *bundle) connectAll(ctx context.Context) []*bundleSource {
 	return append(sources, slices.DeleteFunc(found, func(s *bundleSource) bool { return s == nil })...)
 }
 
-// connect returns nil if the endpoint is unreachable. If only its gRPC calls fail, it returns both
-// a source and the error.
+// connect connects to one endpoint. It returns a nil source if the endpoint is unreachable. If the
+// endpoint is reachable but its gRPC calls fail, connect returns both a source and the error.
 func (b *bundle) connect(ctx context.Context, endpoint string) (*bundleSource, error) {
 	config := b.query.config
 	config.Endpoints, config.Context, config.DialTimeout = []string{endpoint}, ctx, max(config.DialTimeout, b.query.limit)
@@ -215,7 +216,7 @@ func (b *bundle) addMessage(name string, m proto.Message, err error) {
 
 var unsafeInFileName = regexp.MustCompile(`[^\w.-]+`)
 
-// safeFileName turns a name that a server has sent into one path element.
+// safeFileName turns an untrusted name from a server into a single, safe path element.
 func safeFileName(name string) string {
 	return cmp.Or(strings.Trim(unsafeInFileName.ReplaceAllString(fmt.Sprintf("%.100s", name), "_"), "._"), "unnamed")
 }

@@ -7,13 +7,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// The bundle requests no values. Key names appear in two forms, so a new field needs no change
-// here: as a field of type bytes, or quoted within a text (keyspace.Format).
+// redacted replaces sensitive text in a support bundle.
+//
+// The bundle never requests values, so only key names need redaction. They appear either in a field
+// of type bytes, or quoted within a string (keyspace.Format). Both forms are redacted generically,
+// so a new protobuf field needs no change here.
 
 const redacted = "REDACTED"
 
 var (
-	// quotedText also matches a quotation that was cut off.
+	// quotedText matches a double-quoted string, even if its closing quote was truncated.
 	quotedText = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*(?:"|\\?$)`)
 	// urlUser matches the user and password of a URL.
 	urlUser = regexp.MustCompile(`://[^/\s]*@`)
@@ -56,8 +59,9 @@ func (b *bundle) redactValue(field protoreflect.FieldDescriptor, v protoreflect.
 	return v
 }
 
-// A command line may be that of any program that embeds kvd. So a value is kept only if its flag is
-// known to be harmless, or if it is a number, size, duration or Boolean.
+// These patterns decide which command-line values a support bundle may contain. The command line
+// may belong to any program that embeds kvd. So a value is kept only if its flag is known to be
+// harmless, or if the value is a number, size, duration or Boolean.
 var (
 	flagName     = regexp.MustCompile(`^--?[a-z][a-z0-9-]*$`)
 	secretFlag   = regexp.MustCompile(`pass|secret|token$|keys?$|user`)
@@ -66,7 +70,8 @@ var (
 	harmlessValue = regexp.MustCompile(`^(true|false|(\d{1,12}(\.\d+)?([nmu]?s|m|h|[kKMGT]i?B?)?){1,3})$`)
 )
 
-// redactCommandLine returns the flags of a command line, without the program's name.
+// redactCommandLine returns the arguments of a command line without the program name, and with
+// possibly secret values redacted.
 func (b *bundle) redactCommandLine(args []string) (kept []string) {
 	previous := "" // the flag that the next argument may belong to
 	for _, arg := range args[min(len(args), 1):] {

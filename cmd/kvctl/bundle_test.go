@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestBundleRedactsMessages(t *testing.T) {
+func TestSupportBundleRedactsKeyNamesAndCredentials(t *testing.T) {
 	stored := func(keyNames bool) string {
 		b := &bundle{keyNames: keyNames, files: map[string][]byte{}}
 		b.addMessage("status.json", &kvdpb.StatusResponse{
@@ -35,7 +35,7 @@ func TestBundleRedactsMessages(t *testing.T) {
 	}
 }
 
-func TestBundleRedactsCommandLine(t *testing.T) {
+func TestSupportBundleRedactsSecretsInCommandLine(t *testing.T) {
 	args := strings.Fields("/bin/app --name m1 --discovery-password=1234 --initial-cluster-token -abc --initial-split-keys=1 --dsn db:pw " +
 		"--enable-pprof --key-file=/etc/m1.key --join https://u:pw@m2:2380 --quota-backend-bytes=8GiB --election-timeout 1000 5678")
 	require.Equal(t, strings.Fields("--name m1 --discovery-password=REDACTED --initial-cluster-token REDACTED --initial-split-keys=REDACTED "+
@@ -45,13 +45,13 @@ func TestBundleRedactsCommandLine(t *testing.T) {
 	require.Empty(t, new(bundle).redactCommandLine(nil))
 }
 
-func TestBundleFileNamesStayInTheirDirectory(t *testing.T) {
+func TestSupportBundleFileNamesCannotEscapeTheirDirectory(t *testing.T) {
 	for name, want := range map[string]string{"../../etc/x": "etc_x", "": "unnamed", "..": "unnamed", `a\b`: "a_b", "kvd-0.kvd": "kvd-0.kvd"} {
 		require.Equal(t, want, safeFileName(name))
 	}
 }
 
-func TestFailedBundleChangesNoFile(t *testing.T) {
+func TestFailedSupportBundleCreatesOrOverwritesNoFile(t *testing.T) {
 	dir := t.TempDir()
 	existing := filepath.Join(dir, "existing.zip")
 	require.NoError(t, os.WriteFile(existing, []byte("kept"), 0o600))

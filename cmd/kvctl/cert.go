@@ -85,8 +85,9 @@ defaults to 2379, and the peer port is the next one.`,
 	})
 }
 
-// newAdminContext returns root's context for a new directory, without endpoints. It fails if
-// another cluster's context has the name.
+// newAdminContext returns the kvctl context with which root connects to the cluster that is being
+// prepared in dir. The context has no endpoints yet. It fails if a context with the same name
+// already exists for another cluster.
 func newAdminContext(cmd *cobra.Command, dir string) (admin contexts.Context, name string, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return admin, "", err
@@ -118,9 +119,10 @@ func connectionFlags(d *pki.Directory, user string) string {
 	return fmt.Sprintf("--endpoints %s --cacert %s --cert %s --key %s", strings.Join(d.Endpoints(), ","), ca, cert, key)
 }
 
-// followMembers reports outdated join lists, and updates the contexts that have root's certificate
-// and listed exactly the previous members. The directory has already changed, so a failure is only
-// a warning.
+// followMembers is called after a member was added to or removed from the directory. It warns about
+// members whose "join" setting is outdated. It also updates the endpoints of each kvctl context
+// that uses this directory's root certificate and listed exactly the previous members. The
+// directory has already changed, so a failure is only a warning.
 func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
 	for _, warning := range d.JoinWarnings() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
@@ -233,7 +235,8 @@ as root, and creates the user and a role with the same name. Repeat it to grant 
 	})
 }
 
-// grantAsRoot connects as root to the directory's cluster, regardless of the flags and the context.
+// grantAsRoot creates the user and grants its key prefixes. It connects to the directory's cluster
+// with root's certificate, ignoring the connection flags and the kvctl context.
 func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.User) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)
@@ -247,7 +250,8 @@ func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Director
 	return grants.Add(ctx, client, user, "")
 }
 
-// grantTimeout limits the requests that set up one user.
+// grantTimeout returns the total timeout for the requests that create one user and grant its
+// permissions.
 func grantTimeout(global *command.GlobalFlags) time.Duration { return 4 * global.CommandTimeOut }
 
 func newCertRenewCommand() *cobra.Command {

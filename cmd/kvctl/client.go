@@ -17,8 +17,9 @@ import (
 	"github.com/kvd-io/kvd/internal/relogin"
 )
 
-// connect creates a client from the global flags and the environment, as etcdctl's commands do. The
-// client's connection selects endpoints and carries credentials, also for ShardAdmin calls.
+// connect creates an etcd client from the global flags and the environment, as etcdctl's commands
+// do. The client's gRPC connection also works for kvd's own services, such as ShardAdmin, with the
+// same endpoint selection and credentials.
 func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
 	logger, err := logutil.CreateDefaultZapLogger(zap.InfoLevel)
 	if err != nil {
@@ -43,7 +44,8 @@ func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, er
 	return client, nil
 }
 
-// reachedConfig returns the client configuration with credentials, if an endpoint is reachable.
+// reachedConfig checks that at least one endpoint is reachable, and returns the client
+// configuration with the user's credentials.
 func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	config, err := clientConfig(global)
 	if err != nil {

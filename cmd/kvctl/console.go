@@ -78,7 +78,7 @@ this machine cannot use your credentials. Both are valid until you stop the comm
 	return cmd
 }
 
-// serveConsole serves until ctx ends, and owns the listener.
+// serveConsole serves the web console until ctx is canceled. It takes ownership of the listener.
 func serveConsole(ctx context.Context, listener net.Listener, conn *grpc.ClientConn, maxMessage int, code string, out io.Writer) error {
 	calls, err := gateway.New(conn, maxMessage)
 	if err != nil {

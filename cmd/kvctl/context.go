@@ -71,7 +71,7 @@ func rejectUnknownSubcommands(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// editContexts changes the contexts file, and then prints done.
+// editContexts applies change to the contexts file, and prints the message done if that succeeds.
 func editContexts(cmd *cobra.Command, done string, change func(*contexts.Editor) error) error {
 	path, err := contextsPath(cmd)
 	if err == nil {
@@ -118,8 +118,8 @@ func listContexts(cmd *cobra.Command, _ []string) error {
 	return err
 }
 
-// setContext saves only what is on the command line, because variables may belong to another
-// cluster.
+// setContext implements "kvctl context set". It saves only flags from the command line and ignores
+// environment variables, which may be meant for another cluster.
 func setContext(cmd *cobra.Command, args []string) error {
 	name, typed := args[0], cmd.Root().PersistentFlags().Changed
 	if name == "" {

@@ -27,7 +27,8 @@ func mustRun(t *testing.T, line string) string {
 	return out
 }
 
-// connectionOf describes how a command with these flags would connect.
+// connectionOf returns the endpoint, certificate, user and context that a command with these flags
+// would use, or the text of its error.
 func connectionOf(flags string) (described string) {
 	global, root := &command.GlobalFlags{}, &cobra.Command{Use: name}
 	addGlobalFlags(root, global)
@@ -50,7 +51,7 @@ func connectionOf(flags string) (described string) {
 	return described
 }
 
-func TestContextPrecedence(t *testing.T) {
+func TestFlagsAndEnvironmentOverrideSavedContext(t *testing.T) {
 	ownContexts(t)
 	const local, prod = "127.0.0.1:2379 cert=. user=:", "p:1 cert=p.crt user=root:secret in context prod"
 	require.Equal(t, local, connectionOf(""))
@@ -119,13 +120,14 @@ func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	require.Contains(t, said(""), "overrides ETCDCTL_TENANT, so this command uses the host cluster")
 }
 
-func TestCommandsConnectThroughTheContext(t *testing.T) {
+func TestCommandsUseEndpointsOfSavedContext(t *testing.T) {
 	ownContexts(t)
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	mustRun(t, "--contexts-file own.yaml context set a --endpoints "+address)
 	require.Contains(t, mustRun(t, "--contexts-file own.yaml --context a shard list"), "serving")
 
-	// A broken file does not stop the commands that have their own endpoints, or need none.
+	// An invalid contexts file does not affect commands that have --endpoints or that need no
+	// connection.
 	require.NoError(t, os.WriteFile("own.yaml", []byte("contexts: ["), 0o600))
 	mustRun(t, "--contexts-file own.yaml shard list --endpoints "+address)
 	require.Contains(t, mustRun(t, "--contexts-file own.yaml cert init prod m1=10.0.0.1"), "--cert prod/users/root/client.crt")
@@ -137,7 +139,7 @@ func TestCommandsConnectThroughTheContext(t *testing.T) {
 	}
 }
 
-func TestCertInitKeepsTheContextOfAnotherCluster(t *testing.T) {
+func TestCertInitDoesNotOverwriteContextOfAnotherCluster(t *testing.T) {
 	ownContexts(t)
 	mustRun(t, "context set prod --endpoints old:1")
 	_, errs, code := kvctl("cert", "init", "prod", "m1=10.0.0.1")
@@ -150,7 +152,7 @@ func TestCertInitKeepsTheContextOfAnotherCluster(t *testing.T) {
 	require.Regexp(t, `new +https://10.0.0.1:2379,https://10.0.0.2:2379 .*\n +prod +old:1 `, mustRun(t, "context list"))
 }
 
-func TestStatusWarnsIfItsAdviceWouldReachAnotherCluster(t *testing.T) {
+func TestStatusWarnsIfSuggestedCommandsWouldUseAnotherContext(t *testing.T) {
 	ownContexts(t)
 	mustRun(t, "context set prod --endpoints "+unreachableEndpoint)
 	mustRun(t, "context set test --endpoints "+unreachableEndpoint)

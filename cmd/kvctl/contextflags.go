@@ -21,7 +21,8 @@ const (
 	contextFlag      = "context"
 	contextsFileFlag = "contexts-file"
 	passwordFileFlag = "password-file"
-	// appliedContext is an annotation of the root command: the name of the context in use, or "".
+	// appliedContext is the key of an annotation on the root command. Its value is the name of the
+	// kvctl context in use, or "" for none.
 	appliedContext = "applied-context"
 )
 
@@ -50,8 +51,9 @@ func contextsPath(cmd *cobra.Command) (string, error) {
 	return contexts.DefaultPath()
 }
 
-// selectContext returns the context of a command, or nil. A context applies only to its own
-// endpoints. A command that has other endpoints and names no context does not read the file.
+// selectContext returns the kvctl context (saved connection settings) that a command should use, or
+// nil. A context is never used with endpoints that it does not list. If a command has explicit
+// endpoints and no --context, the contexts file is not read at all.
 func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err error) {
 	name, named := globalSetting(cmd, contextFlag)
 	elsewhere := anyGiven(cmd, "endpoints", "discovery-srv")
@@ -97,8 +99,9 @@ func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err er
 	return "", nil, nil
 }
 
-// applyContext sets the global flags that were not given from the command's context. Only its first
-// call has an effect, because --tenant changes the flags later.
+// applyContext fills in the global flags that the user did not set, using the selected kvctl
+// context (saved connection settings). Only the first call has an effect, because --tenant later
+// rewrites those flags.
 func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 	root := cmd.Root()
 	if _, done := root.Annotations[appliedContext]; done {
@@ -118,7 +121,8 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	for _, setting := range []struct {
 		flag, value string
-		// rivals are the other flags that override the setting, so that identities are never mixed.
+		// rivals lists other flags that, if given, also disable this setting of the context. That
+		// prevents mixing the credentials of two users.
 		rivals []string
 	}{
 		{"cacert", c.CACert, nil},
@@ -137,8 +141,9 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return nil
 }
 
-// checkEmptyTenant rejects an empty --tenant, which usually comes from an unset shell variable. Its
-// advice depends on what the command would select without the flag.
+// checkEmptyTenant rejects an empty --tenant, which usually comes from an unset shell variable. The
+// error explains how to select the host cluster, which depends on whether the environment or the
+// context also selects a tenant.
 func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
 	if _, overrides := flag.Value.(pinnedValue); overrides { // only warn, because scripts may rely on this
 		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --tenant is empty and overrides %s, so this command uses the host cluster\n",
@@ -160,11 +165,12 @@ func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
 		strings.Join(append([]string{"omit the flag"}, steps...), " and "))}
 }
 
-// suggesting lists the commands whose output contains other commands to run.
+// suggesting lists the kvctl commands whose output suggests further commands to run.
 var suggesting = []string{"backup", "migrate", "status", "undo"}
 
-// warnAboutSuggestions prints a note if flags select the cluster, so that a suggested command would
-// go to the current context instead. used is the name of the context in use.
+// warnAboutSuggestions prints a note if --context or --endpoints selects a cluster other than the
+// current context. The commands that kvctl suggests in its output lack those flags, so they would
+// run against the current context. used is the name of the context that this command uses.
 func warnAboutSuggestions(cmd *cobra.Command, used string) {
 	typed := cmd.Root().PersistentFlags().Changed
 	if !slices.Contains(suggesting, strings.Fields(cmd.CommandPath())[1]) || !typed(contextFlag) && !typed("endpoints") {
@@ -184,7 +190,8 @@ func inContext(cmd *cobra.Command) string {
 	return ""
 }
 
-// preferPasswordFile makes --password-file on the command line override the password's variable.
+// preferPasswordFile makes --password-file on the command line take precedence over a password in
+// the environment.
 func preferPasswordFile(cmd *cobra.Command) {
 	global := cmd.Root().PersistentFlags()
 	if password := global.Lookup("password"); global.Changed(passwordFileFlag) {
@@ -192,7 +199,8 @@ func preferPasswordFile(cmd *cobra.Command) {
 	}
 }
 
-// applyPasswordFile reads --password-file if the user has no password yet.
+// applyPasswordFile reads the password from --password-file, unless a password was given in another
+// way.
 func applyPasswordFile(cmd *cobra.Command, global *command.GlobalFlags) (err error) {
 	path := cmd.Root().PersistentFlags().Lookup(passwordFileFlag).Value.String()
 	if path == "" || global.User == "" || global.Password != "" || strings.Contains(global.User, ":") {

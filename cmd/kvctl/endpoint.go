@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// newEndpointCommand wraps etcdctl's command so that it explains unreachable endpoints and does not
-// wait for them.
+// newEndpointCommand wraps etcdctl's endpoint command. The wrapper reports why an endpoint is
+// unreachable, instead of waiting for it until the timeout.
 func newEndpointCommand(global *command.GlobalFlags) *cobra.Command {
 	endpoint := command.NewEndpointCommand()
 	for _, cmd := range endpoint.Commands() {
@@ -30,8 +30,9 @@ func newEndpointCommand(global *command.GlobalFlags) *cobra.Command {
 	return endpoint
 }
 
-// askEach makes a command that queries endpoints in turn skip the unreachable ones, and report them
-// like other failures.
+// askEach wraps an etcdctl command that queries each endpoint in turn. The wrapper skips
+// unreachable endpoints, and reports each of them with the format string complaint, like etcdctl's
+// other failures.
 func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) {
 	run := cmd.Run
 	cmd.Run = nil
@@ -61,8 +62,8 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 	}
 }
 
-// eachEndpoint reads the environment and returns the endpoints that a command queries in turn. With
-// --cluster these are the endpoints of all members.
+// eachEndpoint reads the environment, and returns a client configuration with the endpoints that
+// the command should query one by one. With --cluster, these are the endpoints of all members.
 func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	cmd.SilenceUsage = true
 	if err := readEnvironment(cmd, global, nil); err != nil {
@@ -99,7 +100,8 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 	return config, unpinned(cluster.Value).Set("false") // the members are now listed as endpoints
 }
 
-// unpinned returns a flag's settable value, even after pinFlags.
+// unpinned removes the pinnedValue wrappers that pinFlags has put around a flag's value, so that
+// the value can be set again.
 func unpinned(value pflag.Value) pflag.Value {
 	for {
 		kept, ok := value.(pinnedValue)

@@ -36,9 +36,9 @@ func adoptEnvironment(cmd *cobra.Command) error {
 	return nil
 }
 
-// readEnvironment sets the global flags that are not on the command line from their environment
-// variables, or else from the context. If a tenant is selected, it then points the endpoints at
-// that tenant.
+// readEnvironment fills in the global flags that are not on the command line, from their
+// environment variables or else from the kvctl context. If a tenant is selected, it then points the
+// endpoints at that tenant.
 func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *zap.Logger) error {
 	if err := applyContext(cmd, global); err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
@@ -54,9 +54,10 @@ func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *za
 	return enterTenant(cmd, global)
 }
 
-// pinFlags makes flags take precedence over their variables. etcdctl exits if both are set, but the
-// variables must stay for the programs that lock and watch start. So a given flag is marked as
-// unchanged, and ignores the variable's value.
+// pinFlags makes command-line flags take precedence over their environment variables. etcdctl exits
+// if both are set. The variables cannot be unset, because the programs that lock and watch start
+// must inherit them. So pinFlags marks each such flag as not given, and makes it ignore the
+// variable's value.
 func pinFlags(cmd *cobra.Command) {
 	cmd.InheritedFlags().VisitAll(func(flag *pflag.Flag) {
 		variable := flags.FlagToEnv(etcdctlPrefix, flag.Name)
@@ -71,7 +72,8 @@ func pinFlags(cmd *cobra.Command) {
 	})
 }
 
-// pinnedValue is a flag value that ignores Set.
+// pinnedValue is a flag value that ignores Set, so that an environment variable cannot overwrite
+// it.
 type pinnedValue struct{ pflag.Value }
 
 func (pinnedValue) Set(string) error { return nil }

@@ -13,9 +13,9 @@ import (
 // example matches a kvctl command at the start of a line of a code block, or in inline code.
 var example = regexp.MustCompile("(?m)^ *(?:\\$ )?kvctl ([^`|#\n]*)(?:$|[|#])|`kvctl ([^`|]*)`")
 
-// TestManualUsesExistingCommands checks the commands and flags of every kvctl example in the
+// TestDocExamplesUseOnlyExistingCommandsAndFlags checks the commands and flags of every kvctl example in the
 // manual, including those in running text that no other test runs.
-func TestManualUsesExistingCommands(t *testing.T) {
+func TestDocExamplesUseOnlyExistingCommandsAndFlags(t *testing.T) {
 	pages, err := filepath.Glob(filepath.Join("..", "..", "docs", "*.md"))
 	require.NoError(t, err)
 	root, checked := newRoot(), 0

@@ -24,11 +24,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// newGetCommand wraps etcdctl's command so that it can also read compacted revisions.
+// newGetCommand wraps etcdctl's get command so that it can also read compacted revisions.
 //
-// etcdctl's command parses its flags, calls etcd's KV service and prints in six formats, none of
-// which can be called separately. So for a read of history it gets a private socket as its
-// endpoint, which serves KV from kvd's History service.
+// etcdctl's command parses its flags, calls etcd's KV service and prints the result in one of six
+// formats, and none of these steps can be called separately. So to read history, kvctl points the
+// command at a private socket. That socket serves the KV API from kvd's History service.
 func newGetCommand(global *command.GlobalFlags) *cobra.Command {
 	get := command.NewGetCommand()
 	var at string
@@ -94,8 +94,9 @@ func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get fun
 	return throughSocket(cmd, global, &pastKV{client: client, history: history}, get)
 }
 
-// compactedMoment returns the moment of a revision that only the History service can read, or nil
-// if etcd's API can read it.
+// compactedMoment returns the revision and its timestamp if the revision is compacted but still
+// retained, so that only kvd's History service can read it. Otherwise it returns nil, and the read
+// goes to etcd's API.
 func compactedMoment(ctx context.Context, history kvdpb.HistoryClient, text string) (*kvdpb.HistoryMoment, error) {
 	revision, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || revision <= 0 {
@@ -148,7 +149,8 @@ type pastKV struct {
 	connected func()
 }
 
-// RangeStream implements pb.KVServer. It sends one message, because etcdctl collects them all.
+// RangeStream implements pb.KVServer. It sends the whole result in one message, because etcdctl
+// collects all messages before printing anyway.
 func (s *pastKV) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
 	resp, err := s.Range(stream.Context(), r)
 	if err != nil {

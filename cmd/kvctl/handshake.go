@@ -19,7 +19,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// diagnoseTimeout limits the diagnosis of an endpoint that is known to fail.
+// diagnoseTimeout limits the additional probes that find out why the connection to an endpoint
+// failed.
 const diagnoseTimeout = 2 * time.Second
 
 // tryEndpoint performs gRPC's handshake with an endpoint and explains a failure in plain words.
@@ -38,17 +39,17 @@ func tryEndpoint(ctx context.Context, endpoint string, secure *tls.Config) error
 	return target.explain(look, err)
 }
 
-// target is where and how an endpoint is dialed.
+// target holds the network address and TLS configuration for dialing an endpoint.
 type target struct {
 	network, address string
-	// secure is nil without TLS.
+	// secure is the TLS configuration, or nil for a plaintext connection.
 	secure *tls.Config
 	// asked is set if the server requested a client certificate.
 	asked bool
 }
 
-// targetOf parses an endpoint as clientv3 does. The scheme selects TLS, and without one the
-// client's configuration does.
+// targetOf parses an endpoint as clientv3 does. The URL scheme decides whether TLS is used. Without
+// a scheme, TLS is used if secure is not nil.
 func targetOf(endpoint string, secure *tls.Config) *target {
 	scheme, rest, found := strings.Cut(endpoint, "://")
 	if !found {
@@ -193,8 +194,9 @@ func (t *target) speaksTLS(ctx context.Context) bool {
 	return err == nil || remote(err)
 }
 
-// refusal returns the server's objection to the client certificate. The alert arrives after the
-// client's side of the handshake, and can be read only if nothing more was sent.
+// refusal returns the TLS alert with which the server rejects the client certificate, or nil. It
+// uses a new connection and writes nothing, because the alert arrives after the client has finished
+// its handshake, and can be read only if the client sends no more data.
 func (t *target) refusal(ctx context.Context) error {
 	connection, err := t.dial(ctx, t.secure)
 	if err == nil {

@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// health is an endpoint's result in etcdctl's format.
+// health is the health check result of one endpoint, in etcdctl's JSON format.
 type health struct {
 	Endpoint string `json:"endpoint"`
 	Healthy  bool   `json:"health"`
@@ -61,7 +61,7 @@ func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 }
 
 // checkHealth reads a key at one endpoint, which needs a quorum, and checks for alarms. It returns
-// the problem in etcdctl's words.
+// the problem with the same text as etcdctl, or "" if the endpoint is healthy.
 func checkHealth(ctx context.Context, config clientv3.Config, global *command.GlobalFlags) string {
 	anonymous := config
 	anonymous.Username, anonymous.Password, anonymous.Token = "", "", ""

@@ -29,7 +29,7 @@ const (
 	heatClients = 5
 )
 
-// shades are the heat map's cells, from no requests to the highest rate.
+// shades are the characters for the heat map's cells, from no requests to the highest rate.
 var shades = []rune(" ░▒▓█")
 
 func newHeatCommand(global *command.GlobalFlags) *cobra.Command {
@@ -169,7 +169,8 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 // isOneKey reports whether a row has a single key.
 func isOneKey(row *kvdpb.HeatRow) bool { return string(row.End) == string(row.Start)+"\x00" }
 
-// showHotKeys lists the keys that have their own row, with their full names, the hottest first.
+// showHotKeys lists the keys that have their own row in the heat map. It prints their full names,
+// busiest key first.
 func showHotKeys(out *strings.Builder, resp *kvdpb.HeatResponse, rate func(*kvdpb.HeatColumn, int) float64) {
 	type hotKey struct {
 		name      []byte
@@ -198,7 +199,8 @@ func showHotKeys(out *strings.Builder, resp *kvdpb.HeatResponse, rate func(*kvdp
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 }
 
-// shade returns the cell for a rate, on a logarithmic scale relative to the highest rate.
+// shade returns the heat map character for a request rate, on a logarithmic scale relative to the
+// highest rate (most).
 func shade(rate, most float64) rune {
 	if rate <= 0 || most <= 0 {
 		return shades[0]

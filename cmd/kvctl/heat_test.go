@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestShowHeat(t *testing.T) {
+func TestHeatMapOutputShowsRatesClientsAndMissingMembers(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, showHeat(&out, &kvdpb.HeatResponse{
 		Rows: []*kvdpb.HeatRow{{End: []byte("b\x1b")}, {Start: []byte("b\x1b"), Border: true}},
@@ -38,7 +38,7 @@ m2 is not included: it is down
 	require.Contains(t, out.String(), "No requests were recorded.")
 }
 
-func TestShowHeatNamesHotKeysInFull(t *testing.T) {
+func TestHeatMapOutputListsFullNamesOfHotKeys(t *testing.T) {
 	const key = "/registry/leases/kube-system/kube-scheduler"
 	var out strings.Builder
 	require.NoError(t, showHeat(&out, &kvdpb.HeatResponse{

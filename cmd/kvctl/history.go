@@ -95,7 +95,8 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 	return columns.Flush()
 }
 
-// showWriter formats the author of a version, and its cause if that was not an ordinary write.
+// showWriter formats the user who wrote a key version, followed by the cause if it was not an
+// ordinary client write.
 func showWriter(w *kvdpb.HistoryWriter) string {
 	who := ""
 	if user := w.GetUser(); user != "" {

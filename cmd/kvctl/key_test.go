@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestShowKey(t *testing.T) {
+func TestShowKeyQuotesUnprintableAndAmbiguousKeys(t *testing.T) {
 	for key, want := range map[string]string{
 		"/debian/x":   "/debian/x",
 		"mit Blank":   "mit Blank",
@@ -27,7 +27,7 @@ func TestShowKey(t *testing.T) {
 	require.Equal(t, `"(end)"`, showBound([]byte("(end)"), false, "end"), "a key is not taken for the end")
 }
 
-func TestShowSize(t *testing.T) {
+func TestShowSizeFormatsBytesWithDecimalUnits(t *testing.T) {
 	for size, want := range map[int64]string{
 		-1: "?", 0: "0 B", 999: "999 B", 1000: "1.0 kB", 9949: "9.9 kB", 9950: "10 kB", 999499: "999 kB", 999500: "1.0 MB",
 		20480: "20 kB", 5_000_000_000: "5.0 GB", 1 << 62: "4612 PB",

@@ -170,7 +170,8 @@ func limitSubject(l *kvdpb.Limit) string {
 	return strings.Join(words, ", ")
 }
 
-// limitAmount formats n as a byte size or a count, depending on the measure.
+// limitAmount formats n as a byte size for a byte limit, and as a plain number for a request or
+// write limit.
 func limitAmount(m kvdpb.LimitUse_Measure, n float64) string {
 	if m == kvdpb.LimitUse_BYTES {
 		return humanize.IBytes(uint64(n))
@@ -178,7 +179,8 @@ func limitAmount(m kvdpb.LimitUse_Measure, n float64) string {
 	return showRate(n)
 }
 
-// limitNumber returns a limit's allowed rate per second for one measure.
+// limitNumber returns the requests, writes or bytes per second (as selected by m) that a limit
+// allows.
 func limitNumber(l *kvdpb.Limit, m kvdpb.LimitUse_Measure) uint64 {
 	return map[kvdpb.LimitUse_Measure]uint64{
 		kvdpb.LimitUse_REQUESTS: l.GetRequests(), kvdpb.LimitUse_WRITES: l.GetWrites(), kvdpb.LimitUse_BYTES: l.GetBytes(),

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestShowLimits(t *testing.T) {
+func TestLimitListShowsAllowedAndUsedRates(t *testing.T) {
 	var out strings.Builder
 	team := &kvdpb.Limit{Name: "team-a", Prefix: []byte("/team-a/"), Writes: 500, Bytes: 10 << 20}
 	require.NoError(t, showLimits(&out, &kvdpb.LimitsResponse{
@@ -34,7 +34,7 @@ m2 is not included: it is down
 	require.Contains(t, out.String(), "(no limits)")
 }
 
-func TestLimitSetFlags(t *testing.T) {
+func TestLimitSetSendsOnlyTheSpecifiedFlags(t *testing.T) {
 	read := func(args ...string) (*kvdpb.LimitSetRequest, error) {
 		var f limitFlags
 		cmd := newLimitSetCommand(nil, &f)

@@ -13,18 +13,20 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// handoverInterval is how often the handover of a removed member is checked.
+// handoverInterval is how often kvctl checks whether a removed member has moved all its data to
+// other members.
 const handoverInterval = 250 * time.Millisecond
 
-// awaitHandover waits until a removed member that is running holds no more data, or ctx ends. The
-// removal itself returns as soon as no Raft group needs the member for quorum. The result is a note
-// for the operator, or empty if the member can be stopped.
+// awaitHandover waits until a removed member that is still running has moved all its replicas and
+// tenants to other members, or until ctx is canceled. The wait is needed because the removal itself
+// returns as soon as no Raft group needs the member for quorum. The result is a note for the
+// operator, or empty if the member can be stopped.
 func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (note string) {
 	const advice = "keep it running until it exits, or the cluster has fewer copies of that data for a while"
 	running := false
 	for range tick.Every(ctx, handoverInterval) {
 		replicas, tenants, err := heldBy(ctx, conn, member, running)
-		running = true // otherwise it holds nothing, which ends the wait
+		running = true // a member that is down holds nothing, which ends the loop
 		switch {
 		case status.Code(err) == codes.Unimplemented, err == nil && replicas+tenants == 0:
 			return ""
@@ -38,8 +40,9 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 	return note
 }
 
-// heldBy counts the shard replicas and tenants on a member. It counts none if the member is down. A
-// member that is known to run can be too busy to report on its tenants.
+// heldBy counts the shard replicas and tenants on a member, and returns zero for a member that is
+// down. If running is true, the member is known to be up, so its tenants are counted even without a
+// report: a busy member can fail to report on them.
 func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64, running bool) (replicas, tenants int, err error) {
 	shards, err := kvdpb.NewShardAdminClient(conn).List(ctx, &kvdpb.ShardListRequest{})
 	if err != nil {

@@ -19,7 +19,8 @@ func (noShards) List(context.Context, *kvdpb.ShardListRequest) (*kvdpb.ShardList
 	return &kvdpb.ShardListResponse{}, nil
 }
 
-// leavingTenant has a seat on a host for a number of List calls.
+// leavingTenant is a fake TenantAdmin service. It reports a tenant member on the removed host for a
+// given number of List calls, and no tenants afterwards.
 type leavingTenant struct {
 	kvdpb.UnimplementedTenantAdminServer
 	seat  *kvdpb.SeatStatus
@@ -37,7 +38,7 @@ func (l *leavingTenant) List(context.Context, *kvdpb.TenantListRequest) (*kvdpb.
 	return &kvdpb.TenantListResponse{Tenants: []*kvdpb.TenantStatus{{Seats: []*kvdpb.SeatStatus{seat}}}}, nil
 }
 
-func TestMemberRemoveAwaitsHandover(t *testing.T) {
+func TestMemberRemoveWaitsUntilTenantsHaveMovedOffMember(t *testing.T) {
 	remove := func(report *kvdpb.SeatReport, calls int64, timeout string) (note string, callsLeft int64) {
 		tenant := &leavingTenant{seat: &kvdpb.SeatStatus{Host: 0xabc, Report: report}}
 		tenant.calls.Store(calls)

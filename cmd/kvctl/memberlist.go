@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// listVersions adds each member's version to the table and JSON output of `member list`. Other
-// formats are unchanged, and so are these two if the endpoint is etcd or an older kvd.
+// listVersions adds each member's kvd version to the table and JSON output of `member list`. The
+// other formats are unchanged. If the endpoint is etcd or an older kvd, all formats are unchanged.
 func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 	cmd.Long = strings.TrimSpace(cmd.Long) + "\nThe table and json formats also show each member's kvd version.\n"
 	cmd.Run = nil

@@ -172,8 +172,9 @@ func tolerateMissing(cmd *cobra.Command) {
 	}
 }
 
-// anyMemberID is like memberID, but also accepts removed members. Text that parses as an ID and is
-// no member's name is passed on, and the cluster reports what happened to that member.
+// anyMemberID is like memberID, but also accepts the ID of a removed member. If text is a
+// hexadecimal number and no member has that name, it is returned as the ID without a check. The
+// cluster then reports what happened to that member.
 func anyMemberID(ctx context.Context, client *clientv3.Client, text string) (uint64, error) {
 	list, err := client.MemberList(ctx)
 	if err != nil {
@@ -226,7 +227,7 @@ func membersNamed(members []*etcdserverpb.Member, name string) (called []*etcdse
 	return called
 }
 
-// describeMembers lists members with the details that distinguish them.
+// describeMembers formats the ID, name and peer URLs of each member, for an error message.
 func describeMembers(members []*etcdserverpb.Member) string {
 	const most = 12
 	texts := make([]string, 0, most+1)

@@ -45,8 +45,8 @@ func newMigrateCommand(global *command.GlobalFlags) *cobra.Command {
 // exitInterrupted is a shell's exit code for an interrupted process.
 const exitInterrupted = 130
 
-// interruptible cancels a command's context on Ctrl-C, so that it can roll back. The interruption
-// is reported only if it comes with a alwaysPrintedError.
+// interruptible makes Ctrl-C cancel a command's context, so that the command can roll back. The
+// resulting cancellation error is not printed, unless it is an alwaysPrintedError.
 func interruptible(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -63,7 +63,8 @@ func interruptible(cmd *cobra.Command) {
 	}
 }
 
-// alwaysPrintedError is an error that is printed even after an interruption.
+// alwaysPrintedError is an error that is printed even if the user has interrupted the command with
+// Ctrl-C.
 type alwaysPrintedError struct{ error }
 
 func (e *alwaysPrintedError) Unwrap() error { return e.error }

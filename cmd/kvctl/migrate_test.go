@@ -112,7 +112,7 @@ func TestMigrationStatusSuggestsNextCommand(t *testing.T) {
 	}
 }
 
-func TestRecordedSourceEndpoints(t *testing.T) {
+func TestSourceEndpointsAreReadFromStandbyStatus(t *testing.T) {
 	require.Equal(t, []string{"http://a:1", "https://b:2"},
 		recordedSourceEndpoints(&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Name: "http://a:1,https://b:2"}}))
 	require.Equal(t, []string{"http://a:1"}, recordedSourceEndpoints(&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://a:1"}}))
@@ -135,8 +135,8 @@ func TestMigrationErrorsSuggestNextCommand(t *testing.T) {
 	}
 }
 
-// An interrupted command prints no error, unless the error is a alwaysPrintedError.
-func TestInterruptedCommand(t *testing.T) {
+// An interrupted command prints no error, unless the error is an alwaysPrintedError.
+func TestInterruptedCommandExits130AndHidesCancellationError(t *testing.T) {
 	for name, words := range map[string]bool{"a feeder": false, "a switch": true} {
 		cmd := &cobra.Command{RunE: func(cmd *cobra.Command, _ []string) error {
 			err := error(context.Canceled)
@@ -155,7 +155,7 @@ func TestInterruptedCommand(t *testing.T) {
 	}
 }
 
-func TestMigrateArguments(t *testing.T) {
+func TestMigrateRejectsOutOfRangeFlagValues(t *testing.T) {
 	for args, want := range map[string]string{
 		"verify --share 2":       "--share is 2",
 		"switch --max-pause 1ms": "at least 2s",

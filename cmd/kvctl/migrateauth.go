@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
 )
 
-// openDestination logs in as the source's user by default, because the destination gets the
-// source's users. If the destination rejects that user, it tries the client certificate.
+// openDestination connects to the migration's destination cluster. Without --user or a token, it
+// logs in as the source's user, because the migration copies the source's users to the destination.
+// If the destination rejects that user, it tries the client certificate.
 func (m *move) openDestination(cmd *cobra.Command) (*clientv3.Client, error) {
 	if m.global.User != "" || m.global.Token != "" {
 		return open(cmd, m.global)
@@ -28,7 +29,8 @@ func (m *move) openDestination(cmd *cobra.Command) (*clientv3.Client, error) {
 	return client, err
 }
 
-// warnIfAuthEnds prints a warning if the copy will disable the destination's authentication.
+// warnIfAuthEnds prints a warning if the migration will disable authentication in the destination,
+// because the source has it disabled.
 func warnIfAuthEnds(cmd *cobra.Command, timeout time.Duration, from, to clientv3.Auth) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()

@@ -59,7 +59,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// look queries both clusters.
+// look queries the source and the destination cluster for the data that the preflight checks need.
 func (m *move) look(ctx context.Context) (*movePlan, error) {
 	short, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut+preflight.RateSample)
 	defer cancel()
@@ -88,8 +88,8 @@ type movePlan struct {
 	Dir     string  `json:"dir"`
 	DirFree int64   `json:"dir_free_bytes"`
 	Seconds float64 `json:"copy_seconds"`
-	// Against lists the problems that must be fixed first, and Differs what will behave
-	// differently.
+	// Against lists the problems that block the migration. Differs lists what will behave
+	// differently after it.
 	Against []string `json:"against"`
 	Differs []string `json:"differs"`
 

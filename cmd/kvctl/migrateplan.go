@@ -8,16 +8,18 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Copy throughput on two busy cores, with the members on the same machine as the source.
+// These constants estimate the duration and size of a migration's initial copy. The throughput was
+// measured on two busy cores, with the destination's members on the same machine as the source.
 const (
 	keysPerSecond  = 20_000
 	bytesPerSecond = 20 << 20
-	// growth is the disk space of a copy relative to the source's used pages, including logs and
-	// tables that are not yet deleted.
+	// growth is the disk space that the copy needs in the destination, as a multiple of the
+	// source's database size in use. It includes logs and tables that have not been deleted yet.
 	growth = 3
 )
 
-// judge estimates the duration of the copy, and lists differences and obstacles.
+// judge estimates the duration of the initial copy. It also lists the problems that block the
+// migration (Against), and what will behave differently afterwards (Differs).
 func (p *movePlan) judge() {
 	s, b := &p.Source, &p.Standby
 	p.Seconds = float64(s.Keys)/keysPerSecond + float64(s.InUse)/bytesPerSecond
@@ -87,12 +89,14 @@ func (p *movePlan) judge() {
 	differs("clients must use the new endpoints, or you can run `kvd proxy` at the old ones, which also hides the pause")
 }
 
-// renewalWarning is for a source that cannot be kept from renewing leases.
+// renewalWarning is printed if the migration cannot stop the source cluster from renewing leases
+// after the cutover.
 const renewalWarning = "the source keeps renewing leases after the cutover, so a client that still uses it keeps a lock " +
 	"that expires in the new cluster: connect such clients through `kvd proxy`, or stop them or block their access to the source " +
 	"at the cutover"
 
-// quotaWarning is the share of the destination's quota above which the source's size is reported.
+// quotaWarning is the fraction of the destination's quota above which `migrate check` warns about
+// the size of the source's data.
 const quotaWarning = 0.8
 
 // judgeLimits compares the source with the destination's quota and limits.

@@ -21,7 +21,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// move is a migration. The source has its own flags, and the destination uses the global ones.
+// move holds the state of one `kvctl migrate` command. The connection to the source cluster uses
+// the --from flags, and the connection to the destination uses the global flags.
 type move struct {
 	global *command.GlobalFlags
 	from   otherSide
@@ -29,7 +30,8 @@ type move struct {
 	dir string
 
 	source, to *clientv3.Client
-	// cluster is the destination, for suggested commands.
+	// cluster identifies the destination (the host cluster or a tenant) in the commands that the
+	// output suggests.
 	cluster suggest.Cluster
 	// now is the destination's standby status at the start of the command.
 	now *kvdpb.StandbyStatus
@@ -41,7 +43,7 @@ func newMove(cmd *cobra.Command, global *command.GlobalFlags) *move {
 	return m
 }
 
-// addDir adds the flag of commands that save snapshots.
+// addDir adds the flag --dir, for the commands that store a temporary snapshot of the source.
 func (m *move) addDir(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.dir, "dir", os.TempDir(), "directory for the temporary snapshot of the source")
 }
@@ -127,7 +129,8 @@ func place() string {
 	return fmt.Sprintf("%s, process %d", host, os.Getpid())
 }
 
-// advise adds the next command to an error of a migration.
+// advise turns a migration error into a message for the user, which suggests the command to run
+// next.
 func (m *move) advise(err error) error {
 	var none *standby.NoStandbyError
 	step := func(name string) string { return "`" + m.cluster.Command("migrate %s", name) + "`" }

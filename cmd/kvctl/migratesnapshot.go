@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// standbyCheckTimeout limits how long a snapshot is delayed by a cluster that has lost quorum.
+// standbyCheckTimeout limits the check, before a snapshot is saved, of whether the cluster is a
+// standby. Without it, a cluster that has lost quorum would delay the snapshot.
 const standbyCheckTimeout = time.Second
 
-// incompleteCopyNote returns a warning for the snapshot of a standby that is still copying, or an
-// empty string. Such a standby serves snapshots if its data matches an earlier revision of its
-// source.
+// incompleteCopyNote returns a warning if the cluster is a standby that has not finished its
+// initial copy, and otherwise "". Such a standby serves snapshots whenever its data matches an
+// earlier revision of its source, so the snapshot may lack later writes.
 func incompleteCopyNote(ctx context.Context, client *clientv3.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, standbyCheckTimeout)
 	defer cancel()

@@ -48,8 +48,9 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 			err = replicator.Run(cmd.Context())
 			reporter.end()
 			if errors.Is(err, standby.ErrTakenOver) {
-				// Exit with success, or a supervisor would restart this process and take the
-				// standby back.
+				// Another process has taken over replication. Exit with success, because a
+				// supervisor would otherwise restart this process, which would take replication
+				// over again.
 				if now, asked := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(cmd.Context(),
 					&kvdpb.StandbyStatusRequest{}); asked == nil && now.Standby == nil {
 					reporter.say("The cluster has taken the source's place after revision %d.", now.GetOrigin().GetRevision())
@@ -82,7 +83,7 @@ func (m *move) replicator(reporter *moveReporter) (*standby.Replicator, error) {
 type moveReporter struct {
 	out, screen  io.Writer
 	json, person bool
-	// quiet prints only errors.
+	// quiet suppresses the progress output, so that only errors are printed.
 	quiet bool
 	bar   *pb.ProgressBar
 	phase standby.Phase
@@ -97,14 +98,14 @@ func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveReporte
 	return t
 }
 
-// say prints a line of text.
+// say prints a line of text, unless the output format is JSON.
 func (t *moveReporter) say(format string, args ...any) {
 	if !t.json {
 		fmt.Fprintf(t.out, format+"\n", args...)
 	}
 }
 
-// write prints a line of JSON.
+// write prints a value as one line of JSON, if the output format is JSON.
 func (t *moveReporter) write(what any) {
 	if t.json {
 		_ = json.NewEncoder(t.out).Encode(what) // a closed output does not stop the migration
@@ -171,7 +172,8 @@ func (t *moveReporter) end() {
 	}
 }
 
-// troubleInterval is how often retried errors are printed.
+// troubleInterval is the minimum time between two printed errors while replication is being
+// retried.
 const troubleInterval = 5 * time.Second
 
 func (t *moveReporter) trouble(err error) {

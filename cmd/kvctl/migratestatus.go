@@ -63,8 +63,9 @@ func newMigrateStatusCommand(global *command.GlobalFlags) *cobra.Command {
 
 // moveStatus is the result of `migrate status`, and its JSON output. Unknown numbers are -1.
 type moveStatus struct {
-	// Phase is "none", "saving", "copying", "following", "switched", or "returned" if the source,
-	// or another etcd, has taken the place of the cluster again.
+	// Phase is "none", "saving", "copying", "following", "switched" or "returned". "returned" means
+	// that the migration was rolled back: the source or another etcd cluster has taken over from
+	// this cluster.
 	Phase string  `json:"phase"`
 	Done  int64   `json:"done"`
 	Total int64   `json:"total"`
@@ -81,14 +82,17 @@ type moveStatus struct {
 	SourceRevision int64  `json:"source_revision"`
 	Revision       int64  `json:"revision"`
 	Behind         int64  `json:"behind"`
-	// Lag is how many seconds ago a lagging standby was last known to be current; otherwise 0.
+	// Lag is the number of seconds since the standby was last known to be up to date. It is 0
+	// unless the standby is lagging.
 	Lag float64 `json:"lag_seconds"`
 	// RolledBack is set if the source has lost revisions that the standby has.
 	RolledBack bool `json:"source_rolled_back"`
-	// FedBy is where the last replicator ran, and FedAgo how many seconds ago it reported.
+	// FedBy is the host and process that last replicated to the standby. FedAgo is the number of
+	// seconds since that process last reported progress.
 	FedBy  string  `json:"fed_by"`
 	FedAgo float64 `json:"fed_seconds_ago"`
-	// Compared is omitted until there was a comparison.
+	// Compared is the result of the last comparison of the standby with the source. It is omitted
+	// if there has been none.
 	Compared *comparedJSON `json:"compared,omitempty"`
 	Next     string        `json:"next"`
 
@@ -143,7 +147,8 @@ const (
 	phaseReturned = "returned"
 )
 
-// moveStatusOf returns the status as far as the destination knows it.
+// moveStatusOf builds the migration status from the destination's report alone, without querying
+// the source.
 func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus {
 	ago := func(at int64) float64 { return max(time.Duration(now.NowMs-at)*time.Millisecond, 0).Seconds() }
 	s := &moveStatus{Phase: phaseNone, SourceRevision: -1, Behind: -1, FedAgo: -1, cluster: cluster}
@@ -178,7 +183,8 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 	return s
 }
 
-// askSource adds the source's fence state and revision to the status.
+// askSource queries the source cluster, and adds its revision and whether its writes are blocked to
+// the status.
 func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (err error) {
 	if s.SourceClosed, err = fence.Stands(ctx, client); err != nil {
 		return err

@@ -89,7 +89,9 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// leftBehind lists what the migration does not copy. A failure does not prevent the cutover.
+// leftBehind lists what the source has that the migration does not copy, such as tenants and
+// settings. If the query fails, it returns a general note instead of an error, so that the cutover
+// can proceed.
 func (m *move) leftBehind(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
 	defer cancel()
@@ -148,5 +150,5 @@ cutover, use kvctl migrate back.`,
 	return cmd
 }
 
-// abortTimeout bounds the attempt to reach both sides.
+// abortTimeout limits the requests of `migrate abort` to the source and the destination.
 const abortTimeout = 30 * time.Second

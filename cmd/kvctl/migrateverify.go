@@ -81,5 +81,5 @@ func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter
 	return err
 }
 
-// compared shows the progress of a comparison.
+// compared updates the progress bar while the standby's keys are compared with the source's.
 func (t *moveReporter) compared(c standby.Compared) { t.draw(c.Keys, c.Total, false) }

@@ -58,8 +58,8 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 	return client, nil
 }
 
-// otherClusterError wraps an error so that its advice names the second cluster's flags, such as
-// --from-cacert, instead of the global ones.
+// otherClusterError wraps a connection error for the second cluster. It rewrites the flag names in
+// the message, so that the user is told to set --from-cacert, for example, instead of --cacert.
 type otherClusterError struct {
 	error
 	flag string

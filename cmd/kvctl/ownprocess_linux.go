@@ -9,7 +9,8 @@ import (
 // canIdentifyPeer is true on platforms where ownProcess can identify a connection's peer.
 const canIdentifyPeer = true
 
-// ownProcess reports whether a connection comes from this process. Any local process can connect.
+// ownProcess reports whether a Unix socket connection comes from this process. The check is needed
+// because any local process can connect to the abstract socket that --tenant uses.
 func ownProcess(conn net.Conn) (own bool) {
 	raw, err := conn.(*net.UnixConn).SyscallConn()
 	if err != nil {

@@ -18,8 +18,9 @@ import (
 // offline lists the etcdctl commands that need no connection.
 var offline = map[string]bool{"completion": true, "help": true, "options": true, "version": true}
 
-// guard makes an etcdctl command and its subcommands check first that an endpoint is reachable.
-// Otherwise they retry until their timeout, and report only that.
+// guard makes an etcdctl command and its subcommands first check that an endpoint is reachable.
+// Without the check, they would retry until their timeout, and then report only the timeout instead
+// of the cause.
 func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 	for _, child := range cmd.Commands() {
 		guard(child, global)
@@ -44,8 +45,9 @@ func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 // clientDebug is the environment variable that sets the log level of etcd's client.
 const clientDebug = "ETCD_CLIENT_DEBUG"
 
-// prepareForEtcdctl prepares for an etcdctl command, which exits the process on failure. It prints
-// the members' advice immediately, and silences the client's log line for each retry.
+// prepareForEtcdctl must be called before running an etcdctl command, which exits the process on
+// failure. It makes the explanations that members attach to errors print as soon as they arrive. It
+// also silences the line that etcd's client logs for each retry.
 func prepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
 	serverAdvice.printImmediately(cmd.ErrOrStderr())
 	if _, wanted := os.LookupEnv(clientDebug); wanted || global.Debug {
@@ -66,7 +68,7 @@ func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	pinFlags(cmd) // etcdctl reads the environment again
 	if relayed(global) {
-		return nil // the relay has already reached the tenant
+		return nil // --tenant has already checked that the tenant is reachable
 	}
 	return reach(cmd.Context(), *config, reachTimeout(global))
 }
@@ -76,8 +78,9 @@ func reachTimeout(global *command.GlobalFlags) time.Duration {
 	return max(global.DialTimeout, global.CommandTimeOut)
 }
 
-// reach returns as soon as one endpoint is reachable, or explains the failure of each. It sends no
-// request and avoids gRPC, because etcdctl's commands must set up gRPC's log before its first use.
+// reach returns nil as soon as one endpoint is reachable. Otherwise it returns an error with the
+// cause for each endpoint. It sends no request and does not use the gRPC library, because etcdctl's
+// commands must set gRPC's logger before gRPC is first used.
 func reach(ctx context.Context, config clientv3.Config, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel() // stops the remaining attempts
@@ -104,7 +107,8 @@ func reach(ctx context.Context, config clientv3.Config, limit time.Duration) err
 	return &codedError{cobrautl.ExitBadConnection, errors.New(text)}
 }
 
-// reachEach tries each endpoint and returns the errors.
+// reachEach checks concurrently whether each endpoint is reachable. It returns one error per
+// endpoint, which is nil for a reachable one.
 func reachEach(ctx context.Context, config clientv3.Config, limit time.Duration) []error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -21,7 +21,7 @@ func (fakeMembers) MemberList(context.Context, *etcdserverpb.MemberListRequest) 
 	return &etcdserverpb.MemberListResponse{Members: []*etcdserverpb.Member{{ID: 0xabc, Name: "m1"}}}, nil
 }
 
-func TestShardRebuild(t *testing.T) {
+func TestShardRebuildCommandPrintsResultOrError(t *testing.T) {
 	address := serveAlso(t, &fakeAdmin{shards: twoShards()}, func(s *grpc.Server) { etcdserverpb.RegisterClusterServer(s, fakeMembers{}) })
 	out, errs, code := kvctl("--endpoints", address, "shard", "rebuild", "2")
 	require.Zero(t, code, errs)
@@ -39,7 +39,7 @@ func TestShardRebuild(t *testing.T) {
 	require.NotZero(t, code)
 }
 
-func TestCorruptReplicasAreShown(t *testing.T) {
+func TestShardListMarksCorruptAndRebuildingReplicas(t *testing.T) {
 	shards := twoShards()[:1]
 	shards[0].Replicas[0].Corrupt = true
 	shards[0].Replicas[1].Rebuild = true

@@ -24,7 +24,7 @@ func newRoot() *cobra.Command {
 		Short:      "A command line client for kvd. It has all etcdctl commands, plus commands for kvd's own features.",
 		SuggestFor: []string{"etcdctl"},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			// Later errors are not usage errors.
+			// The command line has been parsed, so do not print the usage text for later errors.
 			cmd.SilenceUsage = true
 			return adoptEnvironment(cmd)
 		},
@@ -81,7 +81,8 @@ func newRoot() *cobra.Command {
 	keepConsoleAbbreviation(root)
 	command.SetHelpCmdGroup(root)
 
-	// As in etcdctl, the many global flags are shown by `options` and not by each help text.
+	// As in etcdctl, hide the many global flags from each command's help. `kvctl options` lists
+	// them.
 	root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
 	root.Flags().BoolP("help", "h", false, "help for "+name)
 	root.Flags().Lookup("help").Hidden = true

@@ -114,7 +114,7 @@ func (q *safeQuestion) until(cmd *cobra.Command, waitTimeout time.Duration) (las
 	}
 }
 
-// final reports whether retrying is pointless.
+// final reports whether an error is permanent, so that retrying the request cannot help.
 func final(err error) bool {
 	var refused refusedError
 	return errors.As(err, &refused)
@@ -130,8 +130,9 @@ func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, erro
 	}, func(r *kvdpb.SafeToStopResponse) (bool, uint32) { return r.Majority, 0 })
 }
 
-// askOlderRelease supports the first step of an upgrade, when members can report only the cluster's
-// status. One member is safe to stop if the cluster is healthy and has at least three voters.
+// askOlderRelease is the fallback for members of an older release without the SafeToStop RPC, as at
+// the start of a rolling upgrade. It decides from the cluster status: a single member is safe to
+// stop if the cluster is healthy and has at least three voters.
 func (q *safeQuestion) askOlderRelease(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 	s, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
 	if err != nil {

@@ -111,8 +111,8 @@ func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], 
 		defer func() { bar.Finish() }()
 	}
 	sum := sha256.New()
-	// The last chunk is the checksum, and only the end of the stream identifies it. So each chunk
-	// is held back until the next one arrives.
+	// The last chunk of the stream is the checksum, but a chunk is known to be the last only when
+	// the stream ends. So each chunk is added to the hash only after the next one has arrived.
 	var last []byte
 	got := int64(0)
 	for {

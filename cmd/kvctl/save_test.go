@@ -50,7 +50,7 @@ func statusOf(member, leader uint64, revision int64) *etcdserverpb.StatusRespons
 	return &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: member, Revision: revision}, Leader: leader}
 }
 
-func TestSnapshotSaveUsesBestEndpoint(t *testing.T) {
+func TestSnapshotSavePrefersReachableFollower(t *testing.T) {
 	leader := (&savingMember{status: statusOf(1, 1, 100), content: "leader"}).serve(t)
 	follower := (&savingMember{status: statusOf(2, 1, 99), content: "follower"}).serve(t)
 	file := filepath.Join(t.TempDir(), "store.db")
@@ -85,7 +85,7 @@ func TestChooseEndpointPrefersHealthyFollower(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-func TestSnapshotSaveKeepsTheNewest(t *testing.T) {
+func TestSnapshotSaveWithKeepDeletesOnlyOlderSnapshots(t *testing.T) {
 	directory := filepath.Join(t.TempDir(), "made", "backups")
 	member := &savingMember{}
 	endpoint := "--endpoints=" + member.serve(t)
@@ -150,7 +150,7 @@ func TestSnapshotSaveKeepsTheNewest(t *testing.T) {
 }
 
 // Rotation never removes the snapshot that was just saved, even if the clock was set back.
-func TestRotationKeepsNewSnapshotAfterClockStep(t *testing.T) {
+func TestSnapshotRotationKeepsNewFileAfterClockIsSetBack(t *testing.T) {
 	directory := t.TempDir()
 	save := func(content string, at time.Time) string {
 		sum := sha256.Sum256([]byte(content))

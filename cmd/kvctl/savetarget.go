@@ -24,8 +24,8 @@ type saveTarget struct {
 	keep int
 }
 
-// newSaveTarget checks the target path before the download. It creates a directory if the name or
-// --keep implies one.
+// newSaveTarget checks the target path before the download. If the path does not exist and ends
+// with a separator, or if --keep is set (limited), it creates the path as a directory.
 func newSaveTarget(path string, keep int, limited bool) (saveTarget, error) {
 	if limited && keep < 1 {
 		return saveTarget{}, fmt.Errorf("--keep is %d: it must be at least 1", keep)
@@ -55,8 +55,9 @@ func (t saveTarget) create() (*os.File, error) {
 	return os.OpenFile(t.path+".part", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 }
 
-// name returns the final file name. In a directory, it has the time, so that names sort
-// chronologically, and the start of the checksum, which proves that kvctl saved this file.
+// name returns the final path of the snapshot. In a directory, the generated name contains the
+// time, so that names sort chronologically. It also contains the start of the checksum, by which
+// --keep recognizes the files that kvctl has saved.
 func (t saveTarget) name(now time.Time, checksum []byte) string {
 	if !t.directory {
 		return t.path
@@ -69,8 +70,8 @@ const markBytes = 6
 
 var savedName = regexp.MustCompile(`^snapshot-\d{8}T\d{6}\.\d{3}Z-([0-9a-f]{12})\.db$`)
 
-// removeOlder removes the oldest snapshots in newest's directory until keep remain, including
-// newest.
+// removeOlder deletes the oldest saved snapshots in the directory of the file newest, until only
+// keep snapshots remain. The file newest is always kept, and counts as one of them.
 func removeOlder(newest string, keep int, report io.Writer) error {
 	older, err := savedIn(filepath.Dir(newest))
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 
 const shardGroup = "shard"
 
-// splitTimeout replaces the default of --command-timeout. After an early timeout, the user would
-// not know whether the shard was split.
+// splitTimeout replaces the default --command-timeout for splits and similar shard operations. It
+// is long, because after a timeout the user does not know whether the shard was split.
 const splitTimeout = time.Minute
 
 const keysHelp = `
@@ -131,7 +131,8 @@ func shardID(text string) (uint64, error) {
 	return id, nil
 }
 
-// withAdmin connects and does one command's work within --command-timeout.
+// withAdmin is like withClient, but passes work a ShardAdmin client and a function that prints
+// shards in the selected output format.
 func withAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(context.Context, kvdpb.ShardAdminClient, display) error) error {
 	return withClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
 		// Check the format only now, because it may be set by an environment variable.
@@ -143,7 +144,8 @@ func withAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(contex
 	})
 }
 
-// withClient connects and does one command's work within --command-timeout.
+// withClient connects to the cluster and calls work with a context that expires after
+// --command-timeout.
 func withClient(cmd *cobra.Command, global *command.GlobalFlags, work func(context.Context, *clientv3.Client, kvdpb.ShardAdminClient) error) error {
 	cmd.SilenceUsage = true // later errors are not usage errors
 	client, err := connect(cmd, global)

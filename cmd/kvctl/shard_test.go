@@ -74,13 +74,13 @@ func twoShards() []*kvdpb.ShardInfo {
 	}
 }
 
-// serve starts a server with the service and returns its address.
+// serve starts a gRPC server with the given ShardAdmin service, and returns its address.
 func serve(t *testing.T, admin kvdpb.ShardAdminServer, options ...grpc.ServerOption) string {
 	t.Helper()
 	return serveAlso(t, admin, func(*grpc.Server) {}, options...)
 }
 
-// serveAlso is serve with more services.
+// serveAlso is like serve, but calls more to register additional services.
 func serveAlso(t *testing.T, admin kvdpb.ShardAdminServer, more func(*grpc.Server), options ...grpc.ServerOption) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -163,7 +163,7 @@ func TestShardListJSONOutput(t *testing.T) {
 	require.Len(t, got, 1)
 }
 
-func TestShardSplitReadsKeys(t *testing.T) {
+func TestShardSplitParsesQuotedAndEscapedKeys(t *testing.T) {
 	admin := &fakeAdmin{shards: twoShards()}
 	address := serve(t, admin)
 	for _, row := range []struct {
@@ -191,7 +191,7 @@ func TestShardSplitReadsKeys(t *testing.T) {
 	require.Len(t, admin.split, count)
 }
 
-func TestShardErrors(t *testing.T) {
+func TestShardCommandErrorsHaveMessageAndExitCode(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	foreign := serve(t, nil)
 	for _, row := range []struct {
@@ -231,7 +231,7 @@ func TestShardCommandsReadEnvironmentVariables(t *testing.T) {
 	require.Zero(t, code, "a flag beats KVCTL_: %s", errs)
 }
 
-func TestShardCommandsOverTLS(t *testing.T) {
+func TestShardCommandsConnectOverTLS(t *testing.T) {
 	dir := t.TempDir()
 	info, err := transport.SelfCert(zap.NewNop(), dir, []string{"127.0.0.1:0"}, 1)
 	require.NoError(t, err)

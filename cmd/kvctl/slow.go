@@ -83,7 +83,7 @@ func seconds(s float64) string {
 	return d.String()
 }
 
-// caller formats the sender of a request.
+// caller formats the sender of a request as user@address, or only the address if there is no user.
 func caller(user, address string) string {
 	if user == "" {
 		return oneLine(address)

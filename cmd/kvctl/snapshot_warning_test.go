@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/internal/crossshard"
 )
 
-func TestSnapshotWarning(t *testing.T) {
+func TestSnapshotSavedWithoutQuorumProducesWarning(t *testing.T) {
 	require.Empty(t, snapshotWarning("3.7.0"))
 	require.Empty(t, snapshotWarning("3.7.0-rc.1"))
 	for label, want := range map[string]string{

@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// otherMembersTimeout is how long to wait for other members after one has reported that it has no
-// quorum, because that member may be partitioned.
+// otherMembersTimeout is how long to wait for the other members' responses after one member has
+// reported that it has no quorum. That member may merely be partitioned from the others.
 const otherMembersTimeout = time.Second
 
 // statusQuery asks each endpoint separately for the cluster's status, so that one that is down,
@@ -49,9 +49,10 @@ type endpointResult[T any] struct {
 	err    error
 }
 
-// status returns the response of the first member with a quorum, or else the best one. An older
-// release calls a cluster healthy even if it tolerates no failure, so its response is used only if
-// no other member responds soon.
+// status returns the cluster status from the first member that has quorum, or else from the member
+// that reaches the most voters. A response from an older release (one without Groups) is used only
+// if no other member responds soon, because older releases report a cluster as healthy even if it
+// tolerates no failure.
 func (a *statusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
 	apart := make(chan error, 1)
 	go func() { apart <- a.oneCluster(ctx) }()
@@ -123,7 +124,8 @@ func askOne[T any](ctx context.Context, config clientv3.Config, endpoint string,
 // refusedError is an error that a retry cannot fix.
 type refusedError struct{ error }
 
-// explain returns the most informative of the failures.
+// explain picks the most informative of the endpoints' errors, and turns it into an error for the
+// user.
 func (a *statusQuery) explain(ctx context.Context, failures []error) error {
 	bad := func(err error) error { return &codedError{cobrautl.ExitBadConnection, err} }
 	older := false

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxShown limits the problems that are printed. Operations and decisions together get half as many
-// lines. -w json shows all.
+// maxShown is the maximum number of problems that `kvctl status` prints. Operations in progress and
+// scheduler decisions together get half as many lines. With -w json, nothing is omitted.
 const maxShown = 12
 
 // showCondition prints a one-screen summary of the cluster status, with problems first.
@@ -46,7 +46,7 @@ func showCondition(w io.Writer, s *kvdpb.StatusResponse) error {
 	return err
 }
 
-// nextStep writes a piece of advice, with its command on a separate line.
+// nextStep formats the "next:" advice for a problem, with the suggested command on a separate line.
 func nextStep(advice, command string) string {
 	if command == "" {
 		return fmt.Sprintf("  next: %s\n", oneLine(advice))
@@ -54,7 +54,8 @@ func nextStep(advice, command string) string {
 	return fmt.Sprintf("  next: %s:\n        %s\n", oneLine(advice), oneLine(command))
 }
 
-// showZones writes what the loss of each zone would cost, if members have zones.
+// showZones prints, for each zone, what would become unavailable if that zone failed. It prints
+// nothing if the members have no zones.
 func showZones(w io.Writer, s *kvdpb.StatusResponse) {
 	if s.Zones == nil {
 		return

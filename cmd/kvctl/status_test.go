@@ -63,7 +63,7 @@ func TestStatusRejectsEndpointsOfDifferentClusters(t *testing.T) {
 	require.Contains(t, errs, "cluster b: --endpoints "+other)
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusPrintsClusterHealthAndExitsOneOnProblems(t *testing.T) {
 	well := healthy()
 	address := serve(t, &fakeStatus{answer: well})
 	out, errs, code := kvctl("--endpoints", address, "status")
@@ -106,7 +106,8 @@ m3      up              older    0     0         ?       ?            ?
 	require.Equal(t, "MEMBER_DOWN", got.Problems[0].Kind)
 }
 
-// Members that are partitioned, frozen or on an older release do not hide another member's status.
+// kvctl status uses the response of a healthy member even if other endpoints are partitioned,
+// frozen or on an older release.
 func TestStatusQueriesAllEndpoints(t *testing.T) {
 	cut := healthy()
 	cut.VotersUp, cut.Problems = 1, []*kvdpb.Problem{{What: "no majority"}}
@@ -139,7 +140,7 @@ func TestStatusQueriesAllEndpoints(t *testing.T) {
 	require.Equal(t, cobrautl.ExitBadFeature, code)
 }
 
-func TestStatusWatchRedraws(t *testing.T) {
+func TestStatusWatchRedrawsUntilInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	drawn := 0
 	var out bytes.Buffer
@@ -155,7 +156,7 @@ func TestStatusWatchRedraws(t *testing.T) {
 	require.Equal(t, "screen\n", out.String(), "what was interrupted is not shown, and only terminals are cleared")
 }
 
-func TestTop(t *testing.T) {
+func TestTopListsBusiestShardsAndPrefixes(t *testing.T) {
 	busy := healthy()
 	busy.Problems = []*kvdpb.Problem{{What: "anything"}}
 	busy.BusiestShards = []*kvdpb.ShardTraffic{{
@@ -211,7 +212,7 @@ west   78       nothing
 `)
 }
 
-func TestCommandsSuggestedByOlderMembersSelectTheTenant(t *testing.T) {
+func TestStatusAddsTenantToCommandsSuggestedByOlderRelease(t *testing.T) {
 	shown := func(s *kvdpb.StatusResponse) string {
 		var out strings.Builder
 		require.NoError(t, forOlderMembers("a", showCondition)(&out, s))

@@ -20,7 +20,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// tenantCommand is the command's name. Its requests always go to the host cluster.
+// tenantCommand is the name of the command `kvctl tenant`. Its subcommands always send their
+// requests to the host cluster, even if --tenant is set.
 const tenantCommand = "tenant"
 
 func newTenantCommand(global *command.GlobalFlags) *cobra.Command {

@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// clusterOf returns the cluster for which a command suggests further commands. The tenant may come
-// from the environment, so call it after connecting.
+// clusterOf returns the cluster (a tenant or the host cluster) that a command runs against, so that
+// the commands suggested in its output can select the same cluster. Call it after connecting,
+// because the tenant may come from the environment.
 func clusterOf(cmd *cobra.Command) suggest.Cluster {
 	if flag := cmd.Flag(tenantFlag); flag != nil {
 		return suggest.Cluster(flag.Value.String())
@@ -20,8 +21,9 @@ func clusterOf(cmd *cobra.Command) suggest.Cluster {
 	return suggest.Host
 }
 
-// forOlderMembers guards the commands in a tenant's status that comes from a member of an older
-// release. Those commands do not name the tenant, so they run in a subshell that selects it.
+// forOlderMembers wraps a function that prints a tenant's status. Members of an older release
+// suggest commands without --tenant, which would run against the host cluster. The wrapper puts
+// each such command in a subshell that selects the tenant.
 func forOlderMembers(tenant suggest.Cluster, show func(io.Writer, *kvdpb.StatusResponse) error) func(io.Writer, *kvdpb.StatusResponse) error {
 	return func(w io.Writer, s *kvdpb.StatusResponse) error {
 		guard := func(command *string) {
@@ -39,9 +41,9 @@ func forOlderMembers(tenant suggest.Cluster, show func(io.Writer, *kvdpb.StatusR
 	}
 }
 
-// undeleteFlags returns the flags with which a tenant that a restore replaced can serve next to its
-// replacement. The replacement has taken its name and its client CA, which two tenants cannot
-// share.
+// undeleteFlags returns the flags that `kvctl tenant undelete` needs for a tenant that was replaced
+// by a restore. The restored tenant has taken over the name and the client CA, and two tenants can
+// share neither.
 func undeleteFlags(replaced *kvdpb.Tenant) string {
 	if len(replaced.GetClientCa()) == 0 {
 		return " --as OTHER"

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestUndoSuggestsCommandsForItsTenant(t *testing.T) {
+func TestUndoIncludesTenantFlagInSuggestedRevertCommand(t *testing.T) {
 	undo, _, err := newRoot().Find([]string{"undo"})
 	require.NoError(t, err)
 	require.NoError(t, undo.ParseFlags([]string{"--tenant=a"}))

@@ -21,11 +21,13 @@ import (
 )
 
 const (
-	// maxDefinitionBytes limits the file that apply reads.
+	// maxDefinitionBytes limits the size of the file that `kvctl tenant apply` reads.
 	maxDefinitionBytes = 64 << 20
-	// minTenantTimeout is the least time that export and apply allow for each tenant.
+	// minTenantTimeout is the minimum timeout per tenant for `kvctl tenant export` and `kvctl
+	// tenant apply`.
 	minTenantTimeout = 30 * time.Second
-	// smallQuota is the size below which a quota probably lacks its unit.
+	// smallQuota is the size in bytes below which kvctl warns that the user has probably forgotten
+	// the quota's unit, such as GiB.
 	smallQuota = 64 << 10
 )
 
@@ -139,8 +141,8 @@ func readDefinitions(path string, in io.Reader) ([]*tenantspec.Tenant, error) {
 	return all, nil
 }
 
-// parseSetting applies the members' rules, so that an invalid setting is found before anything
-// changes.
+// parseSetting validates and normalizes a cluster setting with the same code as the members, so
+// that an invalid setting is found before anything is changed.
 func parseSetting(name, text string) (string, error) {
 	next, shown, err := clusterstate.ChangeSetting(&kvdpb.ClusterSettings{}, name, text, false)
 	if err == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestClusterSettingsInTenantDefinitions(t *testing.T) {
+func TestTenantApplyValidatesAndNormalizesClusterSettings(t *testing.T) {
 	read := func(settings string) (map[string]string, error) {
 		all, err := readDefinitions("-", strings.NewReader("tenants: [{name: a, settings: {"+settings+"}}]"))
 		if err != nil {

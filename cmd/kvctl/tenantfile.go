@@ -19,8 +19,9 @@ type snapshotFlags struct {
 	skipHashCheck bool
 }
 
-// bumpAbove returns the revision bump that puts the restored revision provision.RestoreBump above
-// both the snapshot's revision and the current revision.
+// bumpAbove returns the number to add to the snapshot's revision during a restore. The restored
+// revision is then provision.RestoreBump higher than both the snapshot's revision and the tenant's
+// current revision.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {

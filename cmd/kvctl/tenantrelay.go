@@ -29,21 +29,25 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// With --tenant, a command connects to a socket of this process, and the host cluster forwards its
-// connections to the tenant. So etcdctl's commands, which create their own clients, work unchanged.
+// With --tenant, a command connects to a local socket of this process (the relay), which forwards
+// the connections to the tenant through the host cluster. etcdctl's commands, which create their
+// own clients, therefore work unchanged.
 
 const (
 	tenantFlag = "tenant"
-	// relayPrefix is the prefix of that socket's endpoint. It is an abstract Unix socket.
+	// relayPrefix is the prefix of the endpoint of the local socket that forwards to a tenant. It
+	// is an abstract Unix socket.
 	relayPrefix = "unix:@tenant-"
 )
 
-// relayed reports whether the global flags point to a tenant relay.
+// relayed reports whether the global flags point to the local socket that forwards connections to
+// the tenant selected with --tenant.
 func relayed(global *command.GlobalFlags) bool {
 	return len(global.Endpoints) == 1 && strings.HasPrefix(global.Endpoints[0], relayPrefix)
 }
 
-// enterTenant starts a relay to the tenant and points the global flags at it, if --tenant is set.
+// enterTenant does nothing unless --tenant is set. Otherwise it opens a local socket that forwards
+// connections to the tenant, and points the global flags at that socket.
 func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 	flag := cmd.Flag(tenantFlag)
 	if flag == nil || relayed(global) || cmd.Parent().Name() == tenantCommand {
@@ -74,10 +78,11 @@ func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return redirect(cmd, global, endpoint)
 }
 
-// relays holds the relays of this process by their endpoints.
+// relays maps the endpoint of each local socket that forwards to a tenant to its *relay.
 var relays sync.Map
 
-// listen serves a new socket and returns its endpoint, which includes the label.
+// listen opens a new local socket that forwards to the tenant, and returns its endpoint. label
+// becomes part of the socket's name.
 func (r *relay) listen(label string) (endpoint string, err error) {
 	endpoint = relayPrefix + label + "." + rand.Text()[:8]
 	listener, err := net.Listen("unix", strings.TrimPrefix(endpoint, "unix:"))
@@ -89,8 +94,9 @@ func (r *relay) listen(label string) (endpoint string, err error) {
 	return endpoint, nil
 }
 
-// directlyReachable reports whether each member of a tenant has its own URL that needs no
-// credentials. kvctl's credentials are valid only for the host cluster.
+// directlyReachable reports whether kvctl can connect to each member of a tenant directly, that is,
+// whether each has its own URL that needs no credentials. kvctl's credentials are valid only for
+// the host cluster.
 func directlyReachable(ctx context.Context, client *clientv3.Client, members []*etcdserverpb.Member) bool {
 	seen := map[string]bool{}
 	for _, m := range members {
@@ -108,7 +114,8 @@ func directlyReachable(ctx context.Context, client *clientv3.Client, members []*
 	return err == nil && !auth.Enabled
 }
 
-// relayToEach returns one endpoint for each member of the tenant that the global flags lead to.
+// relayToEach opens one local forwarding socket for each member of the tenant selected with
+// --tenant, and returns their endpoints.
 func relayToEach(global *command.GlobalFlags, members []*etcdserverpb.Member) (endpoints []string, err error) {
 	found, ok := relays.Load(global.Endpoints[0])
 	if !ok {
@@ -126,7 +133,8 @@ func relayToEach(global *command.GlobalFlags, members []*etcdserverpb.Member) (e
 	return endpoints, nil
 }
 
-// moveTenantLeader transfers the leadership through whichever member the connection has reached.
+// moveTenantLeader transfers a tenant's leadership to the given member. Unlike etcd's MoveLeader,
+// it works through any member, so the connection need not lead to the current leader.
 func moveTenantLeader(ctx context.Context, client *clientv3.Client, global *command.GlobalFlags, to uint64) error {
 	before, err := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &etcdserverpb.StatusRequest{})
 	if err == nil {
@@ -161,7 +169,7 @@ func redirect(cmd *cobra.Command, global *command.GlobalFlags, endpoint string) 
 // relay forwards local connections to a tenant through the host cluster.
 type relay struct {
 	tenant string
-	// member is 0 for any member of the tenant.
+	// member is the ID of the tenant member to connect to, or 0 for any member.
 	member uint64
 	config clientv3.Config
 }
@@ -178,9 +186,12 @@ func (r *relay) connect(ctx context.Context, client *clientv3.Client) (tenantStr
 	return stream, err
 }
 
-// try checks that the tenant is reachable. inside reports that the endpoints already belong to the
-// tenant, so that a suggested command also works for the tenant's own users. The client is closed
-// afterwards, because etcdctl's commands set up gRPC's log, which must not be in use then.
+// try checks that the tenant is reachable through the host cluster. inside is true if the endpoints
+// already belong to that tenant, so that no forwarding is needed. That lets the tenant's own users
+// run suggested commands that contain --tenant.
+//
+// try closes its client, because etcdctl's commands set gRPC's logger later, and gRPC must not be
+// in use at that time.
 func (r *relay) try(ctx context.Context, global *command.GlobalFlags) (inside bool, err error) {
 	client, err := clientv3.New(r.config)
 	if err != nil {

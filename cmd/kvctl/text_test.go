@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOneLine(t *testing.T) {
+func TestOneLineEscapesUnprintableCharacters(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                   "",
 		"m1, größer":         "m1, größer",
@@ -24,7 +24,7 @@ func TestCountsArePluralized(t *testing.T) {
 	require.Equal(t, "2 watches", many(2, "watch"))
 }
 
-func TestShowRate(t *testing.T) {
+func TestShowRatePrintsOneDecimalBelowTen(t *testing.T) {
 	for rate, want := range map[float64]string{0: "0", 0.25: "0.2", 9.94: "9.9", 9.96: "10", 12345.6: "12346"} {
 		require.Equal(t, want, showRate(rate))
 	}

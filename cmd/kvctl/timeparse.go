@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// momentHelp explains the time formats.
+// momentHelp is the help text that explains the accepted time formats.
 const momentHelp = `Times can be written as "14:05", "yesterday 14:05", "2026-12-23 14:05", "2026-12-23T14:05:00Z", as kvctl prints them, or
 relative to now: "10m", "1d", "10 minutes ago". A time without a date means the most recent such time, and a time without
 a zone uses this machine's zone.`
@@ -25,8 +25,9 @@ a zone uses this machine's zone.`
 // showTime formats a time with its date and zone, so that it is unambiguous.
 func showTime(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
 
-// readTime parses a past time in any format of momentHelp. If clocks were set back, a time of day
-// occurs twice, and both are returned.
+// readTime parses a time in the past, in any format that momentHelp describes. It returns two times
+// if the time of day occurred twice because clocks were set back, as at the end of daylight saving
+// time.
 func readTime(text string, now time.Time) ([]time.Time, error) {
 	text = strings.TrimSpace(text)
 	if t, err := time.Parse(time.RFC3339, text); err == nil {
@@ -120,7 +121,8 @@ func readZoned(now time.Time, clock, zone string) ([]time.Time, error) {
 	return times, err
 }
 
-// past rejects times in the future.
+// past returns those of the given times that are not after now, or an error if all of them are in
+// the future.
 func past(now time.Time, all ...time.Time) ([]time.Time, error) {
 	var found []time.Time
 	for _, t := range all {
@@ -134,8 +136,8 @@ func past(now time.Time, all ...time.Time) ([]time.Time, error) {
 	return found, nil
 }
 
-// local returns the instants at which now's zone showed a wall-clock time: none if clocks skipped
-// it, and two if they were set back.
+// local returns the instants at which the time zone of now showed the given wall-clock time. There
+// are two if clocks were set back. It returns an error if clocks skipped that time.
 func local(now, clock time.Time) ([]time.Time, error) {
 	const shown = "2006-01-02 15:04:05"
 	first := time.Date(clock.Year(), clock.Month(), clock.Day(), clock.Hour(), clock.Minute(), clock.Second(), 0, now.Location())
@@ -155,8 +157,9 @@ func local(now, clock time.Time) ([]time.Time, error) {
 // errAmbiguousTime means that a time matches more than one point in history.
 var errAmbiguousTime = errors.New("that time is ambiguous")
 
-// findMoment returns the newest revision at a time given as text. byRevision is the flag that takes
-// a revision instead.
+// findMoment returns the revision that was current at the time given in text. If the time is
+// ambiguous, the error lists the candidate revisions, each with the flag byRevision (such as --rev)
+// that selects it.
 func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevision string, now time.Time) (*kvdpb.HistoryMoment, error) {
 	times, err := readTime(text, now)
 	if err != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReadTime(t *testing.T) {
+func TestReadTimeParsesAbsoluteAndRelativeTimes(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)
-	// Clocks were set back the night before.
+	// Daylight saving time ended in the night before this time, so 02:30 occurred twice.
 	now := time.Date(2026, 10, 25, 14, 0, 0, 0, berlin)
 	for text, want := range map[string]string{
 		"13:59":                     "2026-10-25 13:59:00 CET",

@@ -31,8 +31,9 @@ func showTolerance(w io.Writer, s *kvdpb.StatusResponse) {
 	fmt.Fprintln(w)
 }
 
-// lostTolerance describes how the destination of a migration is less fault-tolerant than etcd with
-// the source's or its own number of members. It is empty if the destination is not.
+// lostTolerance returns a warning if the destination of a migration survives fewer member failures
+// than etcd would, with either the source's or the destination's number of members. Otherwise it
+// returns "".
 func (p *movePlan) lostTolerance() string {
 	t := p.Standby.Tolerance
 	if t == nil {

@@ -35,7 +35,8 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 				return err
 			}
 			return withInput(func(w io.Writer) {
-				// etcdctl prompts line by line. Exit on an invalid line, as it does.
+				// In interactive mode, etcdctl prompts for one line at a time. Exit on an invalid
+				// line, as etcdctl does.
 				if err := input.copyTo(w); err != nil {
 					cobrautl.ExitWithError(cobrautl.ExitInvalidInput, err)
 				}
@@ -58,7 +59,8 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 	return txn
 }
 
-// withInput calls run with os.Stdin replaced by a pipe that write feeds.
+// withInput calls run with os.Stdin replaced by a pipe. The function write supplies the pipe's
+// content.
 func withInput(write func(io.Writer), run func()) error {
 	r, w, err := os.Pipe()
 	if err != nil {

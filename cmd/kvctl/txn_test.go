@@ -54,7 +54,7 @@ func inUTF16(order binary.AppendByteOrder, text string) string {
 	return string(bytes)
 }
 
-func TestTxnInputEncodings(t *testing.T) {
+func TestTxnAcceptsAnyTextEncodingLineEndingAndQuoting(t *testing.T) {
 	for how, input := range map[string]string{
 		"as documented":         transaction,
 		"no last blank line":    strings.TrimSuffix(transaction, "\n"),
@@ -118,20 +118,20 @@ func TestTxnRejectsInputThatEtcdctlWouldMisread(t *testing.T) {
 func TestTxnDoesNotWaitForEOF(t *testing.T) {
 	r, w := io.Pipe()
 	defer r.Close()
-	go func() { _, _ = io.WriteString(w, "\nput k v\n\n\n") }() // and leaves the pipe open
+	go func() { _, _ = io.WriteString(w, "\nput k v\n\n\n") }() // the pipe stays open after the write
 	var out strings.Builder
 	require.NoError(t, newTxnReader(r).copyTo(&out))
 	require.Equal(t, "\n\"put\" \"k\" \"v\"\n\n\n", out.String())
 }
 
-// storingKV remembers what was written.
+// storingKV is a fake KV service that records all puts.
 type storingKV struct {
 	fakeKV
 	mu   sync.Mutex
 	puts []*etcdserverpb.PutRequest
 }
 
-// takePuts returns what was put since the last time.
+// takePuts returns and clears the recorded puts.
 func (s *storingKV) takePuts() []*etcdserverpb.PutRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()

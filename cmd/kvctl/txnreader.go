@@ -20,17 +20,18 @@ import (
 const txnParts = 3
 
 // txnReader converts a hand-written transaction to the strict form that etcdctl parses: every word
-// as a quoted Go string, "=" for "==", and a blank line after each part. Input that etcdctl would
-// misread, such as a put with two values, gives an error that names the line.
+// is a quoted Go string, "==" becomes "=", and a blank line ends each section. For input that
+// etcdctl would misread, such as a put with two values, it returns an error that names the line.
 //
-// It stops reading after the last part, because the writer may be waiting for the result.
+// It stops reading after the last section, because the program that writes the input may be waiting
+// for the result.
 type txnReader struct {
 	source *bufio.Reader
 	// typed is set if a user is typing the input. An early EOF then aborts the transaction.
 	typed bool
 	// flags maps each request (get, put, del) to the flags that it accepts.
 	flags map[string]*pflag.FlagSet
-	// line counts the lines read, and part the completed parts.
+	// line counts the lines read. part counts the completed sections (compares, success, failure).
 	line, part int
 	// waiting holds lines that have been read but not yet parsed.
 	waiting []string
@@ -48,7 +49,7 @@ func newTxnReader(input io.Reader) *txnReader {
 	}
 }
 
-// copyTo writes a whole transaction.
+// copyTo reads a whole transaction from the input, and writes its normalized form to w.
 func (t *txnReader) copyTo(w io.Writer) error {
 	if err := t.decode(); err != nil {
 		return err
@@ -65,8 +66,9 @@ func (t *txnReader) copyTo(w io.Writer) error {
 	return nil
 }
 
-// decode handles a byte order mark. It installs the decoder only if the first byte could start one,
-// because the decoder waits for further bytes.
+// decode makes the reader honor a byte order mark, so that UTF-16 input works. It installs the
+// decoder only if the first byte could start such a mark, because the decoder blocks until it has
+// read further bytes.
 func (t *txnReader) decode() error {
 	first, err := t.source.Peek(1)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -78,7 +80,8 @@ func (t *txnReader) decode() error {
 	return nil
 }
 
-// next returns the next line for etcdctl, which is empty at the end of a part.
+// next returns the next normalized line for etcdctl. The line is empty at the end of a section of
+// the transaction.
 func (t *txnReader) next() (string, error) {
 	text, err := t.read()
 	switch {
@@ -131,7 +134,8 @@ func (t *txnReader) read() (string, error) {
 	return text, nil
 }
 
-// rest rejects input after the last part, which would be ignored.
+// rest returns an error if there is more input after the transaction's last section, because that
+// input would be silently ignored.
 func (t *txnReader) rest() error {
 	behind, err := t.source.Peek(t.source.Buffered())
 	if err != nil {
@@ -195,7 +199,8 @@ func compare(text string) (string, error) {
 	return text, nil
 }
 
-// request reads a get, put or del as on a command line.
+// request parses a get, put or del line, which has the same syntax as on the command line, and
+// returns it with every word quoted.
 func (t *txnReader) request(text string) (string, error) {
 	var words []string
 	for rest := text; rest != ""; rest = strings.TrimLeft(rest, blanks) {

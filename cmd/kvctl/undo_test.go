@@ -73,7 +73,7 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: revision, UnixMillis: at}}}, nil
 }
 
-// TestUndoOutput compares the command's output with the scripts in testdata. Commands:
+// TestUndoOutputMatchesGoldenFiles compares the command's output with the scripts in testdata. Commands:
 //
 //	put [lease=N]     a line "key value" each, in one revision each
 //	delete            a key on each line, in one revision
@@ -82,7 +82,7 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 //	full keys=N       the store runs out of space after N more keys
 //	kvctl [answer=A]  a command line; without an answer it runs non-interactively
 //	file              what --all has written
-func TestUndoOutput(t *testing.T) {
+func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		store := undotest.New()
 		listener := bufconn.Listen(1 << 20)

@@ -66,7 +66,8 @@ func (u *undoRun) fromFlags() string {
 	return flags
 }
 
-// backupUndo implements undoCalls for an earlier state that kvctl has read from a backup.
+// backupUndo implements undoCalls for `kvctl undo --from`, where the state to restore comes from a
+// backup instead of the cluster's history.
 type backupUndo struct {
 	client   kvdpb.UndoClient
 	past     pager
@@ -121,7 +122,8 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupRequest) error {
 	return nil // the server has ended the call, and Recv returns the reason
 }
 
-// answer serves the server's requests for keys, and returns the first message of another kind.
+// answer receives from the stream until it gets a message that is not a request for a page of keys,
+// and returns that message. It responds to each page request with keys from the backup.
 func (c *backupCall) answer() (*kvdpb.UndoFromBackupResponse, error) {
 	for {
 		m, err := c.Recv()

@@ -39,7 +39,8 @@ type undoRun struct {
 	// from is the URL of the backup to read, or empty to read the cluster's own history.
 	from   string
 	backup backupFlags
-	// untilStored is the revision of --until if that is read from the backup, and otherwise 0.
+	// untilStored is the revision that --until resolved to, if that revision has to be read from
+	// the backup. Otherwise it is 0.
 	untilStored int64
 	// understood is the time that --to resolved to, formatted for display.
 	understood string
@@ -49,11 +50,14 @@ type undoRun struct {
 	dryRun, yes, asJSON bool
 	in                  io.Reader
 	out, messages       io.Writer
-	// person makes the command prompt even if in is not a terminal.
+	// person makes the command ask for confirmation even if its input is not a terminal. Tests set
+	// it.
 	person bool
-	// inContext names the context in the prompt.
+	// inContext is the text " in context NAME" for the confirmation prompt, or empty if no kvctl
+	// context is in use.
 	inContext string
-	// cluster is where the undo runs, for suggested commands.
+	// cluster identifies the cluster of the undo (the host cluster or a tenant) in the commands
+	// that the output suggests.
 	cluster suggest.Cluster
 }
 
@@ -63,8 +67,8 @@ func (u *undoRun) asks() bool {
 	if !ok || !terminal(f) {
 		return u.person
 	}
-	// A background job's input is often the null device, which is a character device like a
-	// terminal.
+	// Rule out /dev/null, which is often the input of a background job. It is a character device,
+	// and so looks like a terminal.
 	given, err := f.Stat()
 	null, nullErr := os.Stat(os.DevNull)
 	return err == nil && (nullErr != nil || !os.SameFile(given, null))
@@ -81,7 +85,7 @@ func (u *undoRun) run(ctx context.Context) error {
 	if u.req.WrittenByUndo && !plan.WrittenByUndo {
 		return &codedError{cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --written-by-undo")}
 	}
-	// Pin the end revision, so that the write does exactly what the plan shows.
+	// Use the same end revision as the plan, so that the undo writes exactly what the plan shows.
 	u.req.Until = plan.Until
 	if u.asJSON {
 		err = showMessage(u.out, plan)
@@ -98,14 +102,15 @@ func (u *undoRun) run(ctx context.Context) error {
 		if err := u.ask(ctx, plan); err != nil {
 			return err
 		}
-		// The token may have expired while the user read the plan. Streams are not retried, so this
-		// call makes the client log in again. If that fails, the write reports it.
+		// The auth token may have expired while the user was reading the plan. The write is a
+		// stream, and streams are not retried, so make a unary call first, which logs in again if
+		// needed. If that login fails, the write reports the error.
 		_, _ = u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
 	}
 	return u.write(ctx)
 }
 
-// findMoments finds the revisions of the times that were given.
+// findMoments resolves the times in --to and --until to revisions.
 func (u *undoRun) findMoments(ctx context.Context) error {
 	for _, one := range []struct {
 		time, flag string
@@ -152,7 +157,8 @@ func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 	if _, err := fmt.Fprintf(u.messages, "\nWrite %s%s? (yes/no) ", many(undoKeys(plan.Total), "key"), u.inContext); err != nil {
 		return err
 	}
-	// A read cannot be interrupted, and with --from, Ctrl-C only cancels ctx.
+	// Read the answer in a goroutine. With --from, Ctrl-C only cancels ctx instead of ending the
+	// process, and a blocked read cannot be interrupted.
 	answered := make(chan string, 1)
 	go func() {
 		answer, _ := bufio.NewReader(u.in).ReadString('\n') // a read error counts as "no"
@@ -170,7 +176,7 @@ func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 	return errNotWritten
 }
 
-// writeAll writes a line for every key of the plan.
+// writeAll writes one line for every key in the undo plan to the file named by --all.
 func (u *undoRun) writeAll(ctx context.Context) (err error) {
 	f, err := os.OpenFile(u.all, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {

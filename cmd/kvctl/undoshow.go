@@ -80,7 +80,8 @@ func changeKeys(n int64) string {
 	return many(n, "key") + " change"
 }
 
-// showActions describes what each column of the plan means.
+// showActions prints the number of keys that the undo will restore, revert and delete, and so
+// explains the columns of the plan's table.
 func showActions(out *strings.Builder, total *kvdpb.UndoCount) {
 	for _, action := range []struct {
 		keys int64
@@ -185,7 +186,8 @@ func showValue(object string, known []byte, size int64, from int) string {
 	return cmp.Or(shown, `""`)
 }
 
-// showNote writes a note in one paragraph.
+// showNote formats a note of an undo plan, with the number of keys that it concerns and some
+// examples.
 func showNote(n *kvdpb.UndoNote) string {
 	if n.Keys == 0 {
 		return oneLine(n.Text) + "\n"
@@ -244,7 +246,7 @@ func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.Und
 	}, "")
 }
 
-// undoLine returns the command line for a request, with further flags appended.
+// undoLine returns the `kvctl undo` command line that performs req. further holds additional flags.
 func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
 	if req.DeletedOnly {

@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// presentKeys is how many keys are read from the cluster at once. mergedBytes is the
-	// approximate size of a page that is sent to it.
+	// presentKeys is the number of keys per Range request when the current keys are read from the
+	// cluster. mergedBytes is the approximate size of each page of keys that is sent to the
+	// cluster.
 	presentKeys = 200
 	mergedBytes = 128 << 10
 )
@@ -29,7 +30,8 @@ type pager interface {
 	Page(first bool) ([]*kvdpb.HistoryKey, error)
 }
 
-// untilInBackup returns the state at --until in the backup, or nil if the cluster still has it.
+// untilInBackup locates the revision of --until in the backup. It returns nil if --until is not
+// set, or if the cluster's own history still has that revision.
 func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archive.Wanted, error) {
 	if u.until == "" && u.req.Until == 0 {
 		return nil, nil
@@ -52,8 +54,8 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	case until.Revision < to.Revision:
 		return nil, &codedError{cobrautl.ExitBadArgs, errors.New("--until is before --to")}
 	}
-	// The cluster then compares with its current state. Pin that revision, so that all steps use
-	// the same one.
+	// The cluster no longer has the --until revision, so make it compare with its current state
+	// instead. Record the current revision now, so that all steps of the undo use the same one.
 	until.Prefix, u.until, u.req.Until, u.untilStored = to.Prefix, "", reach.Newest.GetRevision(), until.Revision
 	return &until, nil
 }

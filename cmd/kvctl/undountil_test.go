@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// singlePages has one key in each page.
+// singlePages is a pager that returns one key per page.
 type singlePages struct{ all, rest []*kvdpb.HistoryKey }
 
 func (p *singlePages) Page(first bool) (page []*kvdpb.HistoryKey, _ error) {
@@ -20,8 +20,9 @@ func (p *singlePages) Page(first bool) (page []*kvdpb.HistoryKey, _ error) {
 	return page, nil
 }
 
-func TestUndoFromBackupKeepsChangesAfterUntil(t *testing.T) {
-	// Each pair is a key and its revision.
+func TestUndoFromBackupKeepsKeysChangedAfterUntilFlag(t *testing.T) {
+	// state builds a key space from two-character strings such as "a1": a one-letter key followed
+	// by its revision.
 	state := func(pairs ...string) cursor {
 		p := &singlePages{}
 		for _, pair := range pairs {

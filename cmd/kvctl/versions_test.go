@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// upgradingAdmin is a member of a cluster that is being upgraded.
+// upgradingAdmin is a fake ShardAdmin service that reports the mixed member versions of a rolling
+// upgrade.
 type upgradingAdmin struct{ fakeAdmin }
 
 func (*upgradingAdmin) Versions(context.Context, *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
@@ -20,7 +21,7 @@ func (*upgradingAdmin) Versions(context.Context, *kvdpb.VersionsRequest) (*kvdpb
 	}}, nil
 }
 
-func TestClusterVersions(t *testing.T) {
+func TestClusterVersionsShowsLevelAndMemberVersions(t *testing.T) {
 	address := serve(t, &upgradingAdmin{})
 	out, _, code := kvctl("--endpoints", address, "cluster", "versions")
 	require.Zero(t, code)

@@ -100,8 +100,9 @@ func runCheck(p *process) int {
 // checkReport is the result of a check. Scripts use its JSON form, so fields may be added but never
 // changed.
 type checkReport struct {
-	// OK means that there are no problems, and Starts that a member would start. A member ignores
-	// unknown keys, but they are problems here if they look like security settings.
+	// OK is true if the check found no problems. Starts is true if a member would start. The two
+	// differ for unknown configuration keys that look like security settings: a member ignores
+	// them, but the check reports them as problems.
 	OK         bool   `json:"ok"`
 	Starts     bool   `json:"starts"`
 	ConfigFile string `json:"config_file,omitempty"`
@@ -134,7 +135,7 @@ type checkSetting struct {
 	// position in the file, or what the value was derived from.
 	From   string `json:"from"`
 	Source string `json:"source,omitempty"`
-	// Without is the reason why the setting has no effect.
+	// Without, if not empty, explains why the setting has no effect.
 	Without string `json:"without_effect,omitempty"`
 }
 
@@ -155,7 +156,8 @@ func (r *checkReport) describe(cfg *config.Config) {
 	}
 }
 
-// addSecurityProblems reports ignored keys as problems if they look like security settings.
+// addSecurityProblems reports unknown configuration keys as problems if they look like security
+// settings.
 func (r *checkReport) addSecurityProblems(cfg *config.Config) {
 	for _, warning := range cfg.Warnings {
 		if problem := cfg.Doubt(warning); problem != nil {
@@ -164,7 +166,8 @@ func (r *checkReport) addSecurityProblems(cfg *config.Config) {
 	}
 }
 
-// addProblems adds the problems that an error lists.
+// addProblems adds err to the report's problems. A config.InvalidError is split into its individual
+// problems.
 func (r *checkReport) addProblems(err error) {
 	if err == nil {
 		return

@@ -62,7 +62,8 @@ func (r *checkReport) warn(setting, format string, args ...any) {
 	r.Warnings = append(r.Warnings, checkFinding{Setting: setting, Text: fmt.Sprintf(format, args...)})
 }
 
-// member reports the member's identity, from its data directory or, if that is new, the settings.
+// member adds the member's identity to the report. The identity comes from the data directory or,
+// if the directory is new, from the configuration.
 func (r *checkReport) member(cfg *config.Config) {
 	stamp, err := datadir.Look(cfg.DataDir)
 	if err != nil {
@@ -123,7 +124,8 @@ func writable(path string) error {
 	}
 }
 
-// ports reports the member's addresses and which hosts can reach them.
+// ports adds the member's client and peer addresses and their TLS settings to the report, and
+// checks that the listen addresses can be bound.
 func (r *checkReport) ports(cfg *config.Config) {
 	for _, port := range []struct {
 		topic                 string
@@ -248,7 +250,8 @@ func firstCertificate(path string) (*x509.Certificate, error) {
 	return nil, fmt.Errorf("%s contains no certificate", path)
 }
 
-// access reports how the member restricts clients.
+// access adds the access control settings to the report. It warns if the peer port would accept
+// client certificates, and checks root's password file.
 func (r *checkReport) access(cfg *config.Config) {
 	if peertrust.AcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
 		r.warn(peertrust.Setting, "%s: %s", peertrust.Risk, peertrust.Advice)

@@ -46,7 +46,7 @@ func checkedJSON(t *testing.T, want int, args ...string) checkReport {
 
 const freePorts = "--listen-client-urls=http://127.0.0.1:0,--advertise-client-urls=http://127.0.0.1:1,--listen-peer-urls=http://127.0.0.1:0"
 
-func TestCheckReportsSourceOfSettings(t *testing.T) {
+func TestCheckReportsWhereEachSettingComesFrom(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ports := strings.Split(freePorts, ",")
 	for _, args := range [][]string{{"check", "--name=m1"}, {"--dry-run", "--name=m1"}} {

@@ -89,8 +89,9 @@ func runDemo(p *process) int {
 	}
 	d := &demo{out: p.stdout, binary: binary, environ: p.environ, layout: layout, absence: demoRestartDelay}
 
-	// Closing the terminal also stops the demo. A closed output pipe, as after Ctrl-C in a
-	// pipeline, must not kill this process before it has cleaned up.
+	// Stop the demo on SIGHUP too, which is sent when the terminal is closed. Catch SIGPIPE, so
+	// that a closed output pipe (as after Ctrl-C in a pipeline) does not kill this process before
+	// it has cleaned up.
 	hangup, pipe := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	signal.Notify(pipe, syscall.SIGPIPE)
@@ -138,7 +139,7 @@ func (d *demo) run(signals, hangup <-chan os.Signal) int {
 	}
 }
 
-// happened handles a member becoming ready or exiting.
+// happened handles an event of a demo member: it became ready, exited, or is due for a restart.
 func (d *demo) happened(ctx context.Context, e demoEvent, greeted bool) {
 	m := e.member
 	switch e.kind {
@@ -208,13 +209,13 @@ func (d *demo) stop(signals <-chan os.Signal) int {
 func (d *demo) signal(s syscall.Signal) {
 	for _, m := range d.members {
 		if m.pid != 0 {
-			_ = m.process.Signal(s) // it has already exited, which an event reports
+			_ = m.process.Signal(s) // fails only if the process has already exited
 		}
 	}
 }
 
-// greet prints the members and the next commands. The commands have no trailing comments, which
-// some shells would treat as arguments.
+// greet prints the demo's members and some commands to try. The commands have no trailing comments,
+// because some shells would treat those as arguments.
 func (d *demo) greet() {
 	var endpoints, table strings.Builder
 	// Suggest killing the last running member, and link to the console of another one.
@@ -269,9 +270,9 @@ Ctrl-C ends the demo.
 `, shellQuote(d.layout.dir), kept, &table, path, &endpoints, tenant, page, d.absence, victim.pid)
 }
 
-// tenantAdvice explains how to try the first tenant, which gets a member's first tenant port. It
-// sets the endpoint by variable, because etcdctl rejects a flag that duplicates an exported
-// variable.
+// tenantAdvice returns the demo's instructions for creating a tenant. port is a member's first
+// tenant port, which the first tenant gets. The instructions set the endpoint with an environment
+// variable, because etcdctl rejects --endpoints if that variable is already exported.
 func tenantAdvice(port int) string {
 	if port == 0 {
 		return ""

@@ -22,7 +22,7 @@ import (
 // demoFile is the file in the demo's directory that stores its demoLayout.
 const demoFile = "demo.json"
 
-// demoTenants is how many tenants can have a port.
+// demoTenants is the number of tenant ports of each demo member.
 const demoTenants = 10
 
 // demoLayout holds the directory and ports of a demo's members. Its exported fields are stored in
@@ -125,8 +125,8 @@ func loadDemoLayout(dir, path string, content []byte) (*demoLayout, error) {
 	return l, nil
 }
 
-// newDemoLayout chooses ports, preferring those of etcd and its examples. The first member then
-// listens on the clients' default endpoint.
+// newDemoLayout chooses the ports for a new demo. It prefers the ports that etcd and its examples
+// use, so that the first member listens on the clients' default endpoint if that is free.
 func newDemoLayout(dir string) (*demoLayout, error) {
 	ports, err := freeport.Find(2379, 2380, 12379, 12380, 22379, 22380)
 	if err != nil {
@@ -196,8 +196,9 @@ func (l *demoLayout) args(p demoPlace) []string {
 	return args
 }
 
-// clientDir returns the directory of the kvctl next to kvd, or else of the kvctl on PATH, or "" if
-// there is none. The demo always prints it: another terminal may have a different PATH.
+// clientDir returns the directory that contains kvctl: kvd's own directory if kvctl is there, or
+// else the one found on PATH, or "" if there is none. The demo prints the directory even if it is
+// on PATH, because the user's other terminal may have a different PATH.
 func clientDir(kvd string) string {
 	if _, err := os.Stat(filepath.Join(filepath.Dir(kvd), "kvctl")); err == nil {
 		return filepath.Dir(kvd)

@@ -48,7 +48,8 @@ func (d *demo) tell(ctx context.Context, e demoEvent) {
 	}
 }
 
-// start starts a member's process. Events report its state from then on.
+// start starts a member's process. From then on, d.events reports when the member becomes ready and
+// when it exits.
 func (d *demo) start(ctx context.Context, m *demoMember) error {
 	m.log = filepath.Join(d.layout.dir, m.Name+".log")
 	log, err := os.OpenFile(m.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -83,8 +84,9 @@ func (d *demo) start(ctx context.Context, m *demoMember) error {
 	return nil
 }
 
-// serves waits until a member responds, and returns false if it exits first. The member opens its
-// port early, but responds only once it serves.
+// serves polls a member's readiness URL until it returns 200 OK, and returns false if the member
+// exits first. An open port would not prove readiness, because a member opens its port before it
+// serves requests.
 func serves(life context.Context, url string) bool {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // ignores HTTP_PROXY
 	for range tick.Every(life, 50*time.Millisecond) {

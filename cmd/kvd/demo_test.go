@@ -178,7 +178,7 @@ func TestDemoRemovesItsTemporaryDirectory(t *testing.T) {
 	require.NoDirExists(t, layout.dir)
 }
 
-func TestDemoCommandLine(t *testing.T) {
+func TestDemoPrintsUsageForHelpAndInvalidArguments(t *testing.T) {
 	h := newHarness(t)
 	h.args = []string{"demo", "--help"}
 	code, _ := h.run(t)
@@ -198,7 +198,7 @@ func TestDemoIgnoresEnvironmentSettings(t *testing.T) {
 		withoutSettings([]string{"ETCD_NAME=x", "PATH=/bin", "KVD_NAME=x", "NOTIFY_SOCKET=/run/x", "GOGC=50"}))
 }
 
-func TestLogTail(t *testing.T) {
+func TestLogTailReturnsFatalErrorOrEndOfLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	require.Contains(t, logTail(path), "no such file")
 	for log, want := range map[string]string{

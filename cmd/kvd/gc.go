@@ -14,12 +14,14 @@ const (
 	gcPercent = 200
 	// defaultGCPercent is Go's default GOGC.
 	defaultGCPercent = 100
-	// minGCPercent is the lowest GOGC. GOGC falls below the default only if the heap would
-	// otherwise grow by more than largeGrowth. Such a heap mostly belongs to idle tenants.
+	// minGCPercent is the lowest GOGC. GOGC is set below Go's default only if the heap would
+	// otherwise grow by more than largeGrowth bytes between collections. A heap that large mostly
+	// belongs to idle tenants.
 	minGCPercent = 35
 	largeGrowth  = 192 << 20
-	// minStorePercent is the lowest GOGC for a heap that is mostly the store's. Evicted blocks are
-	// garbage, so reads from a large cache need some growth too.
+	// minStorePercent is the lowest GOGC for a heap that consists mostly of Pebble's block cache
+	// and memtables. Such a heap still needs some room to grow, because reads evict cached blocks,
+	// which become garbage.
 	minStorePercent = 10
 	// heapGrowth is the target growth of the heap between two collections, in bytes, while GOGC is
 	// between defaultGCPercent and gcPercent. More growth would use memory and save little CPU.
@@ -68,9 +70,9 @@ func (t *gcTuner) adjust() {
 	debug.SetGCPercent(percent)
 }
 
-// percentWithStore is like percentFor, for a heap in which store bytes are memtables and cached
-// blocks. Those have no pointers and cost a collection almost nothing, so they do not increase the
-// allowed growth.
+// percentWithStore is like percentFor, for a live heap of which store bytes are Pebble's memtables
+// and cached blocks. Those contain no pointers and are almost free for the garbage collector, so
+// they do not increase the allowed heap growth.
 func percentWithStore(live, store, growth uint64) int {
 	if live == 0 || store == 0 {
 		return percentFor(live, growth)
@@ -80,8 +82,9 @@ func percentWithStore(live, store, growth uint64) int {
 	return max(int(allowed*100/live), minStorePercent)
 }
 
-// percentFor returns the GOGC that lets a heap of live bytes grow by about growth bytes, within the
-// limits above.
+// percentFor returns the GOGC that lets a heap of live bytes grow by about growth bytes before the
+// next collection. The result is at most gcPercent. It is below Go's default only as described at
+// minGCPercent.
 func percentFor(live, growth uint64) int {
 	if live == 0 {
 		return gcPercent

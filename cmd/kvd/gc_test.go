@@ -19,7 +19,7 @@ func TestGCPercentDependsOnLiveHeap(t *testing.T) {
 	}
 }
 
-func TestStoreBuffersDoNotIncreaseHeapGrowth(t *testing.T) {
+func TestBlockCacheAndMemtablesDoNotRaiseGCHeapTarget(t *testing.T) {
 	for _, c := range []struct {
 		liveMiB, storeMiB uint64
 		want              int

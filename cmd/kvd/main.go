@@ -31,15 +31,15 @@ const (
 // stopTimeout limits a graceful stop. Supervisors kill a process after 30 s or more.
 const stopTimeout = 20 * time.Second
 
-// brokenStopTimeout is the limit after a fatal error, when parts of the member may hang.
+// brokenStopTimeout limits the shutdown after a fatal error, when parts of the member may hang.
 const brokenStopTimeout = 3 * time.Second
 
 // member is the interface to a running member of package server.
 type member interface {
-	// Retire is called before Close. A member that will not be restarted leaves its cluster, which
-	// takes as long as moving its data, or until ctx ends.
+	// Retire is called before Close. If the member will not be restarted, Retire makes it leave its
+	// cluster. It blocks until the member's data has been moved or ctx is canceled.
 	Retire(ctx context.Context)
-	// Close stops it gracefully and returns when it has stopped.
+	// Close stops the member gracefully, and returns when it has stopped.
 	Close()
 	// Stopped delivers an error if the member fails.
 	Stopped() <-chan error
@@ -120,8 +120,8 @@ func refuse(stderr io.Writer, err error) int {
 	return exitFailed
 }
 
-// logGRPC redirects gRPC's log to kvd's. Entries below the error level only repeat kvd's own, so
-// they need --log-level debug.
+// logGRPC redirects gRPC's log to kvd's logger. gRPC's entries below the error level only repeat
+// kvd's own, so they are shown only with --log-level debug.
 func logGRPC(logger *zap.Logger, level zap.AtomicLevel) {
 	if !level.Enabled(zapcore.DebugLevel) {
 		logger = logger.WithOptions(zap.IncreaseLevel(zapcore.ErrorLevel))
@@ -187,8 +187,8 @@ func serve(p *process, cfg *config.Config) int {
 	return max(code, endWith(p, logger, asked, running.Close))
 }
 
-// retire lets a member leave its cluster if it will not return. A second signal stops it
-// immediately.
+// retire calls the member's Retire method, so that a member that will not be restarted can leave
+// its cluster. A second signal cancels the call.
 func retire(p *process, running member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -218,7 +218,8 @@ func failedToStart(stderr io.Writer, logger *zap.Logger, err error) int {
 	return exitFailed
 }
 
-// printLast prints a line after the end of the log. It gives up if stderr is blocked.
+// printLast flushes the log and then prints a final line to stderr. It gives up after a timeout if
+// stderr is blocked.
 func printLast(stderr io.Writer, logger *zap.Logger, text string) {
 	_ = logger.Sync() // syncing a terminal fails, which is harmless
 	printed := make(chan struct{})
@@ -253,8 +254,9 @@ type outcome struct {
 	err    error
 }
 
-// endWith runs the shutdown work. A further signal or a timeout ends the process without waiting
-// for it.
+// endWith runs the shutdown function work and returns the exit code. It returns without waiting for
+// work if a second signal arrives or the stop timeout expires. asked is true if the first signal
+// has already been received.
 func endWith(p *process, logger *zap.Logger, asked bool, work func()) int {
 	done := make(chan struct{})
 	go func() {

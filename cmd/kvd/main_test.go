@@ -25,7 +25,7 @@ type fakeMember struct {
 	mayClose  chan struct{}
 	closeOnce sync.Once
 	closed    chan struct{}
-	// onClose, if set, is called when it begins to close.
+	// onClose, if set, is called at the start of Close.
 	onClose func()
 }
 
@@ -73,7 +73,7 @@ func (h *harness) run(t *testing.T) (int, string) {
 	return code, string(written)
 }
 
-func TestBadCommandLines(t *testing.T) {
+func TestInvalidFlagsPrintErrorAndExitNonZero(t *testing.T) {
 	h := newHarness(t, "--no-such-flag")
 	code, _ := h.run(t)
 	require.Equal(t, exitUsage, code)
@@ -95,7 +95,7 @@ kvd: failed to verify flags: --election-timeout[100ms] should be at least as 5 t
 	require.Contains(t, h.stderr.String(), "opening the log")
 }
 
-func TestHelpAndVersion(t *testing.T) {
+func TestHelpAndVersionFlagsPrintAndExitZero(t *testing.T) {
 	h := newHarness(t, "--help")
 	code, _ := h.run(t)
 	require.Equal(t, exitStopped, code)
@@ -108,7 +108,7 @@ func TestHelpAndVersion(t *testing.T) {
 	require.Regexp(t, `\nGo OS/Arch: .+\nCompatibility Level: [1-9]\d*\n$`, h.stdout.String())
 }
 
-func TestFailedStart(t *testing.T) {
+func TestFailedStartLogsErrorAndExitsWithFailure(t *testing.T) {
 	h := newHarness(t, "--max-wals=1")
 	h.start = func(context.Context, *config.Config) (member, error) {
 		return nil, errors.New("not this time\nkvd: ok\x1b")
@@ -186,7 +186,7 @@ func TestProcessExitsIfShutdownTimesOut(t *testing.T) {
 	require.Contains(t, log, "shutdown timed out")
 }
 
-func TestSignalDuringStartCancelsIt(t *testing.T) {
+func TestSignalDuringStartupAbortsStartup(t *testing.T) {
 	h := newHarness(t)
 	h.start = func(ctx context.Context, _ *config.Config) (member, error) {
 		h.signals <- syscall.SIGTERM
@@ -228,5 +228,5 @@ func TestSystemdIsNotified(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, string(buffer[:n]))
 	}
-	notifySystemd(zap.NewNop(), []string{"NOTIFY_SOCKET=" + socket + ".none"}, "READY=1") // no harm
+	notifySystemd(zap.NewNop(), []string{"NOTIFY_SOCKET=" + socket + ".none"}, "READY=1") // a missing socket is harmless
 }

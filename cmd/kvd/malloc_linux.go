@@ -31,13 +31,15 @@ import (
 	"time"
 )
 
-// mapBytes is the size from which malloc maps memory directly and returns it on free. By default
-// glibc raises this threshold up to 32 MiB. It would then keep freed memtables in per-thread
-// arenas, and zero every megabyte of a new one, even if it is never written.
+// mapBytes is the allocation size from which malloc uses mmap, so that free returns the memory to
+// the operating system. It is set explicitly because glibc would otherwise raise the threshold to
+// as much as 32 MiB. glibc would then keep freed memtables in per-thread arenas, and zero every
+// megabyte of a new memtable even if it is never written.
 const mapBytes = 128 << 10
 
-// tuneMalloc makes memtables use only the memory that is written. Environment settings take
-// precedence. It reports whether it changed anything.
+// tuneMalloc configures glibc's malloc so that a memtable occupies physical memory only where it
+// has been written. It does nothing if the environment already configures malloc. It reports
+// whether it changed anything.
 func tuneMalloc(environ []string) bool {
 	for _, entry := range environ {
 		if strings.HasPrefix(entry, "MALLOC_") || strings.HasPrefix(entry, "GLIBC_TUNABLES=") {
@@ -49,14 +51,15 @@ func tuneMalloc(environ []string) bool {
 
 const (
 	minTrimInterval = 2 * time.Second
-	// trimPauseFactor limits trimming, which blocks other calls of malloc, to 0.2% of the time.
+	// trimPauseFactor sets the pause after a malloc_trim call, as a multiple of the call's
+	// duration. That limits trimming, which blocks other malloc calls, to 0.2% of the time.
 	trimPauseFactor = 500
 	maxTrimInterval = time.Minute
 )
 
-// trimMalloc returns malloc's free pages to the operating system, for as long as the process runs.
-// By default glibc returns only the end of an arena, so one cached block can pin the memory of all
-// blocks that a compaction or a split has evicted.
+// trimMalloc periodically returns malloc's free pages to the operating system, and never returns.
+// By default, glibc releases memory only from the end of an arena. A single cached block can then
+// keep the process from releasing all the blocks that a compaction or a shard split has evicted.
 func trimMalloc() {
 	for timer := time.NewTimer(minTrimInterval); ; {
 		<-timer.C

@@ -32,8 +32,8 @@ func machineMemory(root string) int64 {
 	return math.MaxInt64
 }
 
-// groupMemory returns the lowest limit of this process's control group and its ancestors. Several
-// may have one: systemd limits a service, and a container engine a container.
+// groupMemory returns the lowest memory limit of this process's cgroup and its ancestors. Several
+// of them may have a limit, for example one from systemd and one from a container engine.
 func groupMemory(root string) int64 {
 	lowest := int64(math.MaxInt64)
 	for _, h := range hierarchies(root) {
@@ -50,7 +50,7 @@ func groupMemory(root string) int64 {
 	return lowest
 }
 
-// hierarchy is a tree of control groups that limits memory, as this process sees it.
+// hierarchy is a mounted cgroup hierarchy that can limit this process's memory.
 type hierarchy struct {
 	// mount is the mount point, and group is the path of this process's cgroup below it.
 	mount, group string
@@ -58,7 +58,8 @@ type hierarchy struct {
 	limits []string
 }
 
-// Above memory.high a group is not killed, but slowed down until it has given memory back.
+// The files that hold the memory limits in cgroup v2 (unified) and v1 (legacy). memory.high counts
+// as a limit too: a cgroup above it is not killed, but is throttled until it has released memory.
 var (
 	unifiedLimits = []string{"memory.max", "memory.high"}
 	legacyLimits  = []string{"memory.limit_in_bytes"}
@@ -69,7 +70,7 @@ func hierarchies(root string) []hierarchy {
 	unified, legacy := ownGroups(lines(root + "proc/self/cgroup"))
 	var found []hierarchy
 	for _, line := range lines(root + "proc/self/mountinfo") {
-		// 36 35 98:0 /root /mount/point rw,noatime master:1 - type source rw,memory
+		// Example line: 36 35 98:0 /root /mount/point rw,noatime master:1 - type source rw,memory
 		before, after, _ := strings.Cut(line, " - ")
 		left, right := strings.Fields(before), strings.Fields(after)
 		if len(left) < 5 || len(right) < 3 {
@@ -106,8 +107,9 @@ func ownGroups(lines []string) (unified, legacy string) {
 	return unified, legacy
 }
 
-// below returns a group's path relative to the mounted group. A container may have only its own
-// group mounted, under its name on the host.
+// below returns the path of the cgroup group relative to the cgroup that is mounted, or "/" if
+// group is not inside it. The mounted cgroup is not always the root: a container may have only its
+// own cgroup mounted, under the path that it has on the host.
 func below(mounted, group string) string {
 	rest, ok := strings.CutPrefix(path.Clean("/"+group), strings.TrimSuffix(path.Clean("/"+mounted), "/"))
 	if !ok || (rest != "" && rest[0] != '/') {

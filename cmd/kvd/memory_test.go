@@ -13,14 +13,14 @@ import (
 
 const (
 	machine = "MemFree: 1 kB\nMemTotal:       1024 kB\n"
-	// Current systemd mounts cgroup v2, older versions several v1 hierarchies, and hybrid mode
-	// both.
+	// Sample contents of /proc/self/mountinfo. Current systemd mounts cgroup v2, older versions
+	// mount several v1 hierarchies, and hybrid mode mounts both.
 	unifiedMount = "24 23 0:22 / /proc rw - proc proc rw\n30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
 	legacyMounts = "33 32 0:28 / /sys/fs/cgroup/cpu,cpuacct rw shared:9 - cgroup cgroup rw,cpu,cpuacct\n" +
 		"34 32 0:29 / /sys/fs/cgroup/memory rw shared:10 - cgroup cgroup rw,memory\n"
 )
 
-func TestUsableMemory(t *testing.T) {
+func TestUsableMemoryIsLowestOfMachineAndCgroupLimits(t *testing.T) {
 	for name, row := range map[string]struct {
 		files map[string]string
 		want  int64
@@ -89,7 +89,7 @@ func TestUsableMemory(t *testing.T) {
 	require.Positive(t, usableMemory("/"), "this machine has memory")
 }
 
-func TestMemoryLimit(t *testing.T) {
+func TestGoMemoryLimitLeavesRoomForOffHeapMemory(t *testing.T) {
 	require.EqualValues(t, 12<<30-1<<30, memoryLimit(16<<30, 1<<30))
 	require.EqualValues(t, 1<<30, memoryLimit(4<<30, 10<<30))
 	require.EqualValues(t, minMemoryLimit, memoryLimit(512<<20, 384<<20))

@@ -10,15 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The Go runtime's monitor thread (sysmon) takes processors away from threads in system calls.
-// While there is work, it sleeps for 20 us between checks, which Linux's timer slack extends to 70
-// us. On a lightly loaded member these checks are a large share of the work, and each interrupts
-// other threads. With more slack, a single client's put uses 20% less CPU and is 10% faster. In
-// return, a thread that waits for a slow disk keeps its processor, and a timer fires, up to 0.5 ms
-// later.
+// kvd raises Linux's timer slack, so that the Go runtime's monitor thread (sysmon) wakes up less
+// often. sysmon takes processors away from threads that are in system calls. While there is work,
+// it sleeps for 20 us between checks, which the default timer slack extends to 70 us. On a lightly
+// loaded member these checks are a large share of the work, and each one interrupts other threads.
+// With more slack, a single client's put uses 20% less CPU and is 10% faster. The cost is up to 0.5
+// ms: a timer may fire that much later, and a thread that waits for a slow disk keeps its processor
+// that much longer.
 //
-// A thread can set only its own slack, and new threads inherit it. The monitor starts before any
-// program code runs, so it has the slack that the process started with.
+// A thread can set only its own slack, and new threads inherit it. sysmon starts before any program
+// code runs, so it has the slack that the process started with. That is why calmMonitor re-executes
+// the program.
 const (
 	// defaultSlack is Linux's default.
 	defaultSlack = 50 * time.Microsecond

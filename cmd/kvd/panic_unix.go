@@ -8,9 +8,10 @@ import (
 	"syscall"
 )
 
-// panicsAbort makes a panic end the process with SIGABRT. Go's exit code for a panic is 2, like a
-// usage error, after which supervisors do not restart. Core dumps are disabled because they would
-// contain all keys. Setting GOTRACEBACK overrides both.
+// panicsAbort makes a panic end the process with SIGABRT. By default, Go exits with code 2 after a
+// panic. That is also the code of a usage error, after which supervisors do not restart kvd.
+// panicsAbort also disables core dumps, because they would contain all keys. It does nothing if
+// GOTRACEBACK is set.
 func panicsAbort() {
 	if os.Getenv("GOTRACEBACK") != "" {
 		return

@@ -58,7 +58,8 @@ func (s *sideFlags) add(flags *flag.FlagSet, name string) {
 	flags.StringVar(&s.key, name+"-key", "", "")
 }
 
-// side reads the certificates of one cluster.
+// side builds the proxy's connection settings for the source or the destination cluster: endpoints,
+// credentials and TLS.
 func (s *sideFlags) side(name, user string) (side proxy.Side, err error) {
 	side.User, side.Password, _ = strings.Cut(user, ":")
 	if s.endpoints != "" {

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/internal/loopback"
 )
 
-func TestProxyCommandLines(t *testing.T) {
+func TestProxyPrintsHelpAndRejectsInvalidFlags(t *testing.T) {
 	h := newHarness(t)
 	h.args = []string{"proxy", "--help"}
 	code, _ := h.run(t)

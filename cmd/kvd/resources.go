@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// minMemoryLimit is the floor of the heap's limit, below which the collector would run constantly.
-// It applies only where it leaves half of the memory for everything else.
+// minMemoryLimit is the lowest Go memory limit that kvd sets, because the garbage collector would
+// run constantly with less. On a machine with less than twice this memory, the minimum is half of
+// the memory instead.
 const minMemoryLimit = 256 << 20
 
 // prepareProcess tunes malloc, the garbage collector and the store for the available memory.
@@ -48,10 +49,10 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 }
 
 const (
-	// By default, the cache and memtables use at most 1/storeShare of the memory, two thirds of it
-	// for the cache.
+	// storeShare limits the default sizes of the block cache and the memtables. Together they use
+	// at most 1/storeShare of the memory, and two thirds of that go to the cache.
 	storeShare = 4
-	// minStoreBytes is the minimum size of each.
+	// minStoreBytes is the smallest size to which the block cache or the memtables are reduced.
 	minStoreBytes = 8 << 20
 )
 
@@ -75,8 +76,9 @@ func fitStore(total int64, cfg *config.Config) {
 	}
 }
 
-// memoryLimit is how many of the total bytes Go's heap may take: three quarters, less what the
-// store keeps outside of the heap, and at least a quarter.
+// memoryLimit returns the Go memory limit for a machine with total bytes of memory. It is three
+// quarters of total, minus the bytes that Pebble allocates outside the Go heap. It is at least a
+// quarter of total; see also minMemoryLimit.
 func memoryLimit(total, outside int64) int64 {
 	return max(total/4*3-outside, total/4, min(minMemoryLimit, total/2))
 }

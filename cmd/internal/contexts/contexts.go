@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
 )
 
-// Context holds the values of the global flags that have the same names as its keys.
+// Context is a named set of connection settings for kvctl. Each YAML key supplies the value of the
+// global flag with the same name.
 type Context struct {
 	Endpoints    Endpoints `yaml:"endpoints"`
 	CACert       string    `yaml:"cacert,omitempty"`
@@ -25,7 +26,8 @@ type Context struct {
 	Tenant       string    `yaml:"tenant,omitempty"`
 }
 
-// Endpoints is written as a list, or with commas as in --endpoints.
+// Endpoints is a list of endpoints. In YAML, it is either a list or a comma-separated string, as in
+// --endpoints.
 type Endpoints []string
 
 // UnmarshalYAML implements yaml.Unmarshaler.
@@ -60,7 +62,7 @@ func (c *Context) Check() error {
 
 // File is the content of a contexts file.
 type File struct {
-	// Current is the context of commands that name neither a context nor endpoints.
+	// Current names the context that a command uses if it has neither --context nor --endpoints.
 	Current  string             `yaml:"current"`
 	Contexts map[string]Context `yaml:"contexts"`
 
@@ -88,7 +90,8 @@ func Load(path string) (f *File, err error) {
 // Names returns the names of all contexts, sorted.
 func (f *File) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
 
-// Get returns a usable context. Its paths may start with ~/, or be relative to the file.
+// Get validates and returns the named context. In the returned file paths, ~/ is expanded, and
+// relative paths are resolved against the directory of the contexts file.
 func (f *File) Get(name string) (*Context, error) {
 	c, found := f.Contexts[name]
 	if !found {

@@ -28,7 +28,7 @@ func saved(t *testing.T, text string) string {
 	return path
 }
 
-func TestFileWithEditorEncodingsIsReadAndEdited(t *testing.T) {
+func TestContextsFileIsReadAndEditedInAnyTextEncoding(t *testing.T) {
 	t.Setenv("HOME", "/home/me")
 	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(sample)
 	require.NoError(t, err)
@@ -71,7 +71,7 @@ func TestInvalidFileIsReportedAndNotOverwritten(t *testing.T) {
 	}
 }
 
-func TestConcurrentEditsThroughSymlink(t *testing.T) {
+func TestConcurrentEditsThroughSymlinkAreAllSaved(t *testing.T) {
 	link := filepath.Join(t.TempDir(), "link")
 	target := saved(t, sample)
 	require.NoError(t, os.Symlink(target, link))

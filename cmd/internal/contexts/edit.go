@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// Editor changes a contexts file. Its File keeps the content from before the changes.
+// Editor changes a contexts file. The embedded File keeps the content from before the changes.
 type Editor struct {
 	*File
 	root *yaml.Node
@@ -25,7 +25,7 @@ type Editor struct {
 // Edit calls change and saves the result, unless change fails. It creates a missing file.
 func Edit(path string, change func(*Editor) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target // keep the link
+		path = target // replace the link's target, not the link
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (e *Editor) Delete(name string) error {
 	return nil
 }
 
-// section returns the mapping of names to contexts.
+// section returns the YAML node under the key "contexts", which maps names to contexts.
 func (e *Editor) section() (*yaml.Node, error) {
 	if i := find(e.root, "contexts"); i >= 0 && e.root.Content[i+1].Kind == yaml.MappingNode {
 		return e.root.Content[i+1], nil

@@ -10,8 +10,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Apply is like Add, but also revokes the other permissions of the user's role, and updates the
-// password unless it is empty. It changes nothing that already matches, so tokens stay valid.
+// Apply is like Add, but also revokes the permissions of the user's role that u does not list, and
+// updates the password unless it is empty. It skips whatever is already up to date, so that
+// repeating it does not invalidate clients' tokens.
 func Apply(ctx context.Context, auth clientv3.Auth, u User, password string) error {
 	if err := Add(ctx, auth, u, password); err != nil {
 		return err
@@ -35,7 +36,8 @@ func Apply(ctx context.Context, auth clientv3.Auth, u User, password string) err
 	return setPassword(ctx, auth, u.Name, password)
 }
 
-// OtherRoles returns the user's roles that Apply does not manage. They can permit more keys.
+// OtherRoles returns the user's roles other than the one named after the user, which Apply manages.
+// Those roles may grant access to further keys.
 func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string, error) {
 	user, err := auth.UserGet(ctx, name)
 	if err != nil {

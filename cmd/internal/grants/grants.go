@@ -86,8 +86,8 @@ func Add(ctx context.Context, auth clientv3.Auth, u User, password string) error
 	return nil
 }
 
-// addRole creates a role for a user that does not have it yet. It accepts an existing role only if
-// that role permits nothing.
+// addRole creates the role that is named after a user. If the role already exists, addRole fails
+// unless the role has no permissions.
 func addRole(ctx context.Context, auth clientv3.Auth, name string) error {
 	_, err := auth.RoleAdd(ctx, name)
 	if !errors.Is(err, rpctypes.ErrRoleAlreadyExist) {

@@ -22,7 +22,8 @@ import (
 const (
 	// MaxValidity is the validity of a CA, and the limit for other certificates.
 	MaxValidity = 3650 * 24 * time.Hour
-	// backdate makes a new certificate valid on machines whose clocks are behind.
+	// backdate is how far in the past a new certificate's validity starts, so that machines whose
+	// clocks are behind accept it.
 	backdate = time.Hour
 )
 
@@ -85,8 +86,8 @@ func (p *pair) pem() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.certificate.Raw})
 }
 
-// trust makes the CA file at path contain the current certificate of ca. It keeps other CAs that
-// the operator has added.
+// trust writes the certificate of the CA p into the CA bundle at path, replacing an older
+// certificate with the same key. It keeps any other CAs that the operator has added to the bundle.
 func (p *pair) trust(path string) error {
 	content, err := os.ReadFile(path)
 	if err != nil && !os.IsNotExist(err) {

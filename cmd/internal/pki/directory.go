@@ -21,7 +21,8 @@ import (
 // Root is the administrator's user name.
 const Root = "root"
 
-// The names in the directory. A pair is a .crt file and a .key file.
+// The names of files and subdirectories in a cluster directory. A name that ends in Pair is the
+// base name of a .crt file and a .key file.
 const (
 	settingsFile = "cluster.yaml"
 	membersDir   = "members"
@@ -42,8 +43,8 @@ type Settings struct {
 	// ConfigDir and DataDir are paths on the members' machines.
 	ConfigDir string `yaml:"config-dir"`
 	DataDir   string `yaml:"data-dir"`
-	// SANs are more hosts for certificates: HOST for every client port, and NAME=HOST for both
-	// ports of one member.
+	// SANs lists additional host names for the certificates. An entry HOST applies to the client
+	// port of every member. An entry NAME=HOST applies to both ports of the member NAME.
 	SANs []string `yaml:"sans"`
 }
 
@@ -59,7 +60,8 @@ func (s *Settings) check() error {
 	return nil
 }
 
-// Directory is an open cluster directory.
+// Directory is an open cluster directory, which holds the CAs and the certificates and
+// configuration files of the members and users.
 type Directory struct {
 	Settings
 	Path    string
@@ -82,7 +84,8 @@ func Create(path string, settings Settings, members []Member, validity time.Dura
 			return nil, fmt.Errorf("invalid SAN %q: there is no member named %s", san, name)
 		}
 	}
-	// The random part distinguishes clusters with the same names and addresses.
+	// The cluster token is random, to distinguish clusters that have the same member names and
+	// addresses.
 	token := "kvd-" + strings.ToLower(rand.Text()[:12])
 	d := &Directory{Settings: settings, Members: members}
 	err := createDir(path, func(staging string) (err error) {
@@ -146,7 +149,8 @@ func (d *Directory) join(names ...string) string {
 	return filepath.Join(d.Path, filepath.Join(names...))
 }
 
-// list returns the names of the members or of the users.
+// list returns the names of the members or of the users, depending on whether kind is membersDir or
+// usersDir.
 func (d *Directory) list(kind string) (names []string, err error) {
 	entries, err := os.ReadDir(d.join(kind))
 	for _, entry := range entries {
@@ -204,8 +208,9 @@ func (d *Directory) RemoveMember(name string) error {
 	return os.RemoveAll(d.MemberDir(name))
 }
 
-// JoinWarnings names the members of an opened directory whose join lists have no current member.
-// After a disk loss, such a member cannot rejoin, and a sole initial member forms a second cluster.
+// JoinWarnings returns a warning for each member whose "join" setting lists none of the other
+// current members. If such a member loses its disk, it cannot rejoin. If it was the only initial
+// member, it even bootstraps a second cluster. The directory must have been read with Open.
 func (d *Directory) JoinWarnings() (warnings []string) {
 	for _, m := range d.Members {
 		others := m.joinList(d.Members)
@@ -239,7 +244,8 @@ func (d *Directory) createMember(m Member, all []Member, token string, validity 
 	})
 }
 
-// leaf describes a certificate of a member or user, and the CA file next to it.
+// leaf describes a certificate to issue for a member or user, and the CA file that is stored next
+// to it.
 type leaf struct {
 	base, caFile string
 	ca           *pair
@@ -248,7 +254,8 @@ type leaf struct {
 	usage        []x509.ExtKeyUsage
 }
 
-// template returns the certificate to sign. It never outlives its CA.
+// template returns the certificate to sign. Its validity is capped so that it does not expire later
+// than its CA.
 func (l leaf) template(validity time.Duration) *x509.Certificate {
 	return leafTemplate(l.name, l.hosts, time.Now().Add(min(validity, time.Until(l.ca.certificate.NotAfter))), l.usage...)
 }
@@ -294,7 +301,8 @@ func (d *Directory) issue(dir string, validity time.Duration, leaves ...leaf) er
 	return nil
 }
 
-// createDir calls fill with a hidden, private directory, and then renames that directory to path.
+// createDir creates the directory at path atomically. It calls fill with a hidden, private staging
+// directory, and then renames that directory to path.
 func createDir(path string, fill func(staging string) error) error {
 	path = filepath.Clean(path)
 	if _, err := os.Lstat(path); err == nil {

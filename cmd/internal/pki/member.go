@@ -21,12 +21,13 @@ const defaultClientPort = 2379
 type Member struct {
 	Name                 string
 	ClientURLs, PeerURLs types.URLs
-	// join is the join list in the member's configuration file.
+	// join holds the peer URLs in the "join" setting of the member's configuration file.
 	join types.URLs
 }
 
 var (
-	// validName also prevents path traversal through a name.
+	// validName matches valid member and user names. The names become directory names, so the
+	// pattern also prevents path traversal.
 	validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 	// validDNSName requires a letter in the last label, so that it rejects a mistyped IP address.
 	validDNSName = regexp.MustCompile(`^(?i)([a-z0-9_-]{1,63}\.)*[a-z0-9-]*[a-z][a-z0-9-]*$`)
@@ -145,9 +146,9 @@ func (m *Member) joinList(all []Member) (urls types.URLs) {
 	return urls
 }
 
-// configFile returns the configuration file of m, which is one of the members in all. If there is a
-// token, all lists the initial members. They get a join list too, so that a replaced member can
-// start with the same file.
+// configFile returns the configuration file of m, which is one of the members in all. A non-empty
+// cluster token means that the cluster is new and that all lists its initial members. Initial
+// members get a "join" setting too, so that a member's replacement can start with the same file.
 func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, error) {
 	files := func(base, ca string) portFiles {
 		return portFiles{path.Join(s.ConfigDir, base+".crt"), path.Join(s.ConfigDir, base+".key"), path.Join(s.ConfigDir, ca), true}

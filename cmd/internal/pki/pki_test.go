@@ -51,7 +51,8 @@ func contents(t *testing.T, path string) map[string]string {
 	return files
 }
 
-// valid reports whether a pair in the directory verifies against the text of a CA file.
+// valid reports whether the certificate named base is valid for the given host and usage, with the
+// PEM text in ca as the only trusted CA.
 func valid(t *testing.T, d *Directory, base, ca, host string, usage x509.ExtKeyUsage) bool {
 	p, err := loadPair(d.join(base))
 	require.NoError(t, err)
@@ -92,7 +93,7 @@ func TestCertificatesAreValidOnlyForTheirPurpose(t *testing.T) {
 	}
 }
 
-func TestConfigurationFiles(t *testing.T) {
+func TestGeneratedMemberConfigFilesAreValid(t *testing.T) {
 	d := prepared(t)
 	added, err := ParseMembers([]string{"m4=10.0.0.4"})
 	require.NoError(t, err)
@@ -108,7 +109,7 @@ func TestConfigurationFiles(t *testing.T) {
 	}
 }
 
-func TestBadInputChangesNothing(t *testing.T) {
+func TestInvalidInputLeavesCertificateDirectoryUnchanged(t *testing.T) {
 	parent := t.TempDir()
 	for members, want := range map[string]string{
 		"10.0.0.1": "write NAME=HOST", "m1=https://a:2380": "without a URL scheme", "../m1=a": "invalid member name", "m1=": "not the IP address",

@@ -8,16 +8,17 @@ import (
 
 // Renewal reports what Renew did.
 type Renewal struct {
-	// Users are the users whose certificates were renewed, along with those of all members.
+	// Users lists the users whose certificates were renewed. The certificates of all members are
+	// always renewed.
 	Users  []string
 	Expiry time.Time
 	// CAs is set if a CA's certificate was extended.
 	CAs bool
 }
 
-// Renew replaces every certificate with one that is valid for the given time. Keys stay the same,
-// so old and new files work together in any mix, and an interrupted run can be repeated. A CA that
-// would expire first is extended, also with the same key.
+// Renew replaces every certificate with one that is valid for the given time. It keeps all keys, so
+// old and new files work together in any mix, and an interrupted run can be repeated. If a CA would
+// expire before the new certificates, Renew extends the CA's certificate too, with the same key.
 func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
 	if r.Users, err = d.list(usersDir); err != nil {
 		return r, err
@@ -29,7 +30,7 @@ func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
 	for _, name := range r.Users {
 		leaves[d.join(usersDir, name)] = []leaf{d.userLeaf(name)}
 	}
-	// Read everything first, so that a missing file changes nothing.
+	// Load all certificates and keys first, so that nothing is changed if a file is missing.
 	pairs := map[string]*pair{}
 	for dir, all := range leaves {
 		for _, l := range all {

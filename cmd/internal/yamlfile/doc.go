@@ -1,3 +1,4 @@
-// Package yamlfile reads the small YAML files that people write for kvctl. It accepts them as
-// editors save them, and rejects unknown keys, so that a typo never drops a setting silently.
+// Package yamlfile reads the small, hand-written YAML files of kvctl. It accepts the encodings and
+// line endings that text editors produce. It rejects unknown keys, so that a typo never drops a
+// setting silently.
 package yamlfile

@@ -38,7 +38,8 @@ func Read(path string, v any) (text []byte, err error) {
 	return text, nil
 }
 
-// These patterns match the parts of the YAML library's errors that name Go types.
+// These patterns match the parts of the YAML library's errors that name Go types. Decode replaces
+// those parts with text that makes sense to users.
 var (
 	unknownKey = regexp.MustCompile(`field (.*) not found in type .*`)
 	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
@@ -68,7 +69,8 @@ func Decode(text []byte, v any) error {
 	return err
 }
 
-// likelyCause explains why text did not parse, or returns nil.
+// likelyCause looks for common mistakes, such as tab indentation, in text that failed to parse. It
+// returns an error that describes the first one, or nil.
 func likelyCause(text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		content := strings.TrimLeft(line, " \t")
