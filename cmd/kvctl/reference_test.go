@@ -84,7 +84,7 @@ func writeFlags(out *strings.Builder, flags *pflag.FlagSet) {
 
 var tableCell = strings.NewReplacer("|", `\|`, "<", `\<`, "*", `\*`, "\n", " ").Replace
 
-func TestReferencePageMatchesHelpTexts(t *testing.T) {
+func TestReferencePage(t *testing.T) {
 	t.Setenv("TMPDIR", "/tmp") // the default of a flag
 	path := filepath.Join("..", "..", "docs", "kvctl.md")
 	if *update {
