@@ -16,7 +16,8 @@ type Entry struct {
 	Action, Target string
 	Result         codes.Code
 	Caller         remote.Caller
-	// Member is the name of the member that acted on its own, without a client's call.
+	// Member is set if a member performed the action itself, without a client's call. It holds that
+	// member's name.
 	Member string
 	// Tenant is empty for the host cluster.
 	Tenant string
@@ -38,5 +39,6 @@ func Log(ctx context.Context, log *zap.Logger, e Entry) {
 		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), truncated("remote-addr", remote.Of(ctx)), truncated("tenant", e.Tenant))
 }
 
-// truncated limits a value that a client has chosen.
+// truncated returns a log field whose value is cut to 256 characters. Use it for values that a
+// client controls.
 func truncated(key, value string) zap.Field { return zap.String(key, fmt.Sprintf("%.256s", value)) }
