@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// Delay returns the delay after the given attempt, counted from 0: first, doubled once for each
-// earlier attempt, and at most limit. Use it where the caller already counts attempts.
+// Delay returns the retry delay after the given attempt, counted from 0. The delay starts at first,
+// doubles with each attempt, and never exceeds limit. Use it if the caller already counts attempts.
 func Delay(first, limit time.Duration, attempt int) time.Duration {
 	attempt = max(attempt, 0)
 	if first > limit>>attempt {
