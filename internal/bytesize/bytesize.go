@@ -8,12 +8,13 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// grouped matches numbers whose commas can only be thousands separators: there are several, or a
-// decimal point follows, or the number counts whole bytes.
+// grouped matches sizes whose commas can only be thousands separators, and not decimal commas:
+// there are several commas, or a decimal point follows, or the unit is bytes.
 var grouped = regexp.MustCompile(`^[1-9]\d{0,2}((,\d{3}){2,}(\.\d+)?[^\d,.]*|,\d{3}\.\d+[^\d,.]*|,\d{3} *[bB]?)$`)
 
-// smallSize is the size below which a fraction of a byte shows that the unit was forgotten. A
-// larger number may have been computed, and is rounded down.
+// smallSize is the size below which a fractional number of bytes, such as "1.5", is rejected,
+// because the user has probably forgotten the unit. A larger number may have been computed, and is
+// rounded down.
 const smallSize = 64 << 10
 
 // fraction matches a number of bytes with a fractional part.

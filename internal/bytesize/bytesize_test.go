@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsByteSizesAndRejectsAmbiguousOnes(t *testing.T) {
 	for text, want := range map[string]uint64{
 		"0": 0, "0GiB": 0, " 2GiB ": 2 << 30, "1.5 MiB": 3 << 19, "1,000": 1000, "1,048,576": 1 << 20, "1,000,000 kB": 1e9, "1,000.5kB": 1000500,
 		"1717986918.4": 1717986918,
