@@ -16,7 +16,8 @@ type Vouched struct {
 	net.Conn
 	// TLS is nil for a plaintext connection.
 	TLS *tls.ConnectionState
-	// Administrator is set if the client is the host cluster's root; see remote.Administrator.
+	// Administrator is set if the client is authenticated as root in the host cluster. See
+	// remote.Administrator.
 	Administrator bool
 	Caller        remote.Caller
 	From          net.Addr

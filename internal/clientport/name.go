@@ -40,7 +40,8 @@ func (r *recorder) Read(b []byte) (int, error) {
 // rewound returns a connection that replays the recorded bytes first.
 func (r *recorder) rewound() net.Conn { return &peekedConn{Conn: r.Conn, rest: r.read} }
 
-// hostOf returns the host of the first HTTP/1 request, and the rewound connection.
+// hostOf reads the first HTTP/1 request on a connection, and returns its host. It also returns a
+// connection that replays the bytes that were read.
 func hostOf(conn net.Conn) (_ net.Conn, host string, err error) {
 	r := &recorder{Conn: conn}
 	req, err := http.ReadRequest(bufio.NewReader(r))
@@ -50,10 +51,13 @@ func hostOf(conn net.Conn) (_ net.Conn, host string, err error) {
 	return r.rewound(), req.Host, nil
 }
 
-// authorityOf returns the :authority of the first HTTP/2 request, and the rewound connection. gRPC
-// clients wait for the server's SETTINGS frame before they send a request, so an empty one is sent
-// here; the real server's settings follow as an update. idle is called after that, because the
-// client may stay idle for a long time before its first request.
+// authorityOf reads up to the first HTTP/2 request on a connection, and returns its :authority. It
+// also returns a connection that replays the bytes that were read.
+//
+// gRPC clients wait for the server's SETTINGS frame before they send a request, so authorityOf
+// sends an empty one. The real server's settings follow later as an update. The callback idle is
+// called after the empty frame is sent, because the client may then stay idle for a long time
+// before its first request.
 func authorityOf(conn net.Conn, idle func() error) (_ net.Conn, authority string, err error) {
 	r := &recorder{Conn: conn}
 	if _, err := io.CopyN(io.Discard, r, int64(len(http2.ClientPreface))); err != nil {
@@ -81,7 +85,8 @@ func authorityOf(conn net.Conn, idle func() error) (_ net.Conn, authority string
 			}
 			return r.rewound(), authority, nil
 		case *http2.PingFrame:
-			// Acknowledge the ping here, and drop it from the replay so that the server does not.
+			// Acknowledge the ping here. Remove it from the recorded bytes, so that the real server
+			// does not acknowledge it again.
 			if r.read = r.read[:before]; !f.IsAck() {
 				if err := frames.WritePing(true, f.Data); err != nil {
 					return nil, "", err

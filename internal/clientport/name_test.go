@@ -40,7 +40,7 @@ func call(t testing.TB, ping bool) []byte {
 
 func idle() error { return nil }
 
-func TestReplayOmitsAcknowledgedPings(t *testing.T) {
+func TestHTTP2PingAnsweredDuringHostDetectionIsNotReplayed(t *testing.T) {
 	client := &scripted{sent: bytes.NewReader(call(t, true))}
 	conn, name, err := authorityOf(client, idle)
 	require.NoError(t, err)
@@ -56,7 +56,7 @@ func TestReplayOmitsAcknowledgedPings(t *testing.T) {
 	}
 }
 
-func TestHeaderSizeIsLimited(t *testing.T) {
+func TestHostDetectionRejectsOversizedRequestHeaders(t *testing.T) {
 	_, _, err := hostOf(&scripted{sent: strings.NewReader("GET / HTTP/1.1\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes))})
 	require.Error(t, err)
 	settings := []byte{0, 0, 0, byte(http2.FrameSettings), 0, 0, 0, 0, 0}

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// sniffTimeout bounds the TLS handshake and the first bytes of a connection.
+	// sniffTimeout limits how long a new connection may take for the TLS handshake and for sending
+	// its first bytes.
 	sniffTimeout = 20 * time.Second
 	// maxUnknown limits a port's connections whose protocol has not been detected yet.
 	maxUnknown = 8192
@@ -35,8 +36,9 @@ type Config struct {
 	Plain bool
 	// GRPC and HTTP receive the connections of each protocol. nil disables that protocol.
 	GRPC, HTTP *Conns
-	// Divert, if set, returns another destination for a connection, or nil. name is the TLS server
-	// name. Without TLS it is the host of the first request if Named is set, and otherwise empty.
+	// Divert, if set, chooses another destination for a connection, such as a tenant. It returns
+	// nil to keep the connection on this port's servers. With TLS, name is the server name (SNI).
+	// Without TLS, name is the host of the first request if Named is set, and otherwise empty.
 	Divert func(name string) Destination
 	Named  bool
 	Logger *zap.Logger
@@ -66,7 +68,7 @@ type Port struct {
 	}
 }
 
-// New returns a port that accepts nothing before Serve.
+// New returns a Port. It accepts no connections until Serve is called.
 func New(cfg Config) *Port {
 	p := &Port{Config: cfg, unknown: make(chan struct{}, maxUnknown), closing: make(chan struct{})}
 	p.mu.sniffed = make(map[net.Conn]struct{})
@@ -113,7 +115,8 @@ func withALPN(config *tls.Config, divert func(name string) Destination) *tls.Con
 	return asking
 }
 
-// secureConn is the transport below a TLS connection. Its fields are set during the handshake.
+// secureConn is the raw connection below a TLS connection. The TLS handshake stores what it learns
+// about the client in its fields.
 type secureConn struct {
 	net.Conn
 	// onlyH2 is set if the client did not offer HTTP/1.1, which is typical of gRPC clients.
@@ -217,8 +220,8 @@ func (p *Port) sniff(conn net.Conn) {
 // detectedConn is a connection whose protocol and destination are known.
 type detectedConn struct {
 	conn net.Conn
-	// to is nil if the port does not serve the protocol. diverted is nil unless Divert chose a
-	// destination.
+	// to is the listener of the server for the connection's protocol, or nil if the port does not
+	// serve that protocol. diverted is nil unless Config.Divert chose another destination.
 	to       *Conns
 	diverted Destination
 }
