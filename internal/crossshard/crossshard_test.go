@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestHasQuorum(t *testing.T) {
+func TestHasQuorumRequiresMajorityOfConnectedVoters(t *testing.T) {
 	const up, down = 1, 2
 	has := func(replicas []*kvdpb.Replica) bool {
 		return HasQuorum(&kvdpb.Descriptor{Replicas: replicas}, func(member uint64) bool { return member == up })
@@ -25,7 +25,7 @@ func twoParts(revision int64) Commit {
 	return CommitOf(&kvdpb.Prepared{Anchor: []byte("z"), Participants: []*kvdpb.KeySpan{{Start: []byte("a")}}}, revision)
 }
 
-func TestLedgerListsPartlyAppliedCommits(t *testing.T) {
+func TestLedgerListsCommitsThatOnlySomeShardsHaveApplied(t *testing.T) {
 	var l Ledger
 	l.Applied(1, twoParts(5))
 	l.Applied(2, twoParts(5))
@@ -38,7 +38,7 @@ func TestLedgerListsPartlyAppliedCommits(t *testing.T) {
 	require.Empty(t, commits)
 }
 
-func TestLedgerIsBounded(t *testing.T) {
+func TestCrossShardLedgerDropsOldestEntriesWhenFull(t *testing.T) {
 	var l Ledger
 	for i := range int64(5 * generationSize) {
 		l.Applied(1, twoParts(i+1))

@@ -9,15 +9,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Commit is a committed cross-shard transaction or commit group. It is immutable.
+// Commit describes a committed cross-shard transaction, or several such transactions that committed
+// together (a commit group). It is immutable.
 type Commit struct {
-	// Record has the last revision.
+	// Record is the transaction record. Its Revision is the last revision of the commit.
 	Record *kvdpb.TxnRecord
-	// First is the first revision, or 0 if it is not known.
+	// First is the first revision of the commit, or 0 if it is not known.
 	First int64
 }
 
-// CommitOf returns the commit that decides a prepared part at a revision.
+// CommitOf returns the Commit of the cross-shard transaction that p belongs to, given the revision
+// at which the transaction committed. p is the prepared part of the transaction in one shard.
 func CommitOf(p *kvdpb.Prepared, revision int64) Commit {
 	c := Commit{Record: &kvdpb.TxnRecord{Txn: p.Txn, Anchor: p.Anchor, Participants: p.Participants, Revision: revision}, First: revision}
 	if p.Staged != nil {
@@ -26,11 +28,13 @@ func CommitOf(p *kvdpb.Prepared, revision int64) Commit {
 	return c
 }
 
-// Keys returns one key of each part. A part stays in the shard of that key until it is decided.
+// Keys returns one key for each shard's part of the transaction. Until the transaction is decided,
+// each part stays in the shard that holds its key.
 func (c Commit) Keys() [][]byte {
 	keys := append(make([][]byte, 0, len(c.Record.Participants)+1), c.Record.Anchor)
 	for _, p := range c.Record.Participants {
-		// A commit group lists its anchor among the participants.
+		// Skip the anchor key, which was added above. A group of transactions that commit together
+		// also lists its anchor among the participants.
 		if !bytes.Equal(p.GetStart(), c.Record.Anchor) {
 			keys = append(keys, p.GetStart())
 		}
@@ -38,20 +42,23 @@ func (c Commit) Keys() [][]byte {
 	return keys
 }
 
-// generationSize limits each of a ledger's two generations of commits.
+// generationSize limits the number of commits in each of a Ledger's two maps. When the recent map
+// is full, the older map is dropped.
 const generationSize = 2048
 
-// Ledger lists the commits that some local replicas have applied and others have not. The stores do
-// not show these reliably: only the anchor of an anchor commit has a record, and records are
-// removed once the owners have applied the commit, however far this member's replicas lag.
+// Ledger lists the cross-shard commits that some replicas on this member have applied and others
+// have not. The stores do not show these commits reliably. With the anchor commit protocol, only
+// one shard (the anchor) has a transaction record. Records are also removed once the shards' owners
+// have applied the commit, however far this member's replicas lag.
 //
-// A commit stays listed if this member never applies one of its parts from the log, so readers must
-// compare the list with the stores. The zero value is ready for concurrent use.
+// A commit stays listed if this member never applies one of its parts from the Raft log, so readers
+// must compare the list with the stores. The zero value is ready for concurrent use.
 type Ledger struct {
 	mu sync.Mutex
-	// recent and older are keyed by the last revision.
+	// recent and older hold the newer and the older commits, keyed by each commit's last revision.
 	recent, older map[int64]*entry
-	// dropped is the highest revision that was skipped, or dropped for lack of space.
+	// dropped is the highest revision whose commit may be missing from the ledger, because a
+	// replica skipped the revision or because the ledger was full.
 	dropped int64
 	// observers counts the running calls of Observe.
 	observers int
@@ -59,15 +66,16 @@ type Ledger struct {
 
 type entry struct {
 	Commit
-	// shards lists the shards that have applied their parts. parts is the total number of parts.
+	// shards lists the shards that have applied their part of the commit. parts is the total number
+	// of parts.
 	shards []uint64
 	parts  int
 }
 
 func (e *entry) complete() bool { return len(e.shards) >= e.parts }
 
-// Applied records that a shard has applied its part. The replica calls it after it has written its
-// store, and before it publishes the applied index.
+// Applied records that a shard has applied its part of a cross-shard commit. The replica calls it
+// after it has written its store, and before it publishes the applied index.
 func (l *Ledger) Applied(shard uint64, c Commit) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,8 +116,8 @@ func (l *Ledger) rotateLocked() {
 	l.recent, l.older = map[int64]*entry{}, l.recent
 }
 
-// Observe calls fn and returns the commits that were partly applied at any time during the call.
-// The result may lack commits up to the revision dropped.
+// Observe calls fn, and returns the commits that only some local replicas had applied at any time
+// during that call. Commits at or below the returned revision dropped may be missing from the list.
 func (l *Ledger) Observe(fn func()) (commits []Commit, dropped int64) {
 	l.mu.Lock()
 	l.observers++

@@ -6,12 +6,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Member extends shard.TxnResolver and backup.Replicas. Those interfaces are released and cannot
-// gain methods.
+// Member holds optional extra methods for implementations of shard.TxnResolver and backup.Replicas.
+// Those two interfaces are part of a released API, so no methods can be added to them.
 type Member interface {
 	// HasQuorum returns false if this member reaches too few of a shard's voters.
 	HasQuorum(shard uint64) bool
-	// Ledger returns the ledger that this member's replicas share.
+	// Ledger returns this member's list of the cross-shard commits that only some of its replicas
+	// have applied.
 	Ledger() *Ledger
 	// ResolvedRevision returns a revision up to which all local replicas have applied every write,
 	// or 0 if none is known. It needs no quorum.

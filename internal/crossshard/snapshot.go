@@ -6,8 +6,8 @@ import (
 )
 
 // SnapshotDefect describes what is missing, after some revision, from a snapshot that was saved
-// without quorum. It is part of the version that the server reports, because that is the only text
-// that etcdctl prints.
+// without quorum. The server appends it to the version string of the snapshot, because that is the
+// only text that etcdctl prints.
 type SnapshotDefect string
 
 // The defects, from the most to the least severe.
@@ -20,7 +20,8 @@ const (
 // Label returns the defect as the pre-release part of a semantic version.
 func (d SnapshotDefect) Label(revision int64) string { return fmt.Sprintf("-%s-%d", d, revision) }
 
-// ParseSnapshotDefect returns the defect in a version, or an empty one.
+// ParseSnapshotDefect extracts the defect and its revision from a version string. It returns an
+// empty defect if the version has none.
 func ParseSnapshotDefect(version string) (_ SnapshotDefect, revision int64) {
 	_, label, _ := strings.Cut(version, "-")
 	for _, d := range []SnapshotDefect{PartialTxn, UncheckedTxns, OmittedWrites} {
