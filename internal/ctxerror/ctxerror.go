@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Hide replaces the error of an internal context with etcd's timeout error. ctx is the
-// context of the client's call.
+// Hide replaces a cancellation or deadline error with etcd's timeout error, unless the client's own
+// context, ctx, has ended. Such an error comes from a context inside the server.
 //
 // clientv3 repeats every request that fails with Canceled or DeadlineExceeded while its own context
 // is still active, even a write. The first attempt may have been applied, so a server must return
