@@ -9,14 +9,17 @@ import (
 )
 
 const (
-	// Dir is the directory of a timeline that holds its markers. Older releases ignore it.
+	// Dir is the subdirectory of a backup timeline that holds the markers of corrupt files (see
+	// Marker). Older releases ignore it.
 	Dir = "damaged/"
-	// MinBaseBytes is the size of the meta pages of a snapshot, and sectorBytes divides its size.
+	// MinBaseBytes is the minimum size of a snapshot file, which is the size of its meta pages. The
+	// size of a snapshot without its trailing checksum is a multiple of sectorBytes.
 	MinBaseBytes = 8 << 10
 	sectorBytes  = 512
 )
 
-// Truncated reports whether a base or a log file has a size that no complete file has.
+// Truncated reports whether a base snapshot or a log file of a continuous backup has a size that no
+// complete file can have.
 func Truncated(name string, size int64) bool {
 	if strings.HasSuffix(name, ".kvdlog") {
 		return size <= sha256.Size
@@ -31,7 +34,8 @@ func IsOutage(err error) bool { return errors.As(err, new(interface{ Transient()
 // Marker is an empty file that records that another file is corrupt.
 type Marker struct {
 	Found time.Time
-	// File is relative to the timeline. If it no longer has this Size, it was replaced.
+	// File is the path of the corrupt file, relative to the timeline. If the file's size no longer
+	// equals Size, the file has been replaced.
 	File string
 	Size int64
 }
