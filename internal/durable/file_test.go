@@ -22,6 +22,6 @@ func TestWriteFileReplacesContent(t *testing.T) {
 	require.Len(t, entries, 1, "nothing is left behind")
 }
 
-func TestWriteFileReturnsError(t *testing.T) {
+func TestWriteFileFailsIfDirectoryIsMissing(t *testing.T) {
 	require.Error(t, WriteFile(filepath.Join(t.TempDir(), "missing", "f"), nil))
 }
