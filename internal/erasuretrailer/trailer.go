@@ -8,12 +8,14 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// gRPC allows any bytes in the value of a key with the suffix -bin.
+// key is the name of the gRPC trailer. The suffix -bin allows any bytes in its value.
 const key = "kvd-erasure-pending-bin"
 
-// Set adds the reason why erasing is incomplete to the response of a call.
+// Set adds a trailer to a Defragment response, with the reason why discarded history has not been
+// fully erased from disk.
 func Set(ctx context.Context, obstacle error) {
-	// This fails only for a caller that does not use gRPC. The member also logs the reason.
+	// The error is ignored. SetTrailer fails only for a caller that does not use gRPC, and the
+	// member also logs the reason.
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(key, obstacle.Error()))
 }
 
