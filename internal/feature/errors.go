@@ -31,8 +31,8 @@ func MembershipError(ctx context.Context, err error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Optional returns handle. If handle is nil, it returns a handler that fails and names the
-// unavailable feature.
+// Optional returns handle unless it is nil. For a nil handle, it returns a handler that fails with
+// Unimplemented and names the unavailable feature (what).
 func Optional[Req, Resp any](handle func(context.Context, Req) (*Resp, error), what string) func(context.Context, Req) (*Resp, error) {
 	if handle != nil {
 		return handle
@@ -42,7 +42,8 @@ func Optional[Req, Resp any](handle func(context.Context, Req) (*Resp, error), w
 	}
 }
 
-// Bound replaces a requested amount of zero with the default, and rejects one above the maximum.
+// Bound validates a numeric field of a request. It replaces zero with the default (preset), and
+// returns an error if the value exceeds maximum.
 func Bound(amount *uint32, unit string, preset, maximum uint32) error {
 	switch {
 	case *amount == 0:

@@ -21,8 +21,9 @@ type Feature struct {
 	// Workers run while the member serves clients. Every tenant runs its own, so a worker must
 	// block while it has nothing to do.
 	Workers []Loop
-	// Periodic loops run once the member is ready, whether or not it has clients. In an idle tenant
-	// they are canceled, and they are started again after the next write.
+	// Periodic lists background loops that start once the member is ready, whether or not it has
+	// clients. In an idle tenant they are canceled, and they are started again after the next
+	// write.
 	Periodic []Loop
 	// OnQuorum is called when the member has been without a leader for long enough to reject
 	// requests that need quorum, and again when it has a leader. It must not block.
@@ -40,7 +41,8 @@ type Loop = func(context.Context)
 type Route struct {
 	// Pattern is a path pattern of [http.ServeMux], without a method or host.
 	Pattern string
-	// Cost is Essential or Free. It applies to all routes with the same first path segment.
+	// Cost says how requests are charged to a tenant's traffic limit, and must be Essential or
+	// Free. It applies to all routes with the same first path segment.
 	Cost    Cost
 	Handler http.Handler
 }
@@ -55,7 +57,7 @@ type Method struct {
 	Stream grpc.StreamHandler
 }
 
-// Unary returns a method that calls a function.
+// Unary returns a unary gRPC Method with the given full name and policy, which is served by handle.
 func Unary[Req any, R interface {
 	*Req
 	proto.Message
@@ -74,8 +76,8 @@ func Unary[Req any, R interface {
 // Policies maps method names, separated by spaces, to the policy that the methods share.
 type Policies map[string]*Policy
 
-// Service returns the methods of a generated service that policies names. The server must
-// implement the generated server interface of the service.
+// Service returns a Method for each method of a generated gRPC service that is listed in policies.
+// server must implement the generated server interface of the service.
 func Service(desc *grpc.ServiceDesc, server any, policies Policies) (all []Method) {
 	for names, policy := range policies {
 		for name := range strings.FieldsSeq(names) {

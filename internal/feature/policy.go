@@ -26,8 +26,9 @@ type Policy struct {
 type Permission struct {
 	// Check returns an error if the caller is not permitted. For a stream, req is nil.
 	Check func(c *auth.Caller, req any) error
-	// Confirm makes the server confirm with the sequencer that its users and roles are current.
-	// Set it unless the handler contacts the sequencer anyway, or reveals nothing confidential.
+	// Confirm makes the server first confirm with the sequencer that this member's copy of the
+	// users and roles is current. Set it unless the handler contacts the sequencer anyway, or
+	// reveals nothing confidential.
 	Confirm bool
 }
 
@@ -55,50 +56,60 @@ const (
 type Cost uint8
 
 const (
-	// Metered unary methods wait for the limit, and are charged for request and response.
+	// Metered marks a unary method that waits until the tenant's traffic limit allows it. Both its
+	// request and its response are charged to the limit.
 	Metered Cost = iota + 1
-	// ByHandler methods read or write keys. Their handlers apply all rate limits, using package
-	// admission.
+	// ByHandler marks a method that reads or writes keys. Its handler applies all rate limits
+	// itself, using package admission.
 	ByHandler
-	// Paced streams are slowed down to the limit, message by message.
+	// Paced marks a stream that is slowed down, message by message, to the tenant's traffic limit.
 	Paced
-	// Essential unary methods are charged but never wait. A client needs them to log in, to
-	// diagnose an exhausted limit, or to free space.
+	// Essential marks a unary method that is charged to the tenant's traffic limit, but never waits
+	// for it. A client needs such methods to log in, to diagnose an exhausted limit, or to free
+	// space.
 	Essential
-	// Free methods keep leases and connections alive, with messages of a small, fixed size. The
-	// host cluster's own methods are free too, because no tenant serves them.
+	// Free marks a method that is not charged. Such methods keep leases and connections alive, with
+	// messages of a small, fixed size. The host cluster's own methods are free too, because no
+	// tenant serves them.
 	Free
 )
 
-// Memory says which memory a method occupies. Every call of a tenant is charged for itself, for
-// its request, and for its response until the response is written. The zero value needs no more.
+// Memory says how a method is charged to a tenant's memory budget. Every call is charged for its
+// own overhead, for its request, and for its response until the response is written. The zero value
+// is for methods that need no more than that.
 type Memory uint8
 
 const (
-	// HoldsKeys has large requests, which wait for memory. Its response reserves memory while the
-	// keys are read.
+	// HoldsKeys marks a method with large requests, which wait until the memory budget allows them.
+	// Memory for the response is reserved while the keys are read.
 	HoldsKeys Memory = iota + 1
-	// HoldsList builds a response of unknown size, and waits for a fixed reservation first.
+	// HoldsList marks a method that builds a response of unknown size. It first waits for a fixed
+	// amount of memory to be reserved.
 	HoldsList
-	// HoldsChunks streams keys, and reserves memory for the chunks in flight.
+	// HoldsChunks marks a method that streams keys. It reserves memory for the chunks in flight.
 	HoldsChunks
-	// HoldsEvents has watches and queued events, which package watch charges.
+	// HoldsEvents marks a method that has watches and queued events. Package watch charges their
+	// memory.
 	HoldsEvents
-	// HoldsWaiter can wait for other clients indefinitely, with an internal client of its own.
+	// HoldsWaiter marks a method that can wait for other clients indefinitely, and uses an internal
+	// client of its own while it waits.
 	HoldsWaiter
 )
 
-// Storage says what bounds the disk space that a method makes a tenant's members use. The zero
-// value stores nothing, or only state of a small, fixed size such as alarms.
+// Storage says which limit applies to the disk space that a method consumes on a tenant's members.
+// The zero value is for methods that store nothing, or only state of a small, fixed size such as
+// alarms.
 type Storage uint8
 
 const (
-	// StoresData counts toward the quota, which the handler checks. The limit of shards bounds
-	// splits.
+	// StoresData marks a method whose data counts toward the storage quota, which the handler
+	// checks. Splits are bounded by the tenant's limit on the number of shards.
 	StoresData Storage = iota + 1
-	// StoresAuth adds users, roles or permissions, whose total size is limited in a tenant.
+	// StoresAuth marks a method that adds users, roles or permissions. Their total size is limited
+	// in a tenant.
 	StoresAuth
-	// StoresSnapshot keeps a copy of all data in a file while the call lasts.
+	// StoresSnapshot marks a method that keeps a copy of all data in a file for the duration of the
+	// call.
 	StoresSnapshot
 )
 
