@@ -17,7 +17,7 @@ func describe(req any, line *feature.AuditLine) {
 	}
 }
 
-// New returns the feature.
+// New returns the feature that serves the BackupAdmin gRPC service.
 func New(server kvdpb.BackupAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.BackupAdmin_ServiceDesc, server, policies)}
 }
