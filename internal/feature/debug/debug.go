@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// Config selects the routes.
+// Config selects which debug HTTP endpoints are served.
 type Config struct {
 	Pprof, Traces bool
 	// Level is nil if the log level cannot be changed. Auth is nil without authentication.
@@ -20,7 +20,7 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// New returns the feature.
+// New returns the feature that serves the HTTP endpoints for profiles, traces and the log level.
 func New(cfg Config) (f feature.Feature) {
 	add := func(pattern string, h http.HandlerFunc) {
 		f.Routes = append(f.Routes, feature.Route{Pattern: pattern, Cost: feature.Free, Handler: h})

@@ -25,7 +25,8 @@ import (
 const (
 	// maxLevelBytes limits the body of a request to change the log level.
 	maxLevelBytes = 1 << 10
-	// authTimeout is how long a change waits for the sequencer to confirm the caller's permission.
+	// authTimeout is how long a request to change the log level waits for the sequencer to confirm
+	// the caller's permission.
 	authTimeout = 2 * time.Second
 )
 
@@ -55,7 +56,8 @@ func (c Config) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
-		// curl labels every body as a form.
+		// Treat the body as JSON regardless of its content type, because curl labels every body as
+		// a form by default.
 		r.Header.Set("Content-Type", "application/json")
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
@@ -97,8 +99,9 @@ func (c Config) caller(ctx context.Context) remote.Caller {
 	return caller
 }
 
-// requireRoot checks the caller's token or certificate. Logs matter most when the sequencer does
-// not respond, so in that case this member's own copy of the users decides.
+// requireRoot checks that the caller's token or certificate has the root role. If the sequencer
+// does not respond, it uses this member's local copy of the users, because logs matter most during
+// such an outage.
 func (c Config) requireRoot(ctx context.Context) error {
 	if c.Auth == nil {
 		return nil
