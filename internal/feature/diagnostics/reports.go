@@ -59,7 +59,8 @@ var policies = feature.Policies{
 	"Space":  {Cost: feature.Metered, Memory: feature.HoldsList, Waits: true, Permission: readsPrefix},
 }
 
-// readsPrefix permits a caller who may read all keys that a space report covers.
+// readsPrefix is the permission for a space usage report. The caller must be allowed to read all
+// keys below the requested prefix.
 var readsPrefix = &feature.Permission{Confirm: true, Check: func(c *auth.Caller, req any) error {
 	prefix := req.(*kvdpb.SpaceRequest).Prefix
 	key, end := prefix, []byte{0}
@@ -72,7 +73,7 @@ var readsPrefix = &feature.Permission{Confirm: true, Check: func(c *auth.Caller,
 	return c.Read(key, end)
 }}
 
-// New returns the feature.
+// New returns the feature that serves the diagnostic methods of the ShardAdmin gRPC service.
 func New(reports Reports, leases Leases, tree TreeFunc, admit *admission.Control) feature.Feature {
 	s := &server{reports: reports, leases: leases, tree: tree, admit: admit}
 	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, s, policies)}

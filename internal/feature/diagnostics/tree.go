@@ -20,7 +20,8 @@ const (
 	maxSeparatorBytes = 64
 )
 
-// TreeFunc lists the children of a prefix among the keys of the allowed spans.
+// TreeFunc lists the children of a key prefix, like the entries of a directory. It considers only
+// the keys in the allowed spans.
 type TreeFunc = func(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error)
 
 // Tree implements kvdpb.ShardAdminServer. The response covers only keys that the caller may read.
