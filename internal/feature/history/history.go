@@ -44,7 +44,7 @@ var policies = feature.Policies{
 	"Versions":      {Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsList},
 }
 
-// New returns the feature.
+// New returns the feature that serves the History gRPC service.
 func New(store Store, admit *admission.Control) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.History_ServiceDesc, &server{store: store, admit: admit}, policies)}
 }

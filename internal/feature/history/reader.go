@@ -13,14 +13,16 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// Reader implements Store. The router reads the keys, and the cluster state has their times.
+// Reader implements Store. It reads the keys through the router, and looks up the times of
+// revisions in the cluster state.
 type Reader struct {
 	*router.Router
 	View func() *clusterstate.View
 }
 
-// moment returns a revision with its time. A revision that is newer than all recorded times was
-// created within the last second.
+// moment returns a revision together with the time at which it was created, if that is known. A
+// revision that is newer than all recorded times was created within the last second, so it gets the
+// current time.
 func (p Reader) moment(revision int64) *kvdpb.HistoryMoment {
 	times := p.View().Times()
 	if m, ok := times.Of(revision); ok {
