@@ -16,7 +16,8 @@ type Store interface {
 // ListFunc returns all limits, and their usage on all members.
 type ListFunc = func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
 
-// New returns the feature. workers keep this member's share of each limit up to date.
+// New returns the feature that lists, sets and removes rate limits. workers are the background
+// loops that keep this member's share of each limit up to date.
 func New(store Store, list ListFunc, workers ...feature.Loop) feature.Feature {
 	set := func(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.LimitSetResponse, error) {
 		l, err := store.SetLimit(ctx, req)
