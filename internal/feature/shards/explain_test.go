@@ -17,7 +17,7 @@ func (twoMembers) Members() []*kvdpb.Member {
 
 func (twoMembers) StandingAlarms() []*kvdpb.Alarm { return nil }
 
-func TestExplainShard(t *testing.T) {
+func TestShardExplanationNamesDownMembersAndLostQuorum(t *testing.T) {
 	s := &server{Config: Config{Cluster: twoMembers{}}}
 	shown := func(phase string, down ...bool) string {
 		i := &kvdpb.ShardInfo{Phase: phase}

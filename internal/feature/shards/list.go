@@ -55,7 +55,8 @@ func page[S any](all []S, req *kvdpb.ShardListRequest) []S {
 	return all
 }
 
-// matches reports whether find is a key in the shard, its ID, or the name of one of its members.
+// matches reports whether a shard matches the search term find. The term may be a key in the
+// shard's range, the shard's ID, or the name of a member that has a replica of the shard.
 func (s *server) matches(d *kvdpb.Descriptor, find []byte) bool {
 	if key := keyspace.User(find); bytes.Compare(d.Start, key) <= 0 && bytes.Compare(key, d.End) < 0 {
 		return true
@@ -65,7 +66,8 @@ func (s *server) matches(d *kvdpb.Descriptor, find []byte) bool {
 		slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return s.name(r.Member) == name })
 }
 
-// orders are the sort orders that need the owners' reports.
+// orders has the comparison function of each sort order that needs status reports from the shards'
+// owners.
 var orders = map[kvdpb.ShardListRequest_Order]func(a, b *kvdpb.ShardInfo) int{
 	kvdpb.ShardListRequest_BUSIEST: func(a, b *kvdpb.ShardInfo) int {
 		return cmp.Compare(b.Traffic.GetReads()+b.Traffic.GetWrites(), a.Traffic.GetReads()+a.Traffic.GetWrites())

@@ -54,7 +54,8 @@ var policies = feature.Policies{
 	"Transfer Merge Cancel Rebalance ChangeSetting MoveLeader RemoveMember": {Cost: feature.Essential, Audit: feature.AuditAll},
 }
 
-// New returns the feature. periodic are the loops that measure and balance the shards.
+// New returns the feature that serves the ShardAdmin methods for managing shards. periodic lists
+// the background loops that measure and balance the shards.
 func New(cfg Config, periodic ...feature.Loop) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, &server{Config: cfg}, policies), Periodic: periodic}
 }
@@ -84,7 +85,8 @@ func (s *server) Split(ctx context.Context, req *kvdpb.ShardSplitRequest) (*kvdp
 	}{{left, &resp.Left}, {right, &resp.Right}} {
 		i, err := s.Router.Shard(ctx, half.desc.Shard)
 		if err != nil {
-			// The split is complete, but this member may not have applied it yet.
+			// Fall back to the descriptor that the split returned. The split is complete, but this
+			// member may not have applied it yet.
 			i = router.ShardInfo{Descriptor: half.desc}
 		}
 		*half.to = s.info(i)
@@ -122,7 +124,8 @@ func (s *server) info(i router.ShardInfo) *kvdpb.ShardInfo {
 		}
 		if r.Joining {
 			replica.AppliedIndex = i.Joining.GetAppliedIndex()
-			// The replica's report may be newer than the owner's.
+			// Show the catch-up progress. Use the larger index as the total, because the joining
+			// replica's report may be newer than the owner's.
 			out.Operation += fmt.Sprintf(" (%d of %d)", replica.AppliedIndex, max(applied, replica.AppliedIndex))
 		}
 		out.Replicas = append(out.Replicas, replica)
