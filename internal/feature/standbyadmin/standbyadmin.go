@@ -13,7 +13,7 @@ var policies = feature.Policies{
 	"Write":            {Cost: feature.Paced, Storage: feature.StoresData, Availability: feature.WithoutQuorum},
 }
 
-// New returns the feature.
+// New returns the feature that serves the StandbyAdmin gRPC service.
 func New(server kvdpb.StandbyAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.StandbyAdmin_ServiceDesc, server, policies)}
 }
