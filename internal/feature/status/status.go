@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Sources provide the reports. A method whose source is nil returns Unimplemented.
+// Sources holds the functions that produce the status reports. If a function is nil, its gRPC
+// method returns Unimplemented.
 type Sources struct {
 	Status     func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
 	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
@@ -18,7 +19,8 @@ type Sources struct {
 	Ready func() error
 }
 
-// New returns the feature.
+// New returns the feature that serves the Status, SafeToStop and Versions methods, and the
+// readiness check caught_up.
 func New(s Sources) feature.Feature {
 	versions := s.versions
 	if s.Versions == nil {
@@ -52,8 +54,8 @@ func (s Sources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb
 	return resp, nil
 }
 
-// caughtUp is a readiness check. It keeps a rolling restart from moving on to the next member too
-// early.
+// caughtUp is a readiness check that fails until this member's replicas have caught up. It keeps a
+// rolling restart from moving on to the next member too early.
 func (s Sources) caughtUp(context.Context) error {
 	if s.Ready == nil {
 		return nil
