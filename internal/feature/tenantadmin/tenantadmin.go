@@ -18,12 +18,13 @@ var policies = feature.Policies{
 	"Change Delete Undelete Purge": {Cost: feature.Free, Audit: feature.AuditAll, Describe: describe},
 }
 
-// New returns the feature.
+// New returns the feature that serves the TenantAdmin gRPC service.
 func New(server kvdpb.TenantAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.TenantAdmin_ServiceDesc, server, policies)}
 }
 
-// describe attributes a call to the tenant that it acts on.
+// describe fills in the audit log line of a call, with the name of the tenant that the call acts
+// on.
 func describe(req any, line *feature.AuditLine) {
 	if named, ok := req.(interface{ GetName() string }); ok {
 		line.Tenant = named.GetName()
