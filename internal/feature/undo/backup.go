@@ -54,7 +54,8 @@ func (s *server) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackup
 	})
 }
 
-// backupCall reads the earlier state from the client, which reads it from a backup.
+// backupCall is one FromBackup stream. The server requests the earlier state of the keys from the
+// client, page by page, and the client reads the pages from a backup.
 type backupCall struct {
 	stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
 	prefix []byte
@@ -68,7 +69,8 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupResponse) error {
 	return c.stream.Send(m)
 }
 
-// keys implements undo.Request.Past.
+// keys iterates over the keys of the backup, which it requests from the client page by page. It
+// implements undo.Request.Past.
 func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		var last []byte
@@ -112,7 +114,8 @@ func (c *backupCall) page(first bool) ([]*kvdpb.HistoryKey, error) {
 	return m.Keys, nil
 }
 
-// receive waits for a message. It has a timeout because other calls may be waiting for the slot.
+// receive waits up to pageTimeout for the client's next message. The timeout is needed because only
+// maxCalls undo calls run at a time, so other calls may be waiting for this one.
 func (c *backupCall) receive() (*kvdpb.UndoFromBackupRequest, error) {
 	var m *kvdpb.UndoFromBackupRequest
 	var err error

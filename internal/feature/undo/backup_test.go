@@ -40,7 +40,7 @@ func (p *pages) Recv() (*kvdpb.UndoFromBackupRequest, error) {
 
 // The backup's keys are read page by page, and can be read repeatedly. Keys that are out of order
 // or outside the prefix are rejected.
-func TestBackupKeysAreReadInPages(t *testing.T) {
+func TestUndoReadsBackupKeysInPagesAndRejectsInvalidPages(t *testing.T) {
 	for name, test := range map[string]struct {
 		all  [][]string
 		want int

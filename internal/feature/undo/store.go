@@ -24,8 +24,8 @@ type callerStore struct {
 	key, end []byte
 }
 
-// permitted calls do if the caller may read and write the whole range, and passes the check more,
-// which may be nil.
+// permitted calls the function do only if the caller may read and write the whole key range. more
+// is an additional permission check, and may be nil.
 func (s *callerStore) permitted(ctx context.Context, more auth.Check, do func(context.Context) error) error {
 	return s.admit.Run(ctx, func(c *auth.Caller) error {
 		err := c.Read(s.key, s.end)
@@ -117,8 +117,9 @@ func (s *callerStore) Txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.Txn
 	return resp, nil
 }
 
-// txnCheck checks a transaction like a client's. Many keys share a lease, so the keys of each lease
-// are looked up only once.
+// txnCheck returns the permission check for one of the undo's transactions, which is the same as
+// for a client's transaction. Many keys share a lease, so the keys attached to each lease are
+// looked up only once.
 func (s *callerStore) txnCheck(ctx context.Context, req *pb.TxnRequest) auth.Check {
 	return func(c *auth.Caller) error {
 		keys := s.admit.Auth.KeysOf(ctx)

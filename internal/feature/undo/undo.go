@@ -63,7 +63,7 @@ func describe(req any, line *feature.AuditLine) {
 	}
 }
 
-// New returns the feature.
+// New returns the feature that serves the Undo gRPC service.
 func New(r Router, leases Leases, admit *admission.Control) feature.Feature {
 	s := &server{router: r, leases: leases, admit: admit, slots: make(chan struct{}, maxCalls)}
 	return feature.Feature{Methods: feature.Service(&kvdpb.Undo_ServiceDesc, s, policies)}
@@ -109,7 +109,8 @@ func (s *server) Write(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer
 	})
 }
 
-// serve waits for a slot, and then calls do with a store that has the permissions of the caller.
+// serve waits until fewer than maxCalls undo calls are running. It then calls do with a store that
+// has the permissions of the caller.
 func (s *server) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(undo.Store, undo.Request) error) error {
 	select {
 	case s.slots <- struct{}{}:
