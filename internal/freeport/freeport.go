@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// The range is below Linux's ephemeral ports, so that a restarted member finds its port free. It is
-// also below the ports that package loopback reserves.
+// The range from which random ports are picked. It is below Linux's ephemeral ports, so that a
+// restarted member finds its port free. It is also below the ports that package loopback reserves.
 const (
 	first = 14000
 	last  = 19999

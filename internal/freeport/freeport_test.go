@@ -9,7 +9,7 @@ import (
 )
 
 // Find returns distinct, free ports, and uses a preferred port if it is free.
-func TestFind(t *testing.T) {
+func TestFindReturnsDistinctFreePortsAndHonorsPreferredPort(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer taken.Close()
