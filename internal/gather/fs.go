@@ -36,7 +36,8 @@ func (g bufferingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 // file buffers the writes to a file. It must be written sequentially, by one goroutine at a time.
 type file struct {
 	vfs.File
-	// piece holds the n bytes that are not written yet. It is nil while there are none.
+	// piece is the write buffer. Its first n bytes have not been written to the file yet. It is nil
+	// while nothing is buffered.
 	piece *[bufferBytes]byte
 	n     int
 	// err is the first write error. All later calls return it, because the file is missing data.

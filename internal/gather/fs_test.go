@@ -63,7 +63,7 @@ func TestOnlyTablesAndBlobFilesAreBuffered(t *testing.T) {
 }
 
 // After a failed write, no sync of the file succeeds.
-func TestWriteErrorIsSticky(t *testing.T) {
+func TestAllLaterWritesAndSyncsFailAfterAWriteError(t *testing.T) {
 	for _, size := range []int{1, bufferBytes} {
 		failed := false
 		fs := New(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
