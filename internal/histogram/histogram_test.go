@@ -8,8 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestBucketsMatchLinearSearch compares the computed buckets with a linear search of the bounds.
-func TestBucketsMatchLinearSearch(t *testing.T) {
+// TestHistogramBucketsMatchLinearSearchOfBounds compares the computed buckets with a linear search
+// of the bounds.
+func TestHistogramBucketsMatchLinearSearchOfBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		lowest := time.Duration(rapid.Int64Range(1, int64(time.Second)).Draw(t, "lowest"))
 		n := rapid.IntRange(1, 20).Draw(t, "n")
