@@ -13,16 +13,18 @@ type Count struct {
 }
 
 const (
-	// A hot key has at least minShare of the requests. It also has at least minFactor times the
-	// average, unless it has dominantShare of them, or the average is unknown because some keys
-	// have been merged into ranges.
+	// Thresholds for hot keys. A hot key must get at least minShare of all requests. It must also
+	// get at least minFactor times the average per key, with two exceptions: the key gets
+	// dominantShare of all requests, or the average is unknown because some keys have been merged
+	// into ranges.
 	minShare      = 0.005
 	minFactor     = 2
 	dominantShare = 0.2
 )
 
-// Pick returns the indexes of at most limit hot keys, the hottest first. The most written and the
-// most read key come next, so that one kind of request cannot hide the other.
+// Pick returns the indexes of at most limit hot keys. The hottest key comes first. The most written
+// key and the most read key come next, so that one kind of request cannot hide the other. The
+// remaining hot keys follow in descending order.
 func Pick(counts []Count, limit int) []int {
 	all := rank(counts, func(c Count) float64 { return c.Reads + c.Writes })
 	writes := rank(counts, func(c Count) float64 { return c.Writes })
