@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The assertions are worthless if the command that runs the unit tests leaves them out.
+// "make test" must set a build tag that enables the assertions, or the unit tests would never check
+// them.
 func TestMakeTestEnablesAssertions(t *testing.T) {
 	if _, err := exec.LookPath("make"); err != nil {
 		t.Skip("make is not installed")

@@ -1,6 +1,7 @@
 package invariants
 
-// poison is not valid as a frame kind, as UTF-8, or as the last byte of a varint.
+// poison is the byte with which released buffers are overwritten. It is not valid as the kind byte
+// of a peer frame, as UTF-8, or as the last byte of a varint.
 const poison = 0xdb
 
 // Poison marks the end of a reused buffer's lifetime. With assertions enabled it overwrites the
@@ -27,8 +28,9 @@ func Recycle[T any](x *T) *T {
 	return moved
 }
 
-// RecycleChan is Recycle for a channel that delivers one result to each owner. With assertions
-// enabled, an unread result, a late result and a second release all panic.
+// RecycleChan is like Recycle, for a pooled channel that delivers one result to each user. With
+// assertions enabled, it closes the channel and returns a new one, so that an unread result, a late
+// result and a second release all panic.
 func RecycleChan[T any](c chan T) chan T {
 	if !Enabled {
 		return c
