@@ -94,5 +94,6 @@ func (f *FS) Closed(loss Loss) bool {
 	return true
 }
 
-// Excuse stops expecting lost files that the database no longer needs.
+// Excuse removes lost files from the set of expected files, so that Check no longer reports them.
+// Call it once the database no longer needs these files.
 func (f *FS) Excuse(loss Loss) { f.forget(slices.Collect(maps.Keys(loss))...) }

@@ -80,8 +80,9 @@ func TestDatabasesOwnChangesAreNotReportedAsLoss(t *testing.T) {
 	checking.Wait()
 }
 
-// The directory is called "log", so an operator may put the member's log output there.
-func TestOtherLogFilesMayBeRotated(t *testing.T) {
+// The Raft log's directory is called "log", so an operator may put the member's log output there.
+// Rotating that output must not be reported as a lost file.
+func TestRotatingUnrelatedLogFileIsNotReportedAsLoss(t *testing.T) {
 	output := filepath.Join(t.TempDir(), "kvd.log")
 	require.NoError(t, os.WriteFile(output, nil, 0o600))
 	f, db := open(t, filepath.Dir(output))

@@ -18,7 +18,8 @@ type FS struct {
 	dirs, extensions []string
 
 	mu sync.Mutex
-	// files holds the expected files by path. Each change of a path stores a new entry.
+	// files holds the files that are expected to exist, by path. Each operation on a path stores a
+	// new entry, so that Check can detect concurrent changes by comparing pointers.
 	files map[string]*entry
 }
 
@@ -31,9 +32,9 @@ type entry struct {
 	size int64
 }
 
-// New watches the files directly in dirs: the current manifest, the markers, and the numbered
-// files with one of the extensions. While the database is open, only the returned FS may remove
-// them.
+// New returns a file system that tracks the files directly in dirs: Pebble's current manifest, its
+// marker files, and the numbered files with one of the extensions. While the database is open,
+// these files may be removed only through the returned FS.
 func New(base vfs.FS, dirs []string, extensions ...string) *FS {
 	f := &FS{FS: base, extensions: extensions, files: map[string]*entry{}}
 	for _, dir := range dirs {
