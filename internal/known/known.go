@@ -31,7 +31,8 @@ func Check(m proto.Message) error {
 	return nil
 }
 
-// find names the first message with an unknown field; empty if there is none.
+// find returns the type name of the first message that has an unknown field, searching m and its
+// nested messages. It returns an empty name if there is none.
 func find(m protoreflect.Message) (name protoreflect.Name) {
 	if len(m.GetUnknown()) > 0 {
 		return m.Descriptor().Name()
