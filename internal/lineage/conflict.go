@@ -2,9 +2,11 @@ package lineage
 
 import "fmt"
 
-// Conflict reports that two members disagree about a log, because it has gone back in time.
+// Conflict reports that two members disagree about the history of a Raft log, because the log has
+// been rolled back, for example by restoring a volume snapshot.
 type Conflict struct {
-	// Member owns the log. It may be a third member.
+	// Member is the member whose log was rolled back. It may be neither of the two members that
+	// compared their tables.
 	Member uint64
 	// Stop is set if the local member must exit.
 	Stop bool
@@ -20,11 +22,13 @@ func (c *Conflict) Error() string {
 	return text
 }
 
-// conflictLocked compares a peer's histories with the table. It returns nil if they agree.
+// conflictLocked compares the log histories that a peer has sent with the local table. It returns
+// nil if they agree. Otherwise a log was rolled back, and the result says whether the local member
+// must stop.
 //
-// The side that follows the restored log stops, so that the newest data survives. Once a quorum
-// has continued from the restored log, clients depend on it, and the other side stops instead. A
-// peer that is still starting never stops a member that serves.
+// The side that follows the restored log stops, so that the newest data survives. But once a quorum
+// has continued from the restored log, clients depend on that log, and the other side stops
+// instead. A peer that is still starting never stops a member that is already serving.
 func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 	var weWentBack, theyWentBack, weContinued, theyContinued, peerJoined bool
 	var found *Conflict
@@ -37,8 +41,9 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		}
 		if known.last().id == h.last().id {
 			if h.member == t.self && h.synced > known.synced {
-				// This process itself has gone back in time, in a virtual machine that was restored
-				// with its memory.
+				// The peer knows of writes that this very process has not made. So the process
+				// itself has been rolled back, in a virtual machine that was restored with its
+				// memory.
 				return &Conflict{Member: t.self, Stop: true}
 			}
 			continue
@@ -50,8 +55,9 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		if found == nil || h.member == t.self {
 			found = &Conflict{Member: h.member}
 		}
-		// Two copies of a stopped member branch at the same position. The running copy is the later
-		// one.
+		// If a stopped member was copied, both copies start at the same log position. In such a
+		// tie, the copy that is running now started later, and counts as the one that was rolled
+		// back.
 		tie := our.start == their.start
 		if our.start < their.start || tie && h.member != peer {
 			weWentBack, weContinued = true, weContinued || our.joined

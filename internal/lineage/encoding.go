@@ -35,7 +35,8 @@ func appendHistory(dst []byte, h history) []byte {
 	return dst
 }
 
-// decoder reuses its memory, because changes arrive with most Raft messages.
+// decoder decodes lineage tables and their changes. It reuses its memory, because changes arrive
+// with most Raft messages.
 type decoder struct {
 	histories []history
 	runs      []run

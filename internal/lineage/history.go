@@ -8,34 +8,41 @@ import (
 // run is a period during which one process had a member's log open.
 type run struct {
 	id uint32
-	// start is the run's first position. The run ends where the next one starts.
+	// start is the position of this run's first write to the log store. The run ends where the next
+	// run starts.
 	start uint64
 	// joined is set once the process has caught up with a quorum.
 	joined bool
 }
 
-// history is what is known about one member's log.
+// history describes one member's Raft log: which processes (runs) have written it, and up to which
+// position it is durable.
 type history struct {
 	member uint64
-	// runs are the newest runs, in order and without gaps. There is at least one.
+	// runs lists the most recent processes that wrote the log, oldest first and without gaps. There
+	// is at least one.
 	runs []run
-	// synced is the last position that is known to be durable. It belongs to the last run.
+	// synced is the last write position in the log that is known to be durable. It belongs to the
+	// last run.
 	synced uint64
 }
 
 func (h *history) last() *run { return &h.runs[len(h.runs)-1] }
 
-// branch is the part of a history that has reused positions of another history.
+// branch describes where one history of a log diverges from another, because a restored log has
+// reused write positions.
 type branch struct {
-	// start is the first reused position, or noBranch.
+	// start is the first log position that was written twice, or noBranch if the histories do not
+	// diverge.
 	start uint64
-	// joined reports whether a quorum has continued on the branch.
+	// joined reports whether a process has caught up with a quorum after the histories diverged.
 	joined bool
 }
 
 const noBranch = math.MaxUint64
 
-// branchFrom finds the first run of h that starts at a position that other assigns to another run.
+// branchFrom returns where h diverges from other. That is the first run (process start) of h that
+// begins at a log position that other attributes to a different run.
 func (h *history) branchFrom(other *history) branch {
 	at := 0
 	for i, r := range h.runs {

@@ -8,12 +8,13 @@ import (
 	"sync/atomic"
 )
 
-// Table holds the histories that one member knows. It is safe for concurrent use.
+// Table holds what one member knows about the write history of every member's Raft log. Members
+// compare their tables to detect logs that were rolled back. It is safe for concurrent use.
 type Table struct {
 	self    uint64
 	removed func(member uint64) bool
-	// version counts the changes, and runsVersion is the last change that added a run. Both are
-	// written under mu.
+	// version counts the changes of the table. runsVersion is the version of the last change that
+	// added a run (a process start). Both are written under mu.
 	version, runsVersion atomic.Uint64
 
 	mu struct {
@@ -24,8 +25,8 @@ type Table struct {
 	}
 }
 
-// entry is a history, with the table versions at which it last changed and at which it last gained
-// a run.
+// entry is one member's history in the table. version is the table version at which the history
+// last changed, and runsVersion the version at which it last gained a run (a process start).
 type entry struct {
 	history
 	version, runsVersion uint64
@@ -40,10 +41,12 @@ func New(self uint64, removed func(member uint64) bool) *Table {
 // Version returns a number that grows with every change.
 func (t *Table) Version() uint64 { return t.version.Load() }
 
-// RunsVersion returns the version at which a run was last added. Later changes are small.
+// RunsVersion returns the table version at which a run (a process start) was last added. The
+// changes after that version are small when encoded.
 func (t *Table) RunsVersion() uint64 { return t.runsVersion.Load() }
 
-// Load adds changes that this member has stored. Each must follow the version that it was based on.
+// Load adds an encoded table, or encoded changes, that this member has stored on disk. Changes must
+// be loaded after the version of the table that they are based on.
 func (t *Table) Load(b []byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,8 +57,8 @@ func (t *Table) Load(b []byte) error {
 	return err
 }
 
-// Begin starts this process's run at the first unused position of its log. The caller must sync the
-// table before any peer connects.
+// Begin records the start of this process as a new run in the member's own history. position is the
+// first unused write position of its log. The caller must sync the table before any peer connects.
 func (t *Table) Begin(position uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,14 +85,15 @@ func (t *Table) Joined() {
 	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(e entry) bool { return e.member != t.self && t.removed(e.member) })
 	if own := t.findLocked(t.self); own != nil {
 		own.last().joined, own.version = true, t.version.Add(1)
-		// Encode the whole history again, so that the store replaces its copy of the table.
+		// Treat this change like a new run, so that the whole history is encoded again and the log
+		// store replaces its stored copy of the table.
 		own.runsVersion = own.version
 		t.runsVersion.Store(own.version)
 	}
 }
 
-// AppendChanges encodes the changes after a version, and returns the current version. The changes
-// after version 0 are the whole table.
+// AppendChanges appends to dst the encoded changes that the table has had since the version after,
+// and returns the current version. Pass 0 to encode the whole table.
 func (t *Table) AppendChanges(dst []byte, after uint64) (_ []byte, version uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,8 +109,9 @@ func (t *Table) AppendChanges(dst []byte, after uint64) (_ []byte, version uint6
 	return dst, t.version.Load()
 }
 
-// Merge adds the changes that a peer has sent. After an error, the table is unchanged. The error
-// is a *Conflict if the changes contradict the table. Its Stop is valid only for a whole table.
+// Merge adds the encoded changes that a peer has sent. After an error, the table is unchanged. The
+// error is a *Conflict if the changes contradict the table. Conflict.Stop is valid only if the peer
+// has sent its whole table.
 func (t *Table) Merge(peer uint64, b []byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -91,7 +91,7 @@ func TestNewerMemberStopsOnceQuorumContinuedFromRestoredLog(t *testing.T) {
 	}
 }
 
-func TestStartingMemberDoesNotStopAServingOne(t *testing.T) {
+func TestStartingMemberWithConflictingLogDoesNotStopServingMember(t *testing.T) {
 	a, b, c := startThree(t)
 	image := a.disk
 	replicate(t, c, a, b)
@@ -101,7 +101,7 @@ func TestStartingMemberDoesNotStopAServingOne(t *testing.T) {
 	require.Equal(t, &Conflict{Member: 1, Superseded: true}, c.hear(start(t, 1, a.disk)))
 }
 
-func TestSecondCopyOfAStoppedMemberStops(t *testing.T) {
+func TestSecondProcessStartedFromCopyOfSameDiskMustStop(t *testing.T) {
 	a, b, _ := startThree(t)
 	require.NoError(t, b.hear(start(t, 1, a.disk)))
 	second := start(t, 1, a.disk)
@@ -109,7 +109,7 @@ func TestSecondCopyOfAStoppedMemberStops(t *testing.T) {
 	require.Equal(t, &Conflict{Member: 1}, b.hear(second))
 }
 
-func TestProcessThatWasRestoredWithItsMemoryStops(t *testing.T) {
+func TestProcessResumedFromOldMemorySnapshotMustStop(t *testing.T) {
 	a, b, _ := startThree(t)
 	resumed := &member{Table: New(1, noneRemoved)}
 	require.NoError(t, resumed.Load(a.whole()))
@@ -117,7 +117,7 @@ func TestProcessThatWasRestoredWithItsMemoryStops(t *testing.T) {
 	require.Equal(t, &Conflict{Member: 1, Stop: true}, resumed.hear(b))
 }
 
-func TestCrashesAndDelayedMessagesNeverConflict(t *testing.T) {
+func TestCrashesAndDelayedMessagesAreNeverReportedAsRollback(t *testing.T) {
 	type connection struct {
 		sent   uint64
 		frames [][]byte
@@ -149,7 +149,7 @@ func TestCrashesAndDelayedMessagesNeverConflict(t *testing.T) {
 	})
 }
 
-func TestRemovedMembersAreForgotten(t *testing.T) {
+func TestRemovedMembersAreDroppedFromLineageTable(t *testing.T) {
 	a, _, c := startThree(t)
 	a.removed = func(member uint64) bool { return member == 2 }
 	a.Joined()
@@ -157,7 +157,7 @@ func TestRemovedMembersAreForgotten(t *testing.T) {
 	require.Len(t, a.whole(), 2*(headerBytes+runBytes))
 }
 
-func TestMalformedTablesAreRejected(t *testing.T) {
+func TestMergeRejectsMalformedLineageTables(t *testing.T) {
 	good := appendHistory(nil, history{member: 2, synced: 9, runs: []run{{start: 1}, {start: 5}}})
 	bad := [][]byte{
 		appendHistory(nil, history{member: 2}),
@@ -172,7 +172,7 @@ func TestMalformedTablesAreRejected(t *testing.T) {
 	}
 }
 
-func TestSteadyStateDoesNotAllocate(t *testing.T) {
+func TestEncodingAndMergingTableChangesDoesNotAllocate(t *testing.T) {
 	a, b, _ := startThree(t)
 	buf, version := a.AppendChanges(nil, 0)
 	require.Zero(t, testing.AllocsPerRun(100, func() {
@@ -184,7 +184,7 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	require.Len(t, buf, headerBytes+runBytes)
 }
 
-func TestLaggingMemberConsultsWitnesses(t *testing.T) {
+func TestLaggingMemberDetectsRollbackWithHelpOfThirdMember(t *testing.T) {
 	a, lagging, c := startThree(t)
 	replicate(t, c, a)
 	image := a.disk

@@ -1,10 +1,12 @@
 package lineage
 
-// Witnesses returns the members to consult before merging a peer's whole table. There are none
-// unless the table has a run that this member does not know, and that has not reached a quorum.
+// Witnesses returns the third members whose tables should be checked for a rollback before a peer's
+// whole table is merged. It returns none unless the peer's table has a run (a process start) that
+// this member does not know, and that has not caught up with a quorum.
 //
-// A member that lags cannot tell such a run from a restart. If the run is a rollback, merging it
-// ties this member to the restored log, and it would have to stop as well.
+// A member that lags cannot tell whether such a run is a normal restart or a rollback. If it is a
+// rollback, merging it ties this member to the restored log, and this member would have to stop as
+// well.
 func (t *Table) Witnesses(peer uint64, b []byte) (members []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -25,8 +27,9 @@ func (t *Table) Witnesses(peer uint64, b []byte) (members []uint64) {
 	return members
 }
 
-// Refutes compares the whole tables of two other members, a peer and a witness. It returns a
-// conflict if the peer will have to stop when it connects to the witness.
+// Refutes reports whether a third member (the witness) proves that a peer's Raft log was rolled
+// back. It compares their whole tables, and returns a conflict if the peer will have to stop when
+// it connects to the witness.
 func Refutes(witness uint64, witnessTable []byte, peer uint64, peerTable []byte) *Conflict {
 	t := New(peer, func(uint64) bool { return false })
 	theirs, err := new(decoder).decode(witnessTable)
@@ -35,7 +38,8 @@ func Refutes(witness uint64, witnessTable []byte, peer uint64, peerTable []byte)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// The witness may have heard from the peer's run after the peer sent its table.
+	// Ignore the progress that the peer's current process has made since it sent its table. The
+	// witness may already have heard of it, which is not a conflict.
 	for i, h := range theirs {
 		if own := t.findLocked(peer); h.member == peer && own != nil && own.last().id == h.last().id {
 			theirs[i].synced = min(h.synced, own.synced)
