@@ -13,17 +13,18 @@ import (
 var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile"}
 
 // apiExceptions lists new exported names that could not be put under internal, each with the
-// reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
+// reason. A key is "directory.Name" or "directory.Type.Member". From the next release on, these
+// names are covered by the compatibility guarantee.
 var apiExceptions = map[string]string{}
 
-func TestNewAPIIsInternal(t *testing.T) {
+func TestNewExportedNamesAreOnlyInInternalPackages(t *testing.T) {
 	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {
 		t.Error(problem)
 	}
 }
 
-// checkAPI reports the exported names that neither a release nor exceptions has, and the exceptions
-// that are not needed.
+// checkAPI reports each exported name that is neither part of a release nor listed in exceptions.
+// It also reports exceptions that are not needed.
 func checkAPI(files []*goFile, exceptions map[string]string) (problems []string) {
 	released, members, needed := releasedNames(files), exportedMembers(files), map[string]bool{}
 	isNew := func(file *goFile, d declaration, name string) bool {
@@ -63,8 +64,9 @@ func checkAPI(files []*goFile, exceptions map[string]string) (problems []string)
 	return problems
 }
 
-// releasedNames reads recordDir. A key is "file.Name" or "file.Type.Member", where file is the
-// package's directory with underscores for slashes.
+// releasedNames returns the exported names of the released API, which the generated files in
+// recordDir list. A key is "file.Name" or "file.Type.Member", where file is the package's directory
+// with underscores for slashes.
 func releasedNames(files []*goFile) map[string]bool {
 	names := map[string]bool{}
 	for _, file := range files {
@@ -136,7 +138,7 @@ func fieldNames(typ ast.Expr) (names []string) {
 	return names
 }
 
-func TestCheckAPI(t *testing.T) {
+func TestAPICheckReportsNewExportedNamesAndStaleExceptions(t *testing.T) {
 	files := parseSources(t, map[string]string{
 		recordDir + "/a_b.go": `package programs
 			// Old

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestDeprecatedNamesAreCollectedAndUnused(t *testing.T) {
+func TestDeprecatedNamesAreInDeprecatedFileAndUnused(t *testing.T) {
 	for _, problem := range checkDeprecated(ownFiles(t)) {
 		t.Error(problem)
 	}
@@ -77,7 +77,7 @@ func checkDeprecated(files []*goFile) (problems []string) {
 	return problems
 }
 
-func TestCheckDeprecated(t *testing.T) {
+func TestDeprecationCheckReportsUnmarkedMisplacedAndUsedNames(t *testing.T) {
 	files := parseSources(t, map[string]string{
 		"a/deprecated.go": `package a
 			// Deprecated: Use New.

@@ -57,10 +57,10 @@ func layerOf(dir string) (name string, layer int, ok bool) {
 	return "", 0, false
 }
 
-// Every package may import the helpers in internal, so none of them may have a higher layer. The
-// features and procedures are not helpers. They are there because several top-level packages import
-// them.
-func TestHelpersStayInTheLowestLayer(t *testing.T) {
+// Every package may import the helpers in internal, so no helper may be assigned to a higher layer.
+// internal/feature and internal/procedure are exempt, because they are not helpers. They are under
+// internal only because several top-level packages import them.
+func TestInternalHelperPackagesStayInLowestImportLayer(t *testing.T) {
 	for name := range layers {
 		if strings.HasPrefix(name, "internal/") && name != "internal/feature" && !strings.HasPrefix(name, "internal/procedure") {
 			t.Errorf("%s must import only other helpers and proto: move it to the internal directory of the package that uses it", name)
@@ -105,7 +105,7 @@ var onlyImporters = map[string][]string{
 	"go.etcd.io/etcd/server/v3/embed": {"tests"},
 }
 
-func TestDependenciesStayInTheirPackage(t *testing.T) {
+func TestRestrictedDependenciesAreImportedOnlyByAllowedPackages(t *testing.T) {
 	for _, file := range goFiles(t) {
 		for path, position := range file.imports(t) {
 			for prefix, owners := range onlyImporters {

@@ -37,7 +37,7 @@ func anchors(page string) map[string]bool {
 	return all
 }
 
-func TestLinksNameExistingSections(t *testing.T) {
+func TestMarkdownLinksPointToExistingSections(t *testing.T) {
 	pages := map[string]string{}
 	for _, name := range files(t) {
 		if strings.HasSuffix(name, ".md") && !strings.Contains(name, "/testdata/") {
@@ -58,7 +58,7 @@ func TestLinksNameExistingSections(t *testing.T) {
 	}
 }
 
-func TestIndexListsEveryPage(t *testing.T) {
+func TestDocsIndexListsEveryPage(t *testing.T) {
 	index := readFile(t, "docs/README.md")
 	for _, name := range files(t) {
 		page, found := strings.CutPrefix(name, "docs/")
@@ -79,9 +79,10 @@ func TestRunbookCoversEveryAlert(t *testing.T) {
 	}
 }
 
-// TestTroubleshootingQuotesRealMessages checks that operators who search for an error text find it.
-// In a quoted message, "..." stands for a value. etcd's own errors are defined outside this module.
-func TestTroubleshootingQuotesRealMessages(t *testing.T) {
+// TestTroubleshootingGuideQuotesOnlyMessagesThatExistInCode checks that operators who search for an
+// error text find it. In a quoted message, "..." stands for a value. etcd's own errors are defined
+// outside this module.
+func TestTroubleshootingGuideQuotesOnlyMessagesThatExistInCode(t *testing.T) {
 	var messages strings.Builder
 	for _, file := range goFiles(t) {
 		if file.test() || strings.HasPrefix(file.path, "tests/") {

@@ -67,7 +67,8 @@ func TestDocsReferToExistingPaths(t *testing.T) {
 	top, all := root(t), newTree(files(t))
 	pages := 0
 	for _, page := range files(t) {
-		// Pages deeper down belong to modules of their own.
+		// Check only Markdown files at most one directory deep. Deeper files belong to other
+		// modules.
 		if !strings.HasSuffix(page, ".md") || strings.Count(page, "/") > 1 {
 			continue
 		}
@@ -108,7 +109,7 @@ func TestCommentsNameFilesThatExist(t *testing.T) {
 	}
 }
 
-func TestTreeFindsMissingPaths(t *testing.T) {
+func TestPathCheckReportsOnlyNonexistentRepositoryPaths(t *testing.T) {
 	all := newTree([]string{"README.md", "docs/design.md", "shard/read.go", "shard/manager/split.go"})
 	for _, word := range []string{"shard", "shard/manager/", "shard/manager/split.go", "manager/split.go", "read.go", "design.md",
 		"/debug/vars", "shard/<name>.go", "bin/kvd", "go.etcd.io/etcd", "raft.json"} {

@@ -40,7 +40,7 @@ func TestNoUnfinishedWorkMarkers(t *testing.T) {
 	}
 }
 
-func TestNoTestSleeps(t *testing.T) {
+func TestNoTestCallsTimeSleep(t *testing.T) {
 	for _, file := range goFiles(t) {
 		// In a testing/synctest bubble, a sleep only advances the fake clock.
 		if _, fake := file.imports(t)["testing/synctest"]; fake || !file.test() {
@@ -101,7 +101,7 @@ func TestEveryDependencyIsDocumented(t *testing.T) {
 // commentWidth is where comments wrap.
 const commentWidth = 100
 
-func TestCommentsWrap(t *testing.T) {
+func TestCommentsWrapAt100Columns(t *testing.T) {
 	for _, file := range goFiles(t) {
 		if file.generated {
 			continue
@@ -175,7 +175,7 @@ func checkLineWidth(files []*goFile) (problems []string) {
 	return problems
 }
 
-func TestCheckLineWidth(t *testing.T) {
+func TestLineWidthCheckReportsLongLinesExceptInRawStrings(t *testing.T) {
 	text := strings.Repeat("x", maxLineWidth-len(`var _ = ""`))
 	source := fmt.Sprintf("package a\nvar _ = %[1]q\n\tvar _ = %[1]q\n\tvar _ = `%[1]s`", text)
 	requireProblems(t, checkLineWidth(parseSources(t, map[string]string{"a/a.go": source})), "a/a.go:3: wrap this line")

@@ -7,7 +7,7 @@ import (
 )
 
 // serverLayers orders the packages that assemble a member, from the top. A package may import only
-// those after it.
+// the packages that follow it in the list.
 var serverLayers = []string{
 	"server/internal/seat",
 	"server/internal/monitor",
@@ -28,9 +28,10 @@ func serverLayer(dir string) int {
 	return slices.IndexFunc(serverLayers, func(layer string) bool { return strings.HasPrefix(dir+"/", layer+"/") })
 }
 
-// TestServerLayers also keeps the public packages below server from importing the layers, because
-// they receive their dependencies through their Config.
-func TestServerLayers(t *testing.T) {
+// TestServerPackagesImportOnlyLowerLayers checks the import order in serverLayers. It also checks
+// that the public packages below server import none of those layers, because they receive their
+// dependencies through their Config.
+func TestServerPackagesImportOnlyLowerLayers(t *testing.T) {
 	for _, file := range goFiles(t) {
 		from := serverLayer(file.dir)
 		public := strings.HasPrefix(file.dir, "server/") && !strings.HasPrefix(file.dir, "server/internal/")
