@@ -23,7 +23,8 @@ func NewLogger(encoder zapcore.Encoder, level zapcore.LevelEnabler, outputs ...z
 	var errorOutputs []zapcore.WriteSyncer
 	for _, out := range outputs {
 		q := newQueue(out, c.dropNotice)
-		// zap syncs its error output after each write, which must not wait.
+		// Give zap's internal errors a writer whose Sync does nothing. zap syncs its error output
+		// after each write, and that must not block.
 		c.queues, errorOutputs = append(c.queues, q), append(errorOutputs, zapcore.AddSync(unsynced{q}))
 	}
 	return zap.New(c, zap.ErrorOutput(zapcore.NewMultiWriteSyncer(errorOutputs...)))
@@ -84,7 +85,7 @@ func (c core) dropNotice(lines int) []byte {
 	return text
 }
 
-// unsynced is a queue as an io.Writer.
+// unsynced adapts a queue to io.Writer. It has no Sync method.
 type unsynced struct{ q *queue }
 
 func (u unsynced) Write(text []byte) (int, error) {

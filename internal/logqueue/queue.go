@@ -10,12 +10,14 @@ import (
 )
 
 const (
-	// maxBytes is the capacity of a queue for ordinary lines, and again for audit lines.
+	// maxBytes is the capacity of a queue for ordinary log lines. Audit lines have a separate
+	// capacity of the same size.
 	maxBytes = 2 << 20
 	// waitBudget is how long log calls may wait for an output per budgetPeriod.
 	waitBudget   = 50 * time.Millisecond
 	budgetPeriod = time.Second
-	// A sync waits syncTimeout for the whole queue, and as long again for its last tailBytes.
+	// A sync waits up to syncTimeout for the whole queue to be written. It then drops all but the
+	// last tailBytes of ordinary lines, and waits up to syncTimeout again.
 	syncTimeout = time.Second
 	tailBytes   = 16 << 10
 )
@@ -57,9 +59,11 @@ type queue struct {
 	// drained is closed when the goroutine that writes has emptied the queue. It is nil while no
 	// such goroutine runs.
 	drained chan struct{}
-	// behind is set from a timeout until the queue is empty.
+	// behind is set when a wait for the output has timed out, and cleared when the queue is empty.
+	// While it is set, log calls do not wait.
 	behind bool
-	// waited is how much of the budget was used since periodStart.
+	// waited is how long log calls have waited for the output since periodStart. It is limited to
+	// waitBudget.
 	waited      time.Duration
 	periodStart time.Time
 	// dropped and failure hold the number of dropped lines and the write error that have not been
@@ -170,7 +174,8 @@ func (q *queue) outputLocked(text []byte) error {
 	return err
 }
 
-// sync waits for the queued lines and syncs the output. A slow output skips to the last lines.
+// sync waits until the queued lines are written, and syncs the output. If the output is too slow,
+// sync drops the older lines so that the newest ones are still written.
 func (q *queue) sync() error {
 	deadline := time.After(2 * syncTimeout)
 	q.mu.Lock()

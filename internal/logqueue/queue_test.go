@@ -72,7 +72,7 @@ func TestHungOutputDoesNotBlockLogging(t *testing.T) {
 	})
 }
 
-func TestSlowOutputGetsTheLastLine(t *testing.T) {
+func TestSlowLogOutputStillGetsLastLineBeforePanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &output{before: func() error { <-time.After(20 * time.Millisecond); return nil }}
 		log, began := newLogger(slow), time.Now()
@@ -85,7 +85,7 @@ func TestSlowOutputGetsTheLastLine(t *testing.T) {
 	})
 }
 
-func TestOnlyAuditLinesWaitForCapacity(t *testing.T) {
+func TestOnlyAuditLinesBlockWhenLogQueueIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 2 * maxBytes >> 10
 		stuck, resume := hung()
@@ -107,7 +107,7 @@ func TestOnlyAuditLinesWaitForCapacity(t *testing.T) {
 	})
 }
 
-func TestFailedWritesAreReported(t *testing.T) {
+func TestFailedLogWritesAreReportedAsDroppedLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full, healthy := &output{before: func() error { return syscall.ENOSPC }}, &output{}
 		log := newLogger(full, healthy)
