@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// The range is below Linux's ephemeral ports (32768 and up), because a member that is killed and
-// restarted must find its port free. The hundred ports before firstPort are left to etcd's own
-// tests: see tests/etcd.
+// The range of ports that tests can reserve. It is below Linux's ephemeral ports (32768 and up),
+// because a member that is killed and restarted must find its port free. The hundred ports before
+// firstPort are left to etcd's own tests: see tests/etcd.
 const (
 	firstPort = 20100
 	lastPort  = 31999
@@ -86,7 +86,7 @@ func hold(dir string, number int) (*Port, error) {
 	return &Port{Number: number, lock: lock}, nil
 }
 
-// Address reserves a port for as long as a test runs.
+// Address reserves a loopback port until the test ends, and returns it as host:port.
 func Address(t testing.TB) string {
 	t.Helper()
 	p, err := Reserve()
