@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRead(t *testing.T) {
+func TestReadReturnsSingleLinePasswordAndRejectsInvalidFiles(t *testing.T) {
 	read := func(content string) (string, error) {
 		path := filepath.Join(t.TempDir(), "password")
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
