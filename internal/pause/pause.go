@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// For returns true after d, and false as soon as ctx has ended.
+// For sleeps for d and returns true. If ctx ends first, it returns false immediately.
 func For(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
