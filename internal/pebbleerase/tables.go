@@ -20,9 +20,9 @@ func CheckSpace(fs vfs.FS, dir string, bytes int64) error {
 	return nil
 }
 
-// Tables removes the rows whose deletion was flushed before the call from all tables. compact must
-// compact the whole database, and is not called if there are no such rows. The database must not
-// use range keys, and must have no snapshot from before the deletions.
+// Tables rewrites sstables so that none of them still contains a row whose deletion was flushed
+// before the call. compact must compact the whole database, and is not called if there are no such
+// rows. The database must not use range keys, and must have no snapshot from before the deletions.
 func Tables(db *pebble.DB, comparer *pebble.Comparer, compact func() error) error {
 	levels, err := db.SSTables(pebble.WithProperties())
 	if err != nil || !slices.ContainsFunc(slices.Concat(levels...), hidesRows) {
@@ -39,8 +39,8 @@ func Tables(db *pebble.DB, comparer *pebble.Comparer, compact func() error) erro
 		if !hidesRows(t) {
 			continue
 		}
-		// A range key deletion changes no row, but it overlaps the table, so the compaction
-		// rewrites the table.
+		// Force the next compaction to rewrite this table, by writing a range key deletion that
+		// overlaps it. That deletion changes no row.
 		first, last := comparer.Split.Prefix(t.Smallest.UserKey), comparer.Split.Prefix(t.Largest.UserKey)
 		if err := db.RangeKeyDelete(first, comparer.ImmediateSuccessor(nil, last), pebble.NoSync); err != nil {
 			return err
