@@ -37,8 +37,8 @@ func offsetOf(typeName string, path ...string) (offset uintptr) {
 //go:linkname freeMemtable github.com/cockroachdb/pebble/v2.(*DB).freeMemTable
 func freeMemtable(db *pebble.DB, memtable unsafe.Pointer)
 
-// FreeSpareMemtable frees the last flushed memtable, which Pebble keeps for reuse. All pages of a
-// spare are resident, whereas a new memtable takes memory only as far as it is written. The call
+// FreeSpareMemtable frees the last flushed memtable, which Pebble keeps for reuse. All pages of
+// that spare memtable are resident, whereas a new memtable takes memory only as it fills. The call
 // is cheap if there is no spare. The database must stay open during the call.
 func FreeSpareMemtable(db *pebble.DB) {
 	if spareOffset == 0 {

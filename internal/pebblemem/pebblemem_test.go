@@ -24,7 +24,7 @@ func liveHeap() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-func TestFieldsAreFound(t *testing.T) {
+func TestPrivatePebbleFieldsAreFoundByReflection(t *testing.T) {
 	require.NotZero(t, spareOffset)
 	require.NotZero(t, logWriterOffset)
 	require.Zero(t, offsetOf("int", "mu", "log", "writer"))
