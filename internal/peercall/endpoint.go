@@ -61,7 +61,8 @@ type callReply struct {
 // New returns an Endpoint that sends its frames with send.
 func New(send func(to uint64, frame []byte) error) *Endpoint {
 	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls)}
-	// IDs start at random, so that a reply to an earlier run of this member matches no call.
+	// Call IDs start at a random number, so that a late reply to a call from before this member's
+	// restart matches no new call.
 	c.mu.last = rand.Uint64()
 	c.mu.waiting = map[uint64]*pendingCall{}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -273,6 +274,7 @@ func (c *Endpoint) reply(to, id uint64, response any, err error) {
 		payload = []byte(s.Message())
 	}
 	frame := append(binary.AppendUvarint([]byte{peerframe.CallReply}, id), byte(s.Code()))
-	// If the connection is lost, PeerDown ends the call on the calling member.
+	// The error is ignored. If the connection is lost, PeerDown ends the call on the calling
+	// member.
 	_ = c.send(to, append(frame, payload...))
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/internal/peerframe"
 )
 
-// echo returns the revision of a request once hold is closed.
+// echo is a fake KV server. Its Compact method waits until hold is closed, and then returns the
+// request's revision.
 type echo struct {
 	pb.UnimplementedKVServer
 	hold chan struct{}
@@ -32,7 +33,8 @@ func (e *echo) Compact(ctx context.Context, cmd *pb.CompactionRequest) (*pb.Comp
 	return &pb.CompactionResponse{Header: &pb.ResponseHeader{Revision: cmd.Revision}}, nil
 }
 
-// pair is two members, 1 and 2, whose frames arrive until cut is called.
+// pair returns the connected endpoints of members 1 and 2. After a call of cut, member 1's sends
+// fail with the given error.
 func pair(t *testing.T) (one, two *Endpoint, impl *echo, cut func(error)) {
 	t.Helper()
 	var broken error
@@ -50,7 +52,7 @@ func pair(t *testing.T) (one, two *Endpoint, impl *echo, cut func(error)) {
 	return one, two, impl, func(err error) { broken = err }
 }
 
-func TestCalls(t *testing.T) {
+func TestCallToMemberReturnsResponseOrGRPCStatusError(t *testing.T) {
 	one, _, impl, cut := pair(t)
 	close(impl.hold)
 	ctx := context.Background()
@@ -75,7 +77,7 @@ func TestCalls(t *testing.T) {
 	require.Empty(t, one.mu.waiting)
 }
 
-func TestCallsThatGetNoReply(t *testing.T) {
+func TestUnansweredCallsEndOnCancelDisconnectOrShutdown(t *testing.T) {
 	one, two, impl, _ := pair(t)
 	client := pb.NewKVClient(one.To(2))
 	errs := make(chan error, maxCalls+1)
@@ -114,7 +116,7 @@ func TestCallsThatGetNoReply(t *testing.T) {
 	require.Equal(t, codes.Unavailable, status.Code(<-errs))
 }
 
-func TestFrameLayout(t *testing.T) {
+func TestRequestAndReplyFramesKeepTheirWireFormat(t *testing.T) {
 	sent := make(chan string, 1)
 	c := New(func(_ uint64, frame []byte) error {
 		sent <- string(frame)
@@ -136,7 +138,7 @@ func TestFrameLayout(t *testing.T) {
 	require.Equal(t, "\xf1\xac\x02\x0aunlucky", <-sent)
 }
 
-func TestPrefer(t *testing.T) {
+func TestUnlistedOrUnimplementedMethodsFallBackToGRPC(t *testing.T) {
 	one, _, impl, _ := pair(t)
 	close(impl.hold)
 	fallback := New(func(uint64, []byte) error { return errors.New("sent over gRPC") })
