@@ -1,31 +1,33 @@
 package peerframe
 
-// The frame kinds. A kind exists since level 0 unless its comment names a later level.
+// The values of a frame's first byte, which is its kind. Each kind exists since compatibility level
+// 0, unless its comment names a later level.
 const (
-	// Layouts: placement/sequencer/frame.go.
-	SequencerAsk    = 0x01 // asks for revisions or a clock reading
+	// Frames of the sequencer. Their layouts are in placement/sequencer/frame.go.
+	SequencerAsk    = 0x01 // requests new revisions, or the current revision
 	SequencerAnswer = 0x02 // the result, or the member to ask instead
 	SequencerLeave  = 0x03 // the sender's shutdown progress
 	SequencerTake   = 0x04 // asks the receiver to lead the placement group
 
-	// Layouts: router/frame.go.
+	// Frames of the router. Their layouts are in router/frame.go.
 	RouterRequest           = 0x10 // a client request or a step of a cross-shard transaction
 	RouterReply             = 0x11 // the response or an error
 	RouterCancel            = 0x12 // the reply is no longer needed
 	RouterResolve           = 0x13 // asks for the resolved revisions of shards
 	RouterResolveReply      = 0x14 // the resolved revisions
-	RouterFarewell          = 0x15 // requests without a reply were not executed
-	RouterRequestWithWriter = 0x16 // a request that names its writer; level 3
+	RouterFarewell          = 0x15 // sent at shutdown: unanswered requests were not executed
+	RouterRequestWithWriter = 0x16 // a request that names the client that writes; level 3
 
-	// Layouts: internal/peercall/endpoint.go.
+	// Frames of small calls between members. Their layouts are in internal/peercall/endpoint.go.
 	CallRequest = 0xf0 // a unary call of a gRPC method
 	CallReply   = 0xf1 // the response or an error
 
-	// Layout: server/internal/tunnel/tunnel.go.
-	TunnelEnvelope = 0xf2 // any other frame, between two members of a tenant; level 4
+	// The frame that carries a tenant's traffic. Its layout is in server/internal/tunnel/tunnel.go.
+	TunnelEnvelope = 0xf2 // wraps any other frame between two members of a tenant; level 4
 )
 
-// The ranges that are reserved for the sequencer, starting at 0, and for the router.
+// The ranges of frame kinds that are reserved for the sequencer (0 to LastSequencer) and for the
+// router (FirstRouter to LastRouter).
 const (
 	LastSequencer = 0x0f
 	FirstRouter   = 0x10

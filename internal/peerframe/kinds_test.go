@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pinned is the wire format. Add rows, but never change one.
+// pinned lists the number of each frame kind, which is part of the wire format. Add rows, but never
+// change one.
 var pinned = map[string]byte{
 	"SequencerAsk":            0x01,
 	"SequencerAnswer":         0x02,
@@ -43,7 +44,7 @@ func declared(t *testing.T) map[string]byte {
 	return kinds
 }
 
-func TestKindsArePinnedAndDistinct(t *testing.T) {
+func TestFrameKindNumbersAreUnchangedAndDistinct(t *testing.T) {
 	kinds := declared(t)
 	require.Equal(t, pinned, kinds)
 	names := map[byte]string{}
@@ -53,7 +54,7 @@ func TestKindsArePinnedAndDistinct(t *testing.T) {
 	}
 }
 
-func TestHandlerOf(t *testing.T) {
+func TestEachFrameKindIsRoutedToItsHandler(t *testing.T) {
 	prefixes := map[Handler]string{Sequencer: "Sequencer", Router: "Router", Call: "Call", Tunnel: "Tunnel"}
 	for name, kind := range declared(t) {
 		prefix, ok := prefixes[HandlerOf([]byte{kind})]
