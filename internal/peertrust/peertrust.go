@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// The parts of the warning.
+// The texts of the warning that the peer port accepts client certificates: the setting concerned,
+// the risk, and the fix.
 const (
 	Setting = "peer-trusted-ca-file"
 	Risk    = "the peer port accepts certificates from the client CA, so a client can join as a member and read or change all data"

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-func TestAcceptsClients(t *testing.T) {
+func TestDetectsWhenPeerPortTrustsTheClientCA(t *testing.T) {
 	trusting := func(cas ...[]byte) *transport.TLSInfo {
 		path := filepath.Join(t.TempDir(), "ca.crt")
 		require.NoError(t, os.WriteFile(path, slices.Concat(cas...), 0o600))
