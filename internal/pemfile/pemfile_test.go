@@ -30,7 +30,7 @@ func utf16LE(mark, text string) string {
 	return string(b)
 }
 
-func TestErrorsIdentifyTheFileFormat(t *testing.T) {
+func TestReadErrorExplainsWhyFileIsNotValidPEM(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "m1"}, NotAfter: time.Now().Add(time.Hour)}
