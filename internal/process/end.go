@@ -11,7 +11,8 @@ import (
 const endGrace = 10 * time.Second
 
 // End exits the process with code 1 after an unrecoverable error, such as a disk failure, and logs
-// the reason. A panic would look like a bug. tell, if not nil, is called first and must not block.
+// the reason. It does not panic, because a panic would look like a bug. If the callback tell is not
+// nil, End calls it first and waits endGrace for an orderly shutdown. tell must not block.
 func End(log *zap.Logger, tell func(error), err error) {
 	if tell != nil {
 		tell(err)
