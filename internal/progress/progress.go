@@ -8,7 +8,8 @@ import (
 // Work tracks the progress of one kind of work, which may run concurrently. The zero value is idle.
 type Work struct {
 	running atomic.Int64
-	// moved is when work last finished, or began after an idle period, as time since process start.
+	// moved is the time of the last progress: when a piece of work last finished, or when work
+	// began after an idle period. It is measured from the start of the process.
 	moved atomic.Int64
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStallDetection(t *testing.T) {
+func TestStallIsReportedOnlyWhilePendingWorkMakesNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began = time.Now()
 		var w Work
