@@ -11,7 +11,7 @@ func With(ctx context.Context, start, end []byte) context.Context {
 	return context.WithValue(ctx, key{}, &scope{start, end})
 }
 
-// From returns the keys that With added to ctx, if it did.
+// From returns the key range that With has stored in ctx. ok is false if there is none.
 func From(ctx context.Context) (start, end []byte, ok bool) {
 	s, ok := ctx.Value(key{}).(*scope)
 	if !ok {
