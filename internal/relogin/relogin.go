@@ -20,8 +20,8 @@ func Use(config *clientv3.Config) {
 	}
 }
 
-// logins tracks the logins of one client. Its interceptor runs inside the client's own, which
-// retries the requests.
+// logins tracks the logins of one etcd client. Its interceptor runs inside clientv3's own
+// interceptor, which logs in again and retries the requests.
 type logins struct {
 	mu sync.Mutex
 	// asked is set once a rejected request has triggered a login.
