@@ -1,4 +1,5 @@
 package remote
 
-// AuditMessage is the message of the audit log's lines, which log sampling never drops.
+// AuditMessage is the log message of every audit log line. Log sampling never drops lines with this
+// message.
 const AuditMessage = "audit"

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// gatewayName stands in for the address of a JSON gateway client if that is unknown.
+	// gatewayName is reported as the address of a JSON gateway client whose real address is
+	// unknown.
 	gatewayName = "JSON gateway"
 	// gatewayNetwork is the network name of the JSON gateway's in-memory connection.
 	gatewayNetwork = "bufconn"
@@ -36,8 +37,8 @@ func Of(ctx context.Context) string {
 	return gatewayName
 }
 
-// Administrator is the gRPC auth info of a connection that the host cluster's root has made to a
-// tenant through the host cluster. A client cannot forge it.
+// Administrator is the gRPC auth info of a connection to a tenant that the host cluster has
+// forwarded for its own root user. A client cannot forge it.
 type Administrator struct{ Caller }
 
 // AuthType implements credentials.AuthInfo.
