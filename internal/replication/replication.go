@@ -6,20 +6,23 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Large is the number of voters at which the scaling default increases the replica count. It is
-// also the increased count.
+// Large is the number of voting members at which the default replica count grows from three to
+// five, in clusters whose default scales. It is also that larger replica count.
 const Large = 5
 
-// scalingMark is stored in the cluster state, so it never changes.
+// scalingMark is the initial value of the first shard's Config counter in a cluster whose default
+// replica count scales with the number of members. It is stored in the cluster state, so the
+// constant must never change.
 const scalingMark = 1 << 32
 
-// Scales reports whether a cluster has the scaling default, given its first shard, which may be
-// nil.
+// Scales reports whether a cluster's default replica count grows from three to five once five
+// members vote. first is the descriptor of the cluster's first shard, and may be nil.
 func Scales(first *kvdpb.Descriptor) bool { return first.GetConfig() >= scalingMark }
 
-// WithScalingDefault returns a copy of a new cluster's first entry that has the mark. With Large
-// voters, empty shards start on all of them. Restored shards start where the restore wrote their
-// data, and the scheduler adds the other replicas.
+// WithScalingDefault returns a copy of a new cluster's first log entry, marked so that the default
+// replica count scales with the number of members (see Scales). If the cluster starts with at least
+// Large members, each empty shard gets a replica on every voting member. Restored shards start
+// where the restore wrote their data, and the scheduler adds their other replicas.
 func WithScalingDefault(entry *kvdpb.PlacementInit) *kvdpb.PlacementInit {
 	entry = proto.CloneOf(entry)
 	for i, d := range entry.Shards {
