@@ -15,8 +15,8 @@ type Relief struct {
 	// Full is called when a write finds the disk full, and returns when the write may be retried.
 	// urgent means that the write must not fail, so Full waits for free space.
 	Full func(urgent bool)
-	// Crowded is called when a file could not be opened because the process, or the machine, has
-	// too many open. It returns false when there is no use in trying again.
+	// Crowded is called when a file could not be opened because the process, or the machine, is out
+	// of file descriptors. It returns false if the open should not be retried.
 	Crowded func() bool
 	// Free returns the free bytes that are available for optional writes.
 	Free func() int64
@@ -37,7 +37,8 @@ func New(fs vfs.FS, r Relief) vfs.FS {
 	fs = &quotaFS{FS: fs}
 	urgent := func() { r.Full(true) }
 	return &fullFS{
-		// Each layer retries a write once, because another program may take the freed space first.
+		// OnDiskFull retries a write only once. Apply it twice, because another program may take
+		// the freed space before the first retry.
 		FS:    vfs.OnDiskFull(vfs.OnDiskFull(fs, urgent), urgent),
 		later: vfs.OnDiskFull(fs, func() { r.Full(false) }),
 		free:  r.Free,
@@ -45,8 +46,9 @@ func New(fs vfs.FS, r Relief) vfs.FS {
 	}
 }
 
-// Within returns a file system that uses inside for paths in dir, and outside for others. A store's
-// log may be on another disk with its own free space.
+// Within returns a file system that uses the argument inside for paths in dir, and the argument
+// outside for all other paths. This is needed because a store's log may be on another disk with its
+// own free space.
 func Within(dir string, inside, outside vfs.FS) vfs.FS {
 	return &splitFS{FS: outside, inside: inside, dir: dir}
 }
@@ -102,7 +104,8 @@ type fullFS struct {
 	wait func()
 }
 
-// OpenReadWrite implements vfs.FS. It may create the file, and vfs.OnDiskFull does not retry it.
+// OpenReadWrite implements vfs.FS. It retries on a full disk, because the call may create the file
+// and vfs.OnDiskFull does not retry it.
 func (f *fullFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	const retries = 2 // as many as other writes get
 	for try := 0; ; try++ {

@@ -3,11 +3,12 @@ package scarce
 import "golang.org/x/sys/unix"
 
 const (
-	// minInodes is enough for a flush or a new store. It also keeps the result stable while the
-	// member deletes a few of its own files.
+	// minInodes is the number of free inodes below which a disk counts as out of inodes. It is
+	// enough for a flush or a new store. It also keeps the result stable while the member deletes a
+	// few of its own files.
 	minInodes = 16
-	// Some file systems derive their free inodes from their free blocks. Below minBlocks, the disk
-	// is simply full.
+	// minBlocks is the number of free blocks below which a disk counts as full rather than out of
+	// inodes. Some file systems derive their free inodes from their free blocks.
 	minBlocks = 256
 )
 

@@ -8,7 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// quotaFS reports an exhausted quota as a full disk, the only such error that Pebble handles.
+// quotaFS converts the error of an exhausted disk quota (EDQUOT) to that of a full disk (ENOSPC),
+// which is the only out-of-space error that Pebble handles.
 type quotaFS struct{ vfs.FS }
 
 // full is a disk quota error that matches both ENOSPC and the original error.
