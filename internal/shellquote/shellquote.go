@@ -2,7 +2,7 @@ package shellquote
 
 import "strings"
 
-// safePunctuation has no special meaning in a command's argument.
+// safePunctuation lists the punctuation characters that need no quoting in a shell argument.
 const safePunctuation = "/._-+@%"
 
 // Quote returns word as a single shell argument. It adds single quotes unless word consists only of
