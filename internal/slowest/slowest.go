@@ -18,13 +18,15 @@ type List[T any] struct {
 	size int
 	span time.Duration
 
-	// enough is the duration that an item must exceed to enter the current window, and until is the
-	// window's end as a monotime reading. Both are in nanoseconds.
+	// enough is the duration that an item must exceed to be among the slowest of the current time
+	// window. until is the end of that window, as a timestamp of package monotime. Both are in
+	// nanoseconds.
 	enough, until atomic.Int64
 
 	mu struct {
 		sync.Mutex
-		// present and past hold the current and the previous window, slowest first.
+		// present and past hold the items of the current and the previous time window, slowest
+		// first.
 		present, past []Entry[T]
 	}
 }
@@ -37,7 +39,8 @@ type Entry[T any] struct {
 	What T
 }
 
-// New returns a list that keeps up to size items for each of two windows of length span.
+// New returns a list that keeps the size slowest items of the current time window, and as many of
+// the previous one. span is the length of a window.
 func New[T any](size int, span time.Duration) *List[T] {
 	return &List[T]{size: size, span: span}
 }
@@ -81,7 +84,7 @@ func (l *List[T]) turnLocked(now time.Time) {
 	l.until.Store(monotime.Of(now.Add(l.span)))
 }
 
-// Entries returns the items of both windows, slowest first.
+// Entries returns the items of the current and the previous time window, slowest first.
 func (l *List[T]) Entries(now time.Time) []Entry[T] {
 	l.mu.Lock()
 	l.turnLocked(now)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestKeepsSlowestRecentItems(t *testing.T) {
+func TestListKeepsSlowestItemsOfLastTwoTimeWindows(t *testing.T) {
 	l, now := New[int](3, time.Minute), time.Now()
 	add := func(took time.Duration, what int) {
 		if l.Wants(took, now) {
