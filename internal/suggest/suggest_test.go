@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCommandNamesTheTenant(t *testing.T) {
+func TestSuggestedKvctlCommandIncludesTenantFlag(t *testing.T) {
 	require.Equal(t, "kvctl compaction 7", Host.Command("compaction %d", 7))
 	require.Equal(t, "kvctl --tenant a get 'kvctl 100%'", Cluster("a").Command("get %s", "'kvctl 100%'"))
 }
