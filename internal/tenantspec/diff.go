@@ -20,7 +20,8 @@ type Difference struct {
 // Change is the update that makes a tenant match its definition.
 type Change struct {
 	Differences []Difference
-	// Record has only the port, client CA and limits that change; nil if none of them does.
+	// Record holds the changes to the tenant's port, client CA and limits. Unchanged fields are
+	// unset, and Record is nil if none of them changes.
 	Record   *kvdpb.TenantSettings
 	Settings []*kvdpb.ChangeSettingRequest
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // Tenant is the definition of one tenant. Values are in canonical form, so that they can be
-// compared. A nil field is not managed.
+// compared. If a field is nil, applying the definition leaves that property unchanged.
 type Tenant struct {
 	Name string
 	// Port is a number, "true" for any port, or "false".
@@ -47,7 +47,8 @@ func limitFields(l *kvdpb.TenantLimits) []limitField {
 	}
 }
 
-// String formats the value exactly, so that exporting and applying changes nothing.
+// String formats the limit without rounding, so that applying an exported definition changes
+// nothing.
 func (f limitField) String() string {
 	for i, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
 		if size := uint64(1) << (40 - 10*i); f.isSize && *f.value != 0 && *f.value%size == 0 {
@@ -57,8 +58,9 @@ func (f limitField) String() string {
 	return fmt.Sprint(*f.value)
 }
 
-// Managed reports whether a definition can contain a cluster setting. Backups are excluded, because
-// a tenant that is recreated empty must not write into the backup of its predecessor.
+// Managed reports whether a tenant's definition may contain the given cluster setting. The backup
+// settings are among those excluded, because a tenant that is recreated empty must not write into
+// the backup of its predecessor.
 func Managed(setting string) bool {
 	return setting != "replicas" && setting != "repair" && setting != "raise-level" && !strings.HasPrefix(setting, "backup-")
 }
@@ -85,7 +87,8 @@ func (t *Tenant) PortNumber() uint32 {
 	return uint32(n)
 }
 
-// Request returns the managed fields, except the cluster settings, for a TenantAdmin request.
+// Request converts the definition's port, client CA and limits to the form of a TenantAdmin
+// request. It omits nil fields and the cluster settings.
 func (t *Tenant) Request() *kvdpb.TenantSettings {
 	s := &kvdpb.TenantSettings{}
 	if t.Port != nil {
@@ -104,7 +107,8 @@ func (t *Tenant) Request() *kvdpb.TenantSettings {
 	return s
 }
 
-// Write writes definitions that have all fields, except perhaps Settings.
+// Write writes tenant definitions as YAML. In each definition, all fields except Settings must be
+// set.
 func Write(w io.Writer, all []*Tenant) error {
 	node := func(kind yaml.Kind, content ...*yaml.Node) *yaml.Node {
 		return &yaml.Node{Kind: kind, Content: content}
@@ -136,8 +140,8 @@ func Write(w io.Writer, all []*Tenant) error {
 	return errors.Join(e.Encode(node(yaml.MappingNode, plain("tenants"), list)), e.Close())
 }
 
-// file and tenant are the YAML form. Nodes keep the text of values, which YAML would otherwise
-// interpret, for example 010 as 8.
+// file and tenant are the YAML structure of a definition file. They use yaml.Node to keep the
+// literal text of values, which YAML would otherwise interpret, for example 010 as 8.
 type file struct {
 	Tenants *[]*tenant `yaml:"tenants"`
 }
@@ -210,7 +214,8 @@ func likelyCause(content []byte) string {
 	return ""
 }
 
-// field parses a scalar that is present, and adds the line to the error.
+// field calls parse with the text of a scalar YAML node, and adds the line number and key to any
+// error. It does nothing if the node is absent.
 func field(key string, n yaml.Node, parse func(text string) error) error {
 	if n.IsZero() {
 		return nil

@@ -35,7 +35,7 @@ func parseOne(t *testing.T, text string) *Tenant {
 	return all[0]
 }
 
-func TestDefinitionFileEncodings(t *testing.T) {
+func TestTenantDefinitionParsesAlikeFromUTF16CRLFAndJSON(t *testing.T) {
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(sample, ""), "\x00") + "\x00"
 	for _, text := range []string{
 		sample, utf16, "\ufeff" + strings.ReplaceAll(sample, "\n", "  \r\n"), "---\n# tenants\n" + sample + "---\n",
@@ -48,7 +48,7 @@ func TestDefinitionFileEncodings(t *testing.T) {
 	}
 }
 
-func TestInvalidFiles(t *testing.T) {
+func TestParseRejectsInvalidTenantDefinitionFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                                   "no list of tenants",
 		"tenants:":                                           "no list of tenants",
@@ -76,7 +76,7 @@ func TestInvalidFiles(t *testing.T) {
 	}
 }
 
-func TestCompare(t *testing.T) {
+func TestCompareListsOnlyChangedTenantFields(t *testing.T) {
 	current := parseOne(t, sample)
 	require.Zero(t, Compare(current, current))
 	require.Zero(t, Compare(current, parseOne(t, "tenants: [{name: a, port: true}]")), "omitted fields stay as they are")
