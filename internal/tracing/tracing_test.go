@@ -25,7 +25,7 @@ func TestDisabledTracingDoesNotAllocate(t *testing.T) {
 	Past(ctx, "x", time.Now(), time.Now())
 }
 
-func TestSpansOfOneRequestOnTwoMembers(t *testing.T) {
+func TestSpansOfForwardedRequestShareOneTrace(t *testing.T) {
 	recorder := tracetest.NewSpanRecorder()
 	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(recorder))
 	Enable(provider.Tracer("test"))
