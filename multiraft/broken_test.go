@@ -88,7 +88,7 @@ func TestLogKeepsEntriesSkippedByBrokenStateMachine(t *testing.T) {
 	create := func() StateMachine { return again }
 	require.ErrorIs(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Contains: &none}, create), ErrGap)
 
-	// A broken replica still votes, and can even be elected.
+	// A replica whose state machine cannot be opened still votes, and can even be elected.
 	require.NoError(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Broken: true, QuickFirstElection: true}, create))
 	eventually(t, "it is elected", func() bool { leader, _, known := n.host.Leader(1); return known && leader == 1 })
 	_, err = n.host.Propose(1, []byte("no more"))
@@ -101,8 +101,9 @@ func TestLogKeepsEntriesSkippedByBrokenStateMachine(t *testing.T) {
 	require.Equal(t, []string{"before", "skipped"}, again.commands())
 }
 
-// Dragonboat would panic on the error, and the member would not report why it exits.
-func TestAFailedAppendEndsTheProcess(t *testing.T) {
+// A failed write to the Raft log must exit the process with an error message. Otherwise Dragonboat
+// would panic on the error, and the member would not report why it exits.
+func TestFailedLogWriteExitsTheProcess(t *testing.T) {
 	n := newTestCluster(t, 1, func(cfg *Config) {
 		cfg.Level = func() version.Level { return version.Level4 }
 		cfg.FS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -112,7 +113,8 @@ func TestAFailedAppendEndsTheProcess(t *testing.T) {
 			return nil
 		}))
 	}).nodes[0]
-	// Until its first sync, a reopened log writes large commands to a file on a disk of any speed.
+	// Restart the node, so that the large command below goes to a separate command file. A reopened
+	// log has not measured its sync time yet, so it uses those files however slow the disk is.
 	n.stop()
 	n.start()
 	h := n.host

@@ -7,30 +7,34 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// A new group elects its first leader after one to two election timeouts, which is too slow for a
-// split. So one replica campaigns immediately, as in a leadership transfer. That skips the
-// pre-vote, and replicas respond even if they have recently heard from a leader.
+// Timing of the first election of a new Raft group. Normally, a new group elects its first leader
+// after one to two election timeouts, which is too slow for a shard split. So one replica campaigns
+// immediately, as in a leadership transfer. That skips the pre-vote, and the other replicas respond
+// even if they have recently heard from a leader.
 //
-// The request is lost while the replica applies its first entries, and votes are lost until the
-// other replicas run. It is therefore retried with backoff until there is a leader. A campaign that
-// starts before the votes of the previous one have arrived discards those votes.
+// The request to campaign is lost while the replica applies its first entries, and its vote
+// requests are lost until the other replicas run. The campaign is therefore retried with backoff
+// until there is a leader. A campaign that starts before the votes of the previous campaign have
+// arrived discards those votes.
 
 const (
 	campaignPoll       = time.Millisecond
 	minCampaignBackoff = 5 * time.Millisecond
-	// votesTimeoutDivisor: the votes of an election may take this fraction of the election timeout.
+	// votesTimeoutDivisor sets how long the votes of an election may take to arrive: the election
+	// timeout divided by this number.
 	votesTimeoutDivisor = 8
 )
 
-// Campaign makes the local replica of a shard campaign once, unless an election is in progress. The
-// replica may lose, or not be ready. Use it for groups without a leader: it deposes a live one.
+// Campaign makes the local replica of a shard start one election, unless an election is already in
+// progress. The replica may lose, or may not be ready to campaign. Use Campaign only for groups
+// without a leader, because it deposes a live leader.
 func (h *Host) Campaign(shard uint64) error {
 	r := h.replica(shard)
 	if r == nil {
 		return ErrNotFound
 	}
-	// Both calls must see the same state. Otherwise a campaign that began between them would be
-	// restarted.
+	// Load the leader state only once, so that electing and campaign see the same state. Otherwise
+	// an election that began between the two calls would be restarted.
 	l := r.leader.Load()
 	if r.electing(l, 0) {
 		return nil
@@ -38,8 +42,8 @@ func (h *Host) Campaign(shard uint64) error {
 	return r.campaign(l)
 }
 
-// electing reports whether an election in a term above after has just begun, so that votes may
-// still be in flight.
+// electing reports whether the leader event l shows an election that has just begun, so that its
+// votes may still be in flight. Only terms greater than the argument after count.
 func (r *replica) electing(l *leadership, after uint64) bool {
 	return l != nil && l.Leader == 0 && l.Term > after && time.Since(l.at) < r.host.cfg.Election/votesTimeoutDivisor
 }
@@ -56,8 +60,9 @@ func (r *replica) campaign(l *leadership) error {
 	return r.host.transport.inject(inside.Stand(r.shard, r.id, candidate)...)
 }
 
-// campaignAtStart campaigns until the group has had a leader, the replica stops, or ten election
-// timeouts have passed. It does not resume if that leader is deposed.
+// campaignAtStart makes a newly started replica campaign repeatedly, until its group has elected a
+// leader, the replica stops, or ten election timeouts have passed. It does not resume if that first
+// leader is deposed later.
 func (h *Host) campaignAtStart(r *replica) {
 	deadline := time.Now().Add(10 * h.cfg.Election)
 	delay := backoff.New(minCampaignBackoff, h.cfg.Election/2)
@@ -75,9 +80,10 @@ func (h *Host) campaignAtStart(r *replica) {
 	step()
 }
 
-// retryTransfer repeats a leader's request to take over. Raft ignores the request while the replica
-// has committed entries to apply, and the leader then rejects proposals for an election timeout.
-// The retries end when the replica leaves its leader, or after half an election timeout.
+// retryTransfer makes the target of a leadership transfer campaign again, in case Raft has ignored
+// the leader's request. Raft ignores the request while the replica has committed entries to apply,
+// and the leader then rejects proposals for an election timeout. The retries end when the replica's
+// leader or term changes, or after half an election timeout.
 func (h *Host) retryTransfer(shard uint64) {
 	r := h.replica(shard)
 	if r == nil {

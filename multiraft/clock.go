@@ -13,9 +13,10 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// phases is the number of parts of a tick. The host cluster's groups get their tick in the first
-// part, and a tenant's groups in the part that follows from its number. Ticking 2,000 groups at
-// once would occupy the step worker, and delay writes, for 40 ms.
+// phases is the number of time slots into which each Raft tick interval is divided. The host
+// cluster's groups are ticked in the first slot, and a tenant's groups in a slot derived from the
+// tenant's number. Ticking 2,000 groups at once would occupy Dragonboat's step worker, and delay
+// writes, for 40 ms.
 const phases = 10
 
 // clock delivers ticks to the replicas. It replaces Dragonboat's clock, which gives every tick to
@@ -34,12 +35,12 @@ type clock struct {
 	}
 }
 
-// clusterOf returns the number of a group's tenant, or 0 for the host cluster.
+// clusterOf returns the number of the tenant that a shard belongs to, or 0 for the host cluster.
 func clusterOf(shard uint64) uint64 { return shard >> 32 }
 
 func phaseOf(shard uint64) uint64 { return clusterOf(shard) % phases }
 
-// add delivers ticks to a replica until it has stopped.
+// add registers a replica, which then receives Raft ticks until it has stopped.
 func (c *clock) add(r *replica) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,13 +73,15 @@ func (c *clock) run() {
 	}
 }
 
-// due is the work that the clock has to do in one phase of a tick.
+// due lists the replicas that the clock must tick or wake in one time slot (phase) of a tick.
 type due struct {
-	// ticks are the replicas that get this tick. workers has a bit for each of their step workers.
+	// ticks lists the replicas that get this Raft tick. workers is a bit set of the Dragonboat step
+	// workers that run those replicas.
 	ticks   []*inside.Replica
 	workers uint64
-	// wakes are the shards that apply workers must check. A worker that has skipped a snapshot
-	// request does not process the tasks behind it until it is woken.
+	// wakes lists the shards whose Dragonboat apply worker must be woken. After a worker has
+	// skipped a snapshot request, it does not process the tasks queued behind that request until it
+	// is woken.
 	wakes []uint64
 	// active counts the tenants' replicas that are not quiescent.
 	active int
@@ -94,7 +97,8 @@ func (c *clock) due(phase time.Duration, now uint64) (d due) {
 		if clusterOf(r.shard) != 0 && !step.State.Quiescent() {
 			d.active++
 		}
-		// The offset spreads the groups of one phase over the ticks.
+		// Add an offset per tenant, so that groups that get only every nth tick are not all ticked
+		// at the same time.
 		turn := now + clusterOf(r.shard)/phases
 		if step.Interval != 0 && turn%step.Interval == 0 {
 			if r.leading.Load() {
@@ -110,8 +114,8 @@ func (c *clock) due(phase time.Duration, now uint64) (d due) {
 	return d
 }
 
-// step advances the replica's quiescence and takes the resulting actions. The caller holds
-// clock.mu.
+// step advances the replica's quiescence state machine by one tick, and carries out its decision:
+// it may shrink the replica's queues or wake the leader. The caller holds clock.mu.
 func (r *replica) step(now, election uint64, overloaded bool) quiesce.Decision {
 	l := r.leader.Load()
 	d := r.quiescence.Step(now, election, r.role(l), overloaded)
@@ -122,14 +126,16 @@ func (r *replica) step(now, election uint64, overloaded bool) quiesce.Decision {
 		r.inside.Load().Asleep.Add(1)
 	}
 	if d.WakeLeader {
-		// This fails only while the host closes.
+		// The error is ignored, because inject fails only while the host is closing.
 		_ = r.host.transport.inject(raftpb.Message{Type: raftpb.Heartbeat, ShardID: r.shard, To: r.id, From: l.Leader, Term: l.Term})
 	}
 	return d
 }
 
-// role exempts the host cluster, hosts without pre-votes, and replicas that have not seen a leader
-// since they started. Clients wait for those replicas, and there are few of them at a time.
+// role returns the replica's role for the quiescence state machine. A replica is exempt from
+// quiescence, and gets every tick, if it belongs to the host cluster, if pre-votes are disabled, or
+// if it has not seen a leader since it started. Clients wait for such leaderless replicas, and
+// there are few of them at a time.
 func (r *replica) role(l *leadership) quiesce.Role {
 	switch {
 	case clusterOf(r.shard) == 0 || !r.host.cfg.PreVote || l == nil || !r.elected.Load():
@@ -142,7 +148,8 @@ func (r *replica) role(l *leadership) quiesce.Role {
 	return quiesce.Follower
 }
 
-// stepped is called by each step worker in each of its rounds. Workers are numbered from 1.
+// stepped tells the overload detector that one of Dragonboat's step workers has processed its
+// ticks. Each step worker calls it in each iteration of its loop. Workers are numbered from 1.
 func (c *clock) stepped(worker uint64) {
 	if c.overload.Pending(worker - 1) {
 		c.overload.Stepped(worker-1, time.Since(c.began), c.h.cfg.tick())
@@ -166,6 +173,6 @@ func (h *Host) Sleeps(shard uint64) bool {
 	return t != nil && t.Asleep()
 }
 
-// Strained reports whether the host is overloaded with active groups. Callers should then postpone
-// optional work.
+// Strained reports whether this host has so many active Raft groups that its step workers fall
+// behind. Callers should then postpone optional work.
 func (h *Host) Strained() bool { return h.clock.overload.Overloaded() }

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// tenantShard returns the ID of a group of the tenant with that number.
+// tenantShard returns a shard ID that belongs to the tenant with the given number.
 func tenantShard(cluster uint64) uint64 { return cluster<<32 | (cluster + 1) }
 
 func (n *testNode) quiescent(shard uint64) bool {
@@ -30,7 +30,7 @@ func (c *cluster) awaitQuiescent(shard uint64) {
 	}
 }
 
-func TestQuiescenceRole(t *testing.T) {
+func TestReplicaMapsToLeaderFollowerOrExemptQuiescenceRole(t *testing.T) {
 	for name, c := range map[string]struct {
 		shard, leader          uint64
 		noPreVote, justStarted bool
@@ -49,9 +49,9 @@ func TestQuiescenceRole(t *testing.T) {
 	}
 }
 
-// Quiescent groups replace a leader that is silent while its member runs, and a leader whose member
-// has stopped.
-func TestQuiescentGroupsFailOver(t *testing.T) {
+// Idle groups that get fewer ticks must still replace their leader, both if only the leader's
+// replica stops and if its whole member stops.
+func TestQuiescentGroupsReplaceAFailedLeader(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	first := c.nodes[0]
 	for cluster := uint64(1); cluster <= phases; cluster++ {
@@ -71,9 +71,9 @@ func TestQuiescentGroupsFailOver(t *testing.T) {
 	}
 }
 
-// An idle group accepts a burst far larger than its short queues and keeps its order. It does so
-// again after the queues have shrunk.
-func TestQueuesGrowOnDemand(t *testing.T) {
+// An idle group accepts a burst of proposals and reads that is far larger than its initial queues,
+// and applies the proposals in order. It does so again after the queues have shrunk.
+func TestReplicaQueuesGrowForBurstOfProposalsAndReads(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 50*time.Millisecond, 500*time.Millisecond })
 	shard := tenantShard(1)
 	c.group(shard, 3)

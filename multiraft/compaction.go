@@ -13,30 +13,34 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// A starting replica reads its log from the last snapshot on, although its state machine contains
-// most of it, and one step worker does that for all replicas in turn. Config.SnapshotEntries does
-// not limit that work, because one entry can hold hundreds of writes. So when all logs together
-// have grown by Config.SnapshotBytes, the replica with the largest share takes a snapshot. A
-// snapshot costs several syncs, so logs below minCompactBytes are left alone.
+// Size limits of the Raft logs.
 //
-// A snapshot also flushes the replica's store, and small flushes of large values are expensive
-// (mvcc's BenchmarkGrow). So that puts do not slow down as a store grows to dozens of shards, a log
-// of large entries may grow as long as it would with nine shards, within a higher total limit.
+// At startup, a replica reads its log from the last snapshot on, although its state machine already
+// contains most of those entries. One step worker does that for all replicas, one after another.
+// Config.SnapshotEntries does not limit this work, because one entry can hold hundreds of writes.
+// So when all logs together have grown by Config.SnapshotBytes, the replica with the largest share
+// takes a snapshot. A snapshot costs several syncs, so logs below minCompactBytes are left alone.
+//
+// A snapshot also flushes the replica's store, and small flushes of large values are expensive (see
+// BenchmarkGrow in package mvcc). Puts must not slow down as a store grows to dozens of shards. A
+// log of large entries may therefore always reach the size that it would have with nine shards,
+// within a higher total limit.
 //
 // The entries retained for lagging followers are limited in bytes too, because
 // Config.CompactionOverhead large entries can take a gigabyte. A follower that is further behind
 // gets a snapshot.
 
 const (
-	// All replicas together retain retainedFactor times Config.SnapshotBytes, and each may retain
-	// minRetainedBytes.
+	// The log entries that all replicas together retain for lagging followers are limited to
+	// retainedFactor times Config.SnapshotBytes. Each replica may still retain minRetainedBytes.
 	retainedFactor   = 2
 	minRetainedBytes = 4 << 20
 	minCompactBytes  = 1 << 20
-	// A log whose entries average largeEntryBytes may reach Config.SnapshotBytes / largeLogDivisor,
-	// while all logs together are below largeLogsFactor times Config.SnapshotBytes. By default that
-	// is a little less than a memtable of 4 MiB holds. Otherwise the memtable would be flushed just
-	// before each snapshot, which then flushes an almost empty one.
+	// A log whose entries average at least largeEntryBytes is not compacted before it reaches
+	// Config.SnapshotBytes / largeLogDivisor, as long as all logs together stay below
+	// largeLogsFactor times Config.SnapshotBytes. By default, that log size is a little less than
+	// what a 4 MiB memtable holds. With a larger log, the memtable would be flushed just before
+	// each snapshot, and the snapshot would then flush an almost empty memtable.
 	largeEntryBytes = 8 << 10
 	largeLogDivisor = 9
 	largeLogsFactor = 4
@@ -46,14 +50,16 @@ const (
 	compactBackoff = time.Second
 )
 
-// compactor limits the size of the logs of all replicas of a host.
+// compactor takes snapshots to limit the total size of the Raft logs of all replicas on a host.
 type compactor struct {
 	h        *Host
 	minBytes int64
-	// threshold is the size, in bytes, above which check wakes run.
+	// threshold is the total log size, in bytes, above which the check method wakes the compactor's
+	// goroutine.
 	threshold atomic.Int64
 	wake      chan struct{}
-	// flushes are the flushes that precede Dragonboat's own snapshots.
+	// flushes queues the state machine flushes that run shortly before Dragonboat takes one of its
+	// periodic snapshots (see flushSoon).
 	flushes chan func()
 }
 
@@ -64,7 +70,8 @@ func newCompactor(h *Host) *compactor {
 	return c
 }
 
-// bytes is how much of the logs the next start would read.
+// bytes returns the total size of the log entries that no snapshot covers. A restart would have to
+// read these entries.
 func (c *compactor) bytes() int64 {
 	if logs := c.h.logs.Load(); logs != nil {
 		return logs.UnsavedBytes()
@@ -72,7 +79,8 @@ func (c *compactor) bytes() int64 {
 	return 0
 }
 
-// check is called by the apply workers after each batch.
+// check wakes the compactor if the Raft logs have outgrown the threshold. The apply workers call it
+// after each batch of entries.
 func (c *compactor) check() {
 	if c.bytes() <= c.threshold.Load() {
 		return
@@ -108,7 +116,7 @@ func (c *compactor) compact() {
 
 // retained returns how many entries to retain for lagging followers, given their average size.
 func (c *compactor) retained(of logstore.Unsaved) uint64 {
-	// Do not count the placement group, whose log is short.
+	// Count the replicas, starting at -1 to leave out the placement group, whose log is short.
 	replicas := int64(-1)
 	c.h.replicas.Range(func(any, any) bool {
 		replicas++
@@ -118,8 +126,8 @@ func (c *compactor) retained(of logstore.Unsaved) uint64 {
 	return min(c.h.cfg.CompactionOverhead, uint64(limit)*of.Entries/uint64(max(of.Bytes, 1)))
 }
 
-// worthCompacting reports whether the longest log should be compacted, given that the total of all
-// logs is above their limit.
+// worthCompacting reports whether the longest Raft log is large enough to justify a snapshot. It
+// assumes that total, the size of all logs, already exceeds limit.
 func worthCompacting(longest logstore.Unsaved, total, limit int64) bool {
 	if longest.Bytes < min(minCompactBytes, limit) {
 		return false

@@ -15,7 +15,7 @@ func (n *testNode) unsaved(shard uint64) logstore.Unsaved {
 	return n.host.logs.Load().MostUnsaved(func(s, _ uint64) bool { return s == shard })
 }
 
-func TestLogsAreBoundedInBytes(t *testing.T) {
+func TestSnapshotsKeepRaftLogsWithinByteLimit(t *testing.T) {
 	const bound, size = 2 << 20, 100_000
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.SnapshotBytes = bound })
 	n := c.nodes[0]
@@ -83,7 +83,7 @@ func TestShortLogsAreNotCompacted(t *testing.T) {
 	}
 }
 
-func TestLogsOfLargeEntriesGrowLonger(t *testing.T) {
+func TestLogsWithLargeEntriesAreCompactedLater(t *testing.T) {
 	const mib, limit = 1 << 20, defaultSnapshotBytes
 	for _, c := range []struct {
 		bytes, entry, total int64

@@ -21,15 +21,17 @@ import (
 
 // Worker counts, limits and defaults for Dragonboat's engine.
 const (
-	// coresPerStepWorker: one sync covers all ready groups of a worker, so fewer workers need fewer
-	// syncs. On two cores with 100 clients and 8 shards, one worker used a sixth less CPU per put
-	// than two, and two were about twice as fast as Dragonboat's 16. On many cores, however, a
+	// coresPerStepWorker is the number of CPU cores per Dragonboat step worker. One log sync covers
+	// all ready groups of a worker, so fewer workers need fewer syncs. On two cores with 100
+	// clients and 8 shards, one worker used a sixth less CPU per put than two workers, and two
+	// workers were about twice as fast as Dragonboat's default of 16. On many cores, however, a
 	// single worker is the bottleneck.
 	coresPerStepWorker = 4
 
-	// applyWorkersPerCore: each worker costs a wake-up, but with fewer workers a store that waits
-	// for the disk delays more shards. On two cores with 100 clients and 64 shards, this used a
-	// tenth less CPU per put than 16 workers.
+	// applyWorkersPerCore is the number of Dragonboat apply workers per CPU core. More workers cost
+	// more wakeups. With fewer workers, a store that waits for the disk delays more shards. On two
+	// cores with 100 clients and 64 shards, this value used a tenth less CPU per put than 16
+	// workers.
 	applyWorkersPerCore = 2
 	maxApplyWorkers     = 16
 
@@ -43,8 +45,8 @@ const (
 	defaultElection           = time.Second
 	defaultSnapshotEntries    = 20000
 	defaultCompactionOverhead = 5000
-	// defaultSnapshotBytes is the amount of log that a restart reads and skips in about half a
-	// second.
+	// defaultSnapshotBytes is the default of Config.SnapshotBytes. A restart needs about half a
+	// second to read and skip that many bytes of already applied log entries.
 	defaultSnapshotBytes = 32 << 20
 
 	addressPrefix = "member-"
@@ -67,7 +69,7 @@ type Config struct {
 	MemberID uint64
 	// DeploymentID is the cluster ID. Messages from other clusters are dropped.
 	DeploymentID uint64
-	// Mesh carries the messages. It must not be started yet.
+	// Mesh is the peer network that carries the Raft messages. It must not be started yet.
 	Mesh *peer.Mesh
 	// Heartbeat and Election are etcd's intervals (100 ms and 1 s when zero), in whole
 	// milliseconds. A replica campaigns after a random time of one to two election timeouts without
@@ -83,16 +85,19 @@ type Config struct {
 	SnapshotEntries, CompactionOverhead uint64
 	// Level returns the data directory's compatibility level. Nil means level 0.
 	Level func() version.Level
-	// SnapshotBytes bounds what all replicas together have applied since their last snapshots, in
-	// bytes of commands: the part of the logs that the next start reads again. 32 MiB when zero.
-	// Each replica may have 1 MiB, and more if its entries are large (compaction.go).
+	// SnapshotBytes limits the total size of the commands that all replicas have applied since
+	// their last snapshots. The next start has to read that part of the logs again. Zero means 32
+	// MiB. Each replica's log may always reach 1 MiB, and more if its entries are large (see
+	// compaction.go).
 	SnapshotBytes int64
-	// Home returns the member of a replica, which never changes. It returns 0 for a replica that
-	// does not exist yet, whose messages are dropped. If Home is nil or does not know, the first
-	// member that sends for the replica counts as its member.
+	// Home returns the ID of the member that hosts a replica, which never changes. It returns 0 for
+	// a replica that does not exist yet, and that replica's messages are dropped. If Home is nil or
+	// returns known == false, the first member that sends a message from the replica is taken to be
+	// its host.
 	Home func(shard, replica uint64) (member uint64, known bool)
 	// OnLeader is called when the leader or term of a local replica changes, one call at a time and
-	// in order. While it runs, a shard's newer event replaces an undelivered one.
+	// in order. If a shard has several events while a call is running, only the newest is
+	// delivered.
 	OnLeader func(LeaderEvent)
 	// OnReplica is called for replica events, one call at a time and in order. It must not block.
 	OnReplica func(ReplicaEvent)
@@ -100,16 +105,16 @@ type Config struct {
 	// exits, because a replica that cannot apply an entry must not continue. OnFatal is also called
 	// if the log lacks acknowledged entries, and must then stop the member.
 	OnFatal func(error)
-	// FS is the file system of the raft log; the operating system's when nil. Room is called before
-	// each snapshot, and returns when the disk has space for small files.
+	// FS is the file system of the Raft log. Nil means the operating system's file system. Room is
+	// called before each snapshot, and blocks until the disk has space for small files.
 	FS   logstore.FS
 	Room func()
 	// AwaitSpace and AwaitDescriptor are called when an operation on one of Dragonboat's own files
 	// fails for lack of disk space or of a file descriptor. They wait for the resource and report
 	// whether to retry. If nil, the operation is retried until Close.
 	AwaitSpace, AwaitDescriptor func() (retry bool)
-	// LogMemtableBytes is the size of the raft log's memtable, whose contents are rewritten at the
-	// next start. Zero means MaxLogMemtable.
+	// LogMemtableBytes is the memtable size of the Pebble database that stores the Raft log. The
+	// memtable's contents are written again at the next start. Zero means MaxLogMemtable.
 	LogMemtableBytes int64
 	// OpenLogTables limits the number of open tables of the raft log. Zero means about a thousand.
 	OpenLogTables int
@@ -118,7 +123,8 @@ type Config struct {
 	// stepWorkers is the number of goroutines that step the raft groups. 0 selects a number based
 	// on the machine's cores.
 	stepWorkers uint64
-	// idleAfter is filter.Config.IdleAfter; 0 means Election.
+	// idleAfter is how long a group must be idle before it sends fewer heartbeats (see
+	// filter.Config.IdleAfter). Zero means the election timeout.
 	idleAfter time.Duration
 	// flushEvery is how often each Flusher is flushed; 0 means defaultFlushEvery.
 	flushEvery time.Duration
@@ -219,9 +225,10 @@ func (c *Config) fill() error {
 // electionTicks is the election timeout in ticks.
 func (c *Config) electionTicks() uint64 { return uint64(c.Election / c.tick()) }
 
-// tick is the step of raft's clock, and the interval at which leaders send heartbeats. It is twice
-// Heartbeat if that leaves five ticks per election timeout, which is enough for randomized
-// timeouts, and Heartbeat otherwise. Ticks are most of the cost of an idle group.
+// tick returns the interval between Raft ticks, which is also the interval at which leaders send
+// heartbeats. It is twice Heartbeat if that leaves five ticks per election timeout, which is enough
+// for randomized timeouts. Otherwise it equals Heartbeat. A long interval is preferred because
+// ticks are most of the cost of an idle group.
 func (c *Config) tick() time.Duration {
 	if c.Election >= 10*c.Heartbeat {
 		return 2 * c.Heartbeat
@@ -241,13 +248,14 @@ func (c *Config) replicaConfig(shard, replica uint64, nonVoting bool) config.Con
 		SnapshotEntries:     c.snapshotEntries(shard, replica),
 		CompactionOverhead:  c.CompactionOverhead,
 		OrderedConfigChange: true,
-		// MaxInMemLogSize would have leaders wait for their slowest follower; see filter.Backlog.
+		// MaxInMemLogSize is deliberately not set, because it would make leaders wait for their
+		// slowest follower. filter.Backlog limits the followers' memory instead.
 		IsNonVoting: nonVoting,
 	}
 }
 
-// snapshotEntries is SnapshotEntries for one replica. Without the jitter the replicas of all shards
-// would flush their stores at the same moment.
+// snapshotEntries returns Config.SnapshotEntries plus a jitter that is fixed for each replica.
+// Without the jitter, the replicas of all shards would flush their stores at the same moment.
 func (c *Config) snapshotEntries(shard, replica uint64) uint64 {
 	return c.SnapshotEntries + mix(shard*31+replica)%(c.SnapshotEntries/4+1)
 }

@@ -17,15 +17,17 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// The subdirectories for Dragonboat's own files and for the log store. WALDir also has the latter.
+// The subdirectories of Config.Dir for Dragonboat's own files and for the log store. Config.WALDir
+// also has a log store subdirectory.
 const (
 	hostElement    = "host"
 	entriesElement = "log"
 )
 
-// A separate WAL directory can be lost or swapped on its own. To detect that, both directories
-// store the same random ID. The file in Dir is written first, and ends in tiePending until the
-// other file exists. Directories of the first release get their ID when they are opened.
+// A separate WAL directory can be lost or swapped independently of the main directory. To detect
+// that, both directories store the same random ID in a file named tieFile. The file in Config.Dir
+// is written first, and its content ends in tiePending until the file in the WAL directory exists.
+// Directories that kvd's first release created get their ID when they are opened.
 const (
 	tieFile    = "tie"
 	tiePending = "?"
@@ -50,7 +52,8 @@ func (c *Config) logs() logstore.Options {
 	return opts
 }
 
-// checkStampExists rejects a used directory that has lost its raft.json file.
+// checkStampExists returns ErrLogLost if the directory has been used before, but its raft.json file
+// is missing.
 func (c *Config) checkStampExists() error {
 	path := filepath.Join(c.Dir, stampFile)
 	if _, err := os.Stat(path); c.Used && errors.Is(err, fs.ErrNotExist) {
@@ -59,7 +62,8 @@ func (c *Config) checkStampExists() error {
 	return nil
 }
 
-// checkDirectories fails if a used directory is missing or belongs to another log.
+// checkDirectories returns ErrLogLost if a directory of an existing Raft log is missing, or if the
+// WAL directory belongs to a different log.
 func (c *Config) checkDirectories() error {
 	for _, dir := range c.directories() {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
@@ -93,7 +97,8 @@ func (c *Config) ties() (here, there string, err error) {
 	return here, there, err
 }
 
-// tie writes the common ID to both directories, after the log was opened.
+// tie writes the same random ID to the main directory and to the separate WAL directory, so that a
+// mismatch can be detected later. Call it after the log has been opened.
 func tie(c *Config) error {
 	if c.WALDir == "" {
 		return nil

@@ -16,7 +16,8 @@ var errBatch = errors.New("multiraft: malformed raft messages")
 // decodeBatch decodes the messages of one frame and checks what can be checked without knowing a
 // group's state. The result shares no memory with the frame.
 func decodeBatch(frame []byte, deployment uint64) (batch raftpb.MessageBatch, err error) {
-	// The generated decoders check most lengths; what they miss must not end the process.
+	// Dragonboat's generated decoders check most lengths, but not all. Recover from their panics,
+	// so that a malformed frame cannot crash the process.
 	defer func() {
 		if r := recover(); r != nil {
 			batch, err = raftpb.MessageBatch{}, fmt.Errorf("%w: %v", errBatch, r)
@@ -48,7 +49,8 @@ func checkMessage(m *raftpb.Message) error {
 		raftpb.HeartbeatResp, raftpb.ReadIndex, raftpb.ReadIndexResp, raftpb.SnapshotReceived, raftpb.LeaderTransfer, raftpb.TimeoutNow,
 		raftpb.RateLimit, raftpb.RequestPreVote, raftpb.RequestPreVoteResp:
 	default:
-		// Local types, quiescence (never used), and snapshots, which come as chunks.
+		// Reject all other types: Raft's local message types, Dragonboat's quiescence messages
+		// (which kvd never uses), and snapshots (which arrive as chunks on a separate stream).
 		return fmt.Errorf("%w: type %d", errBatch, m.Type)
 	}
 	if !raftpb.IsEmptySnapshot(m.Snapshot) {
@@ -82,13 +84,14 @@ func checkMessage(m *raftpb.Message) error {
 func checkEntry(e *raftpb.Entry) error {
 	switch e.Type {
 	case raftpb.ApplicationEntry:
-		// Only the empty entry of a new leader: sessions are not used, and every command is an
-		// encoded entry.
+		// The only valid entry of this type is the empty entry of a new leader. kvd does not use
+		// Dragonboat's client sessions, and it proposes every command as an EncodedEntry.
 		if len(e.Cmd) > 0 || e.ClientID != 0 || e.SeriesID != 0 {
 			return fmt.Errorf("%w: plain entry with a command", errBatch)
 		}
 	case raftpb.EncodedEntry:
-		// The header byte: version 0, no compression, no session.
+		// The first byte is Dragonboat's header. It must be 0, which means version 0, no
+		// compression and no session.
 		if len(e.Cmd) < 2 || e.Cmd[0] != 0 {
 			return fmt.Errorf("%w: encoded entry with a bad header", errBatch)
 		}

@@ -24,7 +24,7 @@ func goodBatch() raftpb.MessageBatch {
 	}}
 }
 
-func TestGoodMessagesPass(t *testing.T) {
+func TestDecodeBatchAcceptsValidRaftMessages(t *testing.T) {
 	b := goodBatch()
 	frame, err := b.Marshal()
 	require.NoError(t, err)
@@ -37,7 +37,7 @@ func TestGoodMessagesPass(t *testing.T) {
 	require.Equal(t, byte('x'), got.Requests[0].Entries[1].Cmd[1])
 }
 
-func TestBadMessagesAreRefused(t *testing.T) {
+func TestDecodeBatchRejectsInvalidRaftMessages(t *testing.T) {
 	for name, spoil := range map[string]func(*raftpb.MessageBatch){
 		"deployment":     func(b *raftpb.MessageBatch) { b.DeploymentId++ },
 		"version":        func(b *raftpb.MessageBatch) { b.BinVer++ },
@@ -90,7 +90,7 @@ func goodChunk() raftpb.Chunk {
 			Addresses: map[uint64]string{2: address(2), 3: address(3)}}}
 }
 
-func TestSnapshotChunkValidation(t *testing.T) {
+func TestDecodeChunkRejectsInvalidSnapshotChunks(t *testing.T) {
 	for name, spoil := range map[string]func(*raftpb.Chunk){
 		"":               func(*raftpb.Chunk) {},
 		"deployment":     func(c *raftpb.Chunk) { c.DeploymentId++ },
@@ -136,7 +136,7 @@ func TestParseAddress(t *testing.T) {
 }
 
 // A member keeps serving after it receives malformed and forged raft messages.
-func TestHostilePeer(t *testing.T) {
+func TestMemberKeepsServingAfterMalformedAndForgedRaftMessages(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) {
 		cfg.Home = func(_, replica uint64) (uint64, bool) {
 			if replica > 3 {

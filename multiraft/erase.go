@@ -13,8 +13,9 @@ import (
 const truncatePoll = 10 * time.Millisecond
 
 // TruncateLog removes the entries before index from the log of the local replica, which has applied
-// all entries up to applied. A follower that lacks those entries then needs a snapshot. It fails
-// with ErrRejected if the last snapshot retained them and no entry has been applied since.
+// all entries up to applied. A follower that lacks the removed entries then needs a snapshot.
+// TruncateLog fails with ErrRejected if the last snapshot kept those entries in the log and no
+// entry has been applied since, because Dragonboat then takes no new snapshot.
 func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) error {
 	r, logs := h.replica(shard), h.logs.Load()
 	if r == nil || logs == nil {
@@ -35,13 +36,13 @@ func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) er
 			return ctx.Err()
 		}
 	}
-	// Dragonboat removes the rows a moment later. After a restart, it leaves those before its
-	// snapshot.
+	// Delete the entries from the log store now. Dragonboat would delete them only a moment later,
+	// and after a restart it does not delete the entries that precede its snapshot.
 	return logs.RemoveEntriesTo(shard, r.id, index)
 }
 
-// EraseLogs removes the truncated entries of all replicas from the log's files. The caller must
-// wait for it before calling it again or closing the host.
+// EraseLogs physically removes the truncated entries of all replicas from the files of the Raft
+// log. The caller must wait for it to return before calling it again or closing the host.
 func (h *Host) EraseLogs(ctx context.Context) error {
 	logs := h.logs.Load()
 	if logs == nil {

@@ -13,7 +13,8 @@ import (
 // goroutine must never block. It keeps one leader event per shard, so the number of replicas bounds
 // the queue. Replica events are rare.
 type dispatcher struct {
-	// update is called synchronously, before the event is queued.
+	// update is called synchronously with each leader event, before the event is queued. If it
+	// returns false, the event is dropped.
 	update    func(LeaderEvent) bool
 	onLeader  func(LeaderEvent)
 	onReplica func(ReplicaEvent)
@@ -62,7 +63,8 @@ func (d *dispatcher) pushReplica(e ReplicaEvent) {
 		return
 	}
 	d.mu.Lock()
-	// The receiver reads the current membership, so one event is enough.
+	// Skip a membership event that repeats the last queued event. The callback reads the current
+	// membership anyway, so one event is enough.
 	repeated := e.Kind == ReplicaMembership && len(d.mu.events) > 0 && d.mu.events[len(d.mu.events)-1] == e
 	if !repeated {
 		d.mu.events = append(d.mu.events, e)
@@ -109,7 +111,8 @@ func (d *dispatcher) close() {
 	<-d.done
 }
 
-// noteLeader stores a replica's leader. It returns false if the replica has stopped.
+// noteLeader records the new leader and term of a local replica. It returns false if the replica
+// has stopped.
 func (h *Host) noteLeader(e LeaderEvent) bool {
 	r := h.replica(e.Shard)
 	if r == nil || r.id != e.Replica {
@@ -124,7 +127,8 @@ func (h *Host) noteLeader(e LeaderEvent) bool {
 	return true
 }
 
-// systemListener receives Dragonboat's other events, on the same goroutine as leader events.
+// systemListener receives all of Dragonboat's events other than leader changes. Dragonboat calls it
+// on the same goroutine that delivers the leader events.
 type systemListener struct{ h *Host }
 
 var _ raftio.ISystemEventListener = (*systemListener)(nil)
@@ -153,8 +157,9 @@ func (l *systemListener) NodeDeleted(i raftio.NodeInfo) {
 func (l *systemListener) MembershipChanged(i raftio.NodeInfo) {
 	if r := l.h.replica(i.ShardID); r != nil && r.id == i.ReplicaID {
 		r.changed.signal()
-		// A read that was pending when the last other voter left is never confirmed, and a leader
-		// with a pending read sends no heartbeats to learners. ReadIndex starts a new round.
+		// Discard the pending reads if only one voter is left. Raft never confirms a read that was
+		// pending when the last other voter was removed, and a leader with a pending read sends no
+		// heartbeats to learners. Host.ReadIndex retries the discarded reads.
 		if in := r.inside.Load(); in != nil && r.ready.Load() {
 			go in.DropSoleVoterReads()
 		}

@@ -12,28 +12,35 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
+// Fast failover
+//
 // Followers need one to two election timeouts to tell a failed leader from a slow one. But when a
-// process exits, its connections close immediately. So if a member has lost all raft connections to
-// another member and cannot reconnect, it expires the election timers of that member's followers.
+// process exits, its connections close immediately. So if a member has lost all Raft connections to
+// another member and cannot reconnect, it expires the election timers of its replicas whose leader
+// was on that member.
 //
 //   - Safety does not depend on when elections happen. Read leases limit what a former owner can
 //     still serve (package shard/ownership).
-//   - A live leader that a quorum can reach stays. An expired follower requests pre-votes, and only
-//     members that have also lost the leader's member grant them (allowFailoverVotes in package
-//     filter). Without pre-votes, fast failover is therefore disabled.
-//   - The remaining voters take turns in the order of their member IDs. They do not split the vote,
-//     and a replica with an outdated log does not block the others. All groups of a cluster start
-//     with the same member, which keeps the sequencer and the shards together. Different tenants
-//     start with different members.
+//   - A live leader that a quorum can reach is not deposed. A follower whose timer has expired
+//     requests pre-votes, and only members that have also lost the leader's member grant them
+//     (allowFailoverVotes in package filter). Without pre-votes, fast failover is therefore
+//     disabled.
+//   - The remaining voters campaign one after another, in the order of their member IDs. So they do
+//     not split the vote, and a replica with an outdated log does not block the others. In all
+//     groups of a cluster the same member campaigns first, which keeps the sequencer and the shards
+//     together. For different tenants, different members campaign first.
 //   - No replica campaigns while votes may be in flight, because it would discard them.
-//   - After an election timeout, raft's own timers take over.
+//   - After an election timeout, Raft's own timers take over.
 //
-// A frozen member or a dead machine closes no connections, so raft's own timers handle those.
+// A frozen member or a dead machine closes no connections, so Raft's own timers handle those
+// failures.
 
 const (
-	// redialDivisor: a member has this fraction of the election timeout to reconnect.
+	// redialDivisor sets how long a member may take to reconnect before fast failover starts: the
+	// election timeout divided by this number.
 	redialDivisor = 20
-	// failoverTurns is the number of turns in an election timeout.
+	// failoverTurns is the number of time slots into which fast failover divides one election
+	// timeout. In each slot, one voter of each group may campaign.
 	failoverTurns = 8
 )
 
@@ -44,12 +51,13 @@ type failover struct {
 
 	mu struct {
 		sync.Mutex
-		// suspects are the members that have lost a connection since run last checked.
+		// suspects holds the members to which a Raft connection was lost since the run loop last
+		// checked.
 		suspects map[uint64]struct{}
 	}
 }
 
-// outage is the progress of the failover from one member.
+// outage tracks the elections that replace the leaders on one unreachable member.
 type outage struct {
 	turn   int
 	next   time.Time
@@ -61,8 +69,9 @@ type orphan struct {
 	shard, replica, leader uint64
 	// term is the lost leader's term.
 	term uint64
-	// position is the local replica's index among the remaining voters. Unreachable voters count
-	// too, so that all members compute the same order.
+	// position is the local replica's index among the group's voters other than the lost leader,
+	// sorted by member ID. voters is the number of those voters. Unreachable voters count too, so
+	// that all members compute the same order.
 	position, voters int
 }
 
@@ -122,7 +131,8 @@ func (f *failover) run() {
 	}
 }
 
-// takeTurn starts elections in the groups in which it is the local replica's turn. It returns false
+// takeTurn runs one time slot of the failover from an unreachable member. It starts an election in
+// each leaderless group in which the local replica is the next voter to campaign. It returns false
 // once all groups have new leaders.
 func (f *failover) takeTurn(member uint64, a *outage) bool {
 	if a.turn == 0 {
@@ -142,7 +152,7 @@ func (f *failover) takeTurn(member uint64, a *outage) bool {
 	}
 	a.groups = pending
 	if len(ticks) > 0 {
-		// This fails only while the host closes.
+		// The error is ignored, because inject fails only while the host is closing.
 		_ = f.h.transport.inject(ticks...)
 	}
 	return len(pending) > 0
@@ -173,7 +183,9 @@ func (f *failover) orphans(member uint64) []orphan {
 	for i := range info.ShardInfoList {
 		g := &info.ShardInfoList[i]
 		leader, term, known := f.h.Leader(g.ShardID)
-		// A replica that is joining, or was removed, is not in the membership that it has applied.
+		// Skip the group unless the local replica votes and the leader is on the unreachable
+		// member. A replica that is joining, or was removed, is missing from the membership that it
+		// has applied.
 		if _, votes := g.Replicas[g.ReplicaID]; !votes || !known || g.Replicas[leader] != gone {
 			continue
 		}

@@ -59,7 +59,8 @@ func TestOneDisconnectedFollowerCannotDeposeLeader(t *testing.T) {
 	c.converged(1, []string{"before", "after"}, c.nodes...)
 }
 
-// A joining replica replays old memberships, in which a sole voter has no successor.
+// Fast failover must skip a replica that is still joining. Such a replica replays old memberships,
+// in which the leader is the only voter and no other replica could take over.
 func TestFailoverSkipsAJoiningReplica(t *testing.T) {
 	c := newTestCluster(t, 2, slowElections)
 	leader, joining := c.nodes[0], c.nodes[1]

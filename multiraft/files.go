@@ -21,10 +21,11 @@ const (
 	generatingExt = ".generating"
 	receivingExt  = ".receiving"
 
-	// fileRetryInterval separates the retries of a file operation that keeps failing.
+	// fileRetryInterval is the pause between the retries of a file operation that keeps failing.
 	fileRetryInterval = 100 * time.Millisecond
-	// maxRewriteBytes limits the file contents kept for a rewrite. Except for received snapshots,
-	// Dragonboat's files hold only metadata and take a few KiB.
+	// maxRewriteBytes limits the in-memory copy of a file that is kept to rewrite the file after a
+	// failed sync. Except for received snapshots, Dragonboat's files hold only metadata and take a
+	// few KiB.
 	maxRewriteBytes = 1 << 20
 )
 
@@ -37,7 +38,8 @@ const (
 type retryingFS struct {
 	vfs.FS
 	host *Host
-	// open is set once NewHost has succeeded. Until then nothing waits, and an error fails NewHost.
+	// open is set once NewHost has succeeded. Until then no operation is retried, and any error
+	// makes NewHost fail.
 	open atomic.Bool
 }
 
@@ -46,7 +48,8 @@ func within(ext, path string) bool {
 	return filepath.Ext(path) == ext || filepath.Ext(filepath.Dir(path)) == ext
 }
 
-// retry calls op until it no longer fails for lack of a resource, or until the wait is abandoned.
+// retry calls op until it no longer fails for lack of disk space or file descriptors. It gives up
+// if the host is closing, or if Config.AwaitSpace or Config.AwaitDescriptor returns false.
 func (f *retryingFS) retry(path string, op func() error) error {
 	for try := 0; ; try++ {
 		err := op()
@@ -70,9 +73,9 @@ func (f *retryingFS) retry(path string, op func() error) error {
 // pause waits before the next retry. It returns false if the host is closing.
 func (f *retryingFS) pause() bool { return pause.For(f.host.ctx, fileRetryInterval) }
 
-// abandon fails an operation without a panic. Dragonboat can cancel a snapshot that it is still
-// generating. After any other failure the process exits, as it does if the raft log cannot be
-// written.
+// abandon gives up on a file operation in a way that does not make Dragonboat panic. If the file
+// belongs to a snapshot that is still being generated, Dragonboat is told to cancel the snapshot.
+// For any other file the process exits, as it does if the Raft log cannot be written.
 func (f *retryingFS) abandon(path string, err error) error {
 	if within(generatingExt, path) {
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
@@ -140,20 +143,23 @@ func (f *retryingFS) Remove(name string) error {
 	return f.retry(name, func() error { return f.FS.Remove(name) })
 }
 
-// RemoveAll implements vfs.FS. It passes the parent to retry, because Dragonboat cannot cancel the
-// removal of a canceled snapshot.
+// RemoveAll implements vfs.FS. It passes the parent directory to retry, so that a failure is never
+// reported as a canceled snapshot. Dragonboat cannot handle that error while it removes a snapshot
+// that is already canceled.
 func (f *retryingFS) RemoveAll(name string) error {
 	return f.retry(filepath.Dir(name), func() error { return f.FS.RemoveAll(name) })
 }
 
-// retryingFile is a new file or a directory of a retryingFS.
+// retryingFile is a newly created file, or an open directory, whose writes and syncs are retried by
+// a retryingFS.
 type retryingFile struct {
 	vfs.File
 	fs   *retryingFS
 	name string
 	// offset is where Write continues. Dragonboat does not seek in files that it writes.
 	offset int64
-	// contents is a copy of the file, unless tooLarge is set.
+	// contents is an in-memory copy of the file, which Sync writes again after a failure. The copy
+	// is incomplete if tooLarge is set.
 	contents []byte
 	tooLarge bool
 }

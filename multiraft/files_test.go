@@ -95,7 +95,8 @@ func TestSnapshotFilesSurviveAFullDisk(t *testing.T) {
 		case !armed.Load():
 			return nil
 		case within(receivingExt, path) && op != "rename":
-			// Any failure here rejects the whole stream, so there is only one.
+			// Fail only one write of a received snapshot, because any such failure rejects the
+			// whole stream.
 			if rejected || op != "write" {
 				return nil
 			}
@@ -186,7 +187,7 @@ func TestCloseCancelsASnapshotThatWaitsForSpace(t *testing.T) {
 	}
 }
 
-func TestFileErrorsThatAreNotRetried(t *testing.T) {
+func TestFileErrorIsReturnedOrFatalWhenItCannotBeRetried(t *testing.T) {
 	var cause, fatal error
 	h := &Host{cfg: Config{AwaitSpace: func() bool { return false }}, end: func(err error) { fatal = err }}
 	files := &retryingFS{FS: &faultyFS{FS: vfs.Default, fault: func(string, string) error { return cause }}, host: h}

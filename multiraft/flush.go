@@ -14,11 +14,12 @@ type Flusher interface {
 	Flush()
 }
 
-// defaultFlushEvery is the length of a round. A store on disk is at most two rounds behind, which
-// limits the damage if the log is lost.
+// defaultFlushEvery is the default interval at which each state machine is flushed. A store on disk
+// is at most two intervals out of date, which limits the damage if the Raft log is lost.
 const defaultFlushEvery = 3 * time.Minute
 
-// flushPeriodically flushes each Flusher once per round, evenly spaced, until the host closes.
+// flushPeriodically flushes each state machine that is a Flusher once per Config.flushEvery, until
+// the host closes. It spreads the flushes evenly over that interval.
 func (h *Host) flushPeriodically() {
 	for h.ctx.Err() == nil {
 		var shards []uint64
@@ -38,25 +39,29 @@ func (h *Host) flushPeriodically() {
 	}
 }
 
-// Dragonboat takes a snapshot every Config.SnapshotEntries, which can be every few seconds, and
-// applies nothing during its Sync. Writes would wait for the flush of a whole memtable, so the host
-// flushes shortly before.
+// Dragonboat takes a snapshot every Config.SnapshotEntries entries, which can be every few seconds,
+// and applies no entries while it syncs the state machine for the snapshot. Writes would wait for
+// the flush of a whole memtable, so the host flushes the state machine shortly before each
+// snapshot.
 
 const (
-	// The flush starts when 1/aheadDivisor of the entries remain, unless those are fewer than
-	// minAhead.
+	// The early flush starts when Config.SnapshotEntries / aheadDivisor entries remain until the
+	// next snapshot. If that is fewer than minAhead entries, there is no early flush.
 	aheadDivisor = 16
 	minAhead     = 16
 )
 
-// flushAhead predicts a replica's next snapshot. Only the apply worker uses it.
+// flushAhead predicts a replica's next snapshot, so that the state machine can be flushed shortly
+// before. Only the replica's apply worker uses it.
 type flushAhead struct {
-	// every is the number of entries between snapshots. next is the index of the next check.
+	// every is the number of entries between snapshots. next is the applied index at which to check
+	// again whether a flush is due.
 	every, next uint64
 }
 
-// due is called after each batch, and returns true once before each snapshot. snapshot returns the
-// index of the last snapshot.
+// due reports whether the state machine should be flushed now, which is the case once before each
+// snapshot. It is called after each applied batch. The snapshot function returns the index of the
+// last snapshot.
 func (a *flushAhead) due(applied uint64, snapshot func() uint64) bool {
 	ahead := a.every / aheadDivisor
 	if applied < a.next || ahead < minAhead {
@@ -69,7 +74,8 @@ func (a *flushAhead) due(applied uint64, snapshot func() uint64) bool {
 	return true
 }
 
-// flushSoon asks the compactor for a flush if one is due. A late or skipped flush only costs time.
+// flushSoon asks the compactor's goroutine to flush the state machine if a snapshot is coming up.
+// It never blocks, because a late or skipped flush only makes the snapshot slower.
 func (m *machine) flushSoon(applied uint64) {
 	r := m.r
 	if r.flush == nil || !m.ahead.due(applied, r.snapshotIndex) {

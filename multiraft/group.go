@@ -7,8 +7,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// group replays the membership changes in a log by Dragonboat's rules for ordered changes: a change
-// applies only if it names the current membership. kvd uses no witnesses.
+// group computes a Raft group's membership by replaying the membership changes in its log. It
+// follows Dragonboat's rules for ordered changes: a change applies only if it carries the ID of the
+// current membership. kvd uses no witness replicas.
 type group struct {
 	changeID          uint64
 	voters, nonVoting map[uint64]string
@@ -18,7 +19,8 @@ type group struct {
 	named map[uint64]bool
 }
 
-// newGroup starts from a snapshot's membership, or from an empty one at the log's first entry.
+// newGroup returns a group that starts from the membership m. Pass a snapshot's membership, or an
+// empty membership to replay a log from its first entry.
 func newGroup(m raftpb.Membership) *group {
 	g := &group{changeID: m.ConfigChangeId, voters: map[uint64]string{}, nonVoting: map[uint64]string{},
 		removed: map[uint64]bool{}, named: map[uint64]bool{}}
@@ -41,7 +43,7 @@ func (g *group) membership() raftpb.Membership {
 	}
 }
 
-// apply applies the change in the entry at index.
+// apply applies the membership change of the log entry at index, unless Dragonboat would reject it.
 func (g *group) apply(cc *raftpb.ConfigChange, index uint64) {
 	id := cc.ReplicaID
 	g.named[id] = true
@@ -89,8 +91,9 @@ func (g *group) has(address string) bool {
 	return false
 }
 
-// alone returns the changes that make a replica of the group its only one. They apply to any
-// membership, so they are correct even if the replay has diverged from Dragonboat's.
+// alone returns the membership changes that make the given replica the only replica of the group.
+// The changes are valid for any membership, so they are correct even if this replay has computed a
+// different membership than Dragonboat.
 func (g *group) alone(replica uint64) []raftpb.ConfigChange {
 	var changes []raftpb.ConfigChange
 	if address, follows := g.nonVoting[replica]; follows {

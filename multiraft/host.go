@@ -44,17 +44,19 @@ type Host struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	loops  sync.WaitGroup
-	// gate is held for reading during every call of nh, which must not be called while it closes.
+	// gate is read-locked during every call into Dragonboat's node host (nh), because the node host
+	// must not be called while it closes.
 	gate struct {
 		sync.RWMutex
 		closed bool
 	}
-	// replicas maps a shard to its *replica, from before it starts until its state machine is
-	// closed.
+	// replicas maps a shard ID to the shard's local *replica. An entry is added before the replica
+	// starts, and removed when its state machine is closed.
 	replicas sync.Map
 	// end exits the process because of an error. Tests replace it.
 	end func(error)
-	// markers is the directory of non-voting markers.
+	// markers is the directory that has an empty marker file for each replica that started as
+	// non-voting.
 	markers string
 	// stamp is the content of raft.json.
 	stamp stamp
@@ -114,7 +116,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 }
 
 func (h *Host) nodeHostConfig(files config.IFS) config.NodeHostConfig {
-	// The log store has its own configuration. This one only tells Dragonboat not to shard it.
+	// kvd's log store has its own configuration. This one only tells Dragonboat that the log is a
+	// single database.
 	logs := config.GetTinyMemLogDBConfig()
 	logs.Shards = 1
 	return config.NodeHostConfig{
@@ -139,7 +142,8 @@ func (h *Host) nodeHostConfig(files config.IFS) config.NodeHostConfig {
 	}
 }
 
-// openNodeHost turns Dragonboat's panics about a bad directory into errors.
+// openNodeHost opens Dragonboat's node host. It converts the panics that a bad directory causes
+// into errors.
 func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, engine *inside.Engine, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -186,7 +190,8 @@ func (h *Host) enter() error {
 
 func (h *Host) leave() { h.gate.RUnlock() }
 
-// await makes a blocking call of nh, with a context that has a deadline and ends with the host.
+// await runs a blocking call into Dragonboat's node host, and translates its error. The call's
+// context always has a deadline, and is canceled when the host closes.
 func (h *Host) await(ctx context.Context, call func(context.Context) error) error {
 	if err := h.enter(); err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-func TestProposeReadAndLeaderChange(t *testing.T) {
+func TestProposalsAndReadsWorkAcrossLeaderChange(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	var want []string
@@ -72,7 +72,7 @@ func TestProposeReadAndLeaderChange(t *testing.T) {
 	}
 }
 
-func TestAllMembersRestartFromDisk(t *testing.T) {
+func TestCommandsSurviveRestartOfAllMembers(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.group(2, 1)
@@ -121,8 +121,8 @@ func TestALaggingReplicaIsSentASnapshot(t *testing.T) {
 	c.converged(1, want, lagging)
 	require.Equal(t, 1, m.mu.restored)
 	eventually(t, "the event came", func() bool { return lagging.saw(ReplicaRestored, 1) })
-	// After the snapshot is installed, only the state machine has its data. An older state would
-	// leave a gap.
+	// After the snapshot is installed, only the state machine has its data. Starting from an older
+	// applied index must therefore fail with ErrGap.
 	require.ErrorIs(t, lagging.host.checkNoGap(1, lagging.id, 1), ErrGap)
 	require.NoError(t, lagging.host.checkNoGap(1, lagging.id, m.mu.state.Applied))
 	c.propose(1, "last")
@@ -158,7 +158,7 @@ func TestTransportSurvivesPeerRestart(t *testing.T) {
 	require.NotEqual(t, first, second, "the filters can detect the reconnect")
 }
 
-func TestAddPromoteAndRemoveReplicas(t *testing.T) {
+func TestReplicasCanBeAddedPromotedAndRemoved(t *testing.T) {
 	c := newTestCluster(t, 4, nil)
 	c.group(1, 3)
 	c.propose(1, "first")
@@ -168,7 +168,7 @@ func TestAddPromoteAndRemoveReplicas(t *testing.T) {
 	require.Equal(t, map[uint64]uint64{1: 1, 2: 2, 3: 3}, m.Voters)
 	require.Empty(t, m.NonVoting)
 
-	// A stale change is refused.
+	// A change that is based on a wrong membership ID is rejected.
 	require.ErrorIs(t, leader.host.AddNonVoting(c.ctx(), 1, 14, 4, m.ConfigChangeID+7), ErrRejected)
 	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 14, 4, m.ConfigChangeID))
 	joiner := c.nodes[3]
@@ -189,7 +189,7 @@ func TestAddPromoteAndRemoveReplicas(t *testing.T) {
 	// Remove the old leader. It must learn of its removal, after which its data can be deleted.
 	target := c.other(leader)
 	c.lead(1, target, target.id)
-	// It learns of its removal from the log, so let it catch up as a follower first.
+	// The old leader learns of its removal from the log, so let it catch up as a follower first.
 	c.propose(1, "led by another")
 	c.converged(1, []string{"first", "led by another"}, leader)
 	require.NoError(t, target.host.RemoveReplica(c.ctx(), 1, leader.id, m.ConfigChangeID))
@@ -214,7 +214,7 @@ func TestAddPromoteAndRemoveReplicas(t *testing.T) {
 	}
 }
 
-func TestReplaceReplicaOnSameMember(t *testing.T) {
+func TestReplicaCanBeReplacedOnTheSameMember(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.propose(1, "first")
@@ -247,7 +247,7 @@ func TestReplaceReplicaOnSameMember(t *testing.T) {
 
 // Stopping a replica right after its start must not leave state or pending stops that affect the
 // shard's next replica.
-func TestRapidReplicaRestarts(t *testing.T) {
+func TestReplicaStillWorksAfterRapidStopsAndStarts(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]
 	const shards = 8
@@ -272,9 +272,9 @@ func TestRapidReplicaRestarts(t *testing.T) {
 	}
 }
 
-func TestJoiningReplicaReceivesSeedDataBySnapshot(t *testing.T) {
-	// A split's child has data before its first log entry. A replica that joins later receives that
-	// data in a snapshot, once the first entry has been truncated.
+func TestJoiningReplicaReceivesPreexistingDataBySnapshot(t *testing.T) {
+	// The new shard of a split has data before its first log entry. A replica that joins later
+	// receives that data in a snapshot, once the first entry has been truncated.
 	c := newTestCluster(t, 4, nil)
 	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 	for _, n := range c.nodes[:3] {
@@ -298,7 +298,7 @@ func TestJoiningReplicaReceivesSeedDataBySnapshot(t *testing.T) {
 	require.Equal(t, "seed", joiner.mu.state.Seed)
 }
 
-func TestCampaignElectsFast(t *testing.T) {
+func TestCampaignElectsLeaderBeforeElectionTimeout(t *testing.T) {
 	// With these timeouts, the first election would take 10 to 20 seconds. A campaign must be
 	// faster.
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 100*time.Millisecond, 10*time.Second })
@@ -330,7 +330,7 @@ func TestCampaignElectsFast(t *testing.T) {
 	// delay all.
 	slices.Sort(took)
 	require.Less(t, took[len(took)/2], 9*time.Second)
-	// A single replica cannot win, but it wins as soon as a second replica starts.
+	// A single replica cannot win the election, but it wins as soon as a second replica starts.
 	c.nodes[0].run(ReplicaConfig{Shard: 20, Initial: initial, QuickFirstElection: true})
 	eventually(t, "it is ready", func() bool { return c.nodes[0].saw(ReplicaReady, 20) })
 	c.nodes[1].run(ReplicaConfig{Shard: 20, Initial: initial})

@@ -18,7 +18,7 @@ func underName(t *testing.T, name string, f func()) bool {
 	t.Helper()
 	done := make(chan error, 1)
 	go func() {
-		// The thread is not unlocked: it ends with the goroutine, and its namespace with it.
+		// Never unlock the thread, so that the thread and its namespace end with this goroutine.
 		runtime.LockOSThread()
 		err := unix.Unshare(unix.CLONE_NEWUTS)
 		if err == nil {
@@ -46,7 +46,7 @@ func pretend(t *testing.T, dir, name string) {
 	require.NoError(t, inside.AdaptFlag(filepath.Join(dir, inside.FlagFile), name, 1))
 }
 
-func TestRestartWithNewHostNameAndMovedDirectory(t *testing.T) {
+func TestRestartSucceedsWithNewHostNameAndMovedDirectory(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	want := []string{"a", "b", "c"}
@@ -104,7 +104,7 @@ func TestRestartWithNewHostNameAndMovedDirectory(t *testing.T) {
 	require.Equal(t, 1, links)
 }
 
-func TestDamagedFlagFileIsAnError(t *testing.T) {
+func TestCorruptDragonboatFlagFileIsReportedAsError(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]
 	n.stop()

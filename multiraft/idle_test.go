@@ -9,7 +9,7 @@ import (
 
 // Idle groups, whose heartbeats are mostly withheld, still elect new leaders when their leader's
 // member stops.
-func TestIdleGroupsNoticeALostLeader(t *testing.T) {
+func TestIdleGroupsElectNewLeaderWhenLeadersMemberStops(t *testing.T) {
 	const groups = 30
 	c := newTestCluster(t, 3, nil)
 	for shard := uint64(1); shard <= groups; shard++ {
@@ -34,7 +34,7 @@ func TestIdleGroupsNoticeALostLeader(t *testing.T) {
 	}
 }
 
-func TestTickIntervalFromTimeouts(t *testing.T) {
+func TestTickIntervalIsDerivedFromHeartbeatAndElectionTimeout(t *testing.T) {
 	for _, c := range []struct {
 		heartbeat, election, tick time.Duration
 		ticks                     uint64

@@ -38,8 +38,9 @@ type logDB struct {
 	h *Host
 }
 
-// SaveSnapshots implements raftio.ILogDB. It rejects the snapshot of a broken replica. Dragonboat
-// counts the skipped entries as applied, and would remove them from the log.
+// SaveSnapshots implements raftio.ILogDB. It rejects the snapshot of a replica whose state machine
+// has failed with ErrBroken. Such a replica skips entries, but Dragonboat counts them as applied
+// and would remove them from the log.
 func (l *logDB) SaveSnapshots(updates []raftpb.Update) error {
 	for i := range updates {
 		if r := l.h.replica(updates[i].ShardID); r != nil && r.id == updates[i].ReplicaID && r.broken.Load() {
@@ -49,7 +50,8 @@ func (l *logDB) SaveSnapshots(updates []raftpb.Update) error {
 	return l.written(l.Store.SaveSnapshots(updates))
 }
 
-// SaveRaftState implements raftio.ILogDB. Each step worker calls it in each of its rounds.
+// SaveRaftState implements raftio.ILogDB. Each of Dragonboat's step workers calls it in every
+// iteration of its loop, so it also does the bookkeeping for that iteration.
 func (l *logDB) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	l.h.engine.Stepping(worker)
 	l.h.clock.stepped(worker)

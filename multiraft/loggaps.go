@@ -42,7 +42,8 @@ func (h *Host) skipLostTail(shard, replica, applied uint64) error {
 		zap.Uint64("shard", shard), zap.Uint64("replica", replica), zap.Uint64("last-entry", last), zap.Uint64("applied", applied))
 	return store.BeginBehind(replica, raftpb.Snapshot{
 		ShardID: shard, Index: applied, OnDiskIndex: applied, Term: term, Type: raftpb.OnDiskStateMachine,
-		// The state is in the state machine, and not in a file.
+		// Mark the snapshot as a dummy: it has no file, because the state machine already holds the
+		// state.
 		Dummy: true, Membership: log.group.membership(),
 	})
 }
@@ -79,7 +80,8 @@ func (h *Host) checkNoGap(shard, replica, index uint64) error {
 		return nil
 	}
 	if !ss.Dummy {
-		// The snapshot came from another replica. Its file is emptied once it has been installed.
+		// The snapshot was received from another replica. Its file is emptied once it has been
+		// installed, so a file that still has data can fill the gap.
 		info, err := os.Stat(h.snapshotPath(ss.Filepath))
 		if err == nil && info.Size() > emptySnapshotBytes {
 			return nil
@@ -95,7 +97,8 @@ func (h *Host) checkNoGap(shard, replica, index uint64) error {
 // directory and host name.
 func (h *Host) snapshotPath(recorded string) string {
 	dir := filepath.Join(h.cfg.Dir, hostElement, inside.DataElement)
-	// .../host name/deployment/part/replica/snapshot/file
+	// Keep the last five elements of the path, which has this form: .../host
+	// name/deployment/part/replica/snapshot/file
 	const below = 5
 	rest := ""
 	for range below {

@@ -24,9 +24,13 @@ func routeLogs(l *zap.Logger) {
 	})
 }
 
-// warnLevel returns the level for the warnings of a Dragonboat package. Four packages warn of
-// normal events: raft of votes, dragonboat of full queues, transport of lost connections, which the
-// mesh reports itself, and config of missing TLS, which the mesh provides.
+// warnLevel returns the log level for the warnings of a Dragonboat package. Four packages warn
+// about normal events, so their warnings are logged at debug level:
+//
+//   - raft warns about votes.
+//   - dragonboat warns about full queues.
+//   - transport warns about lost connections, which package peer reports itself.
+//   - config warns about missing TLS, which package peer provides.
 func warnLevel(pkg string) zapcore.Level {
 	switch pkg {
 	case "raft", "transport", "config", "dragonboat":
@@ -59,7 +63,8 @@ func (r *raftLogger) Warningf(format string, args ...any) { r.log(r.warn, format
 func (r *raftLogger) Errorf(format string, args ...any) {
 	level := zap.ErrorLevel
 	if r.pkg == "transport" {
-		// These errors are about unreachable members, which the mesh has already logged.
+		// The transport's errors are about unreachable members, which package peer has already
+		// logged.
 		level = zap.InfoLevel
 	}
 	r.log(level, format, args)

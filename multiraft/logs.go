@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// Logs are a member's raft logs while no Host runs. They are used to continue with one member after
-// the others are permanently lost.
+// Logs gives offline access to a member's Raft logs, while no Host is running. It is used to force
+// a new cluster from one member after the other members are permanently lost.
 type Logs struct {
 	store *logstore.Store
 }
@@ -57,7 +57,7 @@ type Log struct {
 	Whole bool
 	// Member is true if the replica is in its group's membership at the end of the log.
 	Member bool
-	// Others is true if that membership has more than one replica.
+	// Others is true if the group has more than one replica at the end of the log.
 	Others bool
 
 	group *group
@@ -181,19 +181,19 @@ func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) 
 	}
 }
 
-// Survivor is a replica that will become the only replica of its group.
+// Survivor names a replica that [Logs.Survive] turns into the only replica of its group.
 type Survivor struct {
 	Shard, Replica uint64
 	// Command, if set, is a state machine command that is appended as the log's last entry.
 	Command []byte
 }
 
-// survivorClient and survivorKey identify the proposal of Survivor.Command. Dragonboat requires
-// nonzero values.
+// survivorClient and survivorKey are the client ID and proposal key in the log entry of
+// Survivor.Command. Dragonboat requires nonzero values.
 const survivorClient, survivorKey = 1, 1
 
-// Survive makes replicas the only ones of their groups. It commits their whole logs and appends the
-// removal of all other replicas, atomically for all survivors.
+// Survive turns each of the given replicas into the only replica of its group. It commits their
+// whole logs and appends the removal of all other replicas, atomically for all survivors.
 //
 // The other replicas must be permanently lost. If a quorum of them still runs, the group diverges.
 func (l *Logs) Survive(survivors []Survivor) error {

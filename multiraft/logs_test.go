@@ -12,7 +12,7 @@ import (
 // After Survive, a replica continues alone with its whole log, whether it was a voter or a learner,
 // and whether or not its log was truncated. The membership that Log computes must match
 // Dragonboat's.
-func TestSurviveMakesReplicaTheSoleVoter(t *testing.T) {
+func TestOfflineLogRecoveryMakesReplicaTheSoleVoter(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.group(2, 2)
@@ -84,14 +84,14 @@ func TestSurviveMakesReplicaTheSoleVoter(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, map[uint64]uint64{3: 3}, m.Voters)
 		require.Empty(t, m.NonVoting)
-		// The group grows again, under a new replica id.
+		// A new replica can be added to the group again, under a new replica ID.
 		require.NoError(t, last.host.AddNonVoting(c.ctx(), shard, 4, 1, m.ConfigChangeID))
 	}
 }
 
 // A log is truncated at a snapshot, whose index can exceed the applied index because state machines
-// do not see membership changes.
-func TestCommandsOfTruncatedLog(t *testing.T) {
+// do not see membership changes. Commands must still return the unapplied commands of such a log.
+func TestUnappliedCommandsAreReadFromTruncatedLog(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	c.group(1, 1)
 	n := c.propose(1, "a")

@@ -19,15 +19,16 @@ type Entry struct {
 	Data   []byte
 }
 
-// StateMachine is one replica's state. Open is called first and Close last, each once. Close is
-// called without Open if the replica stops early. Apply, Sync, PrepareSnapshot, RecoverFromSnapshot
-// and Close never overlap, but SaveSnapshot runs concurrently with Apply. No method may call the
-// Host. Any error except those named below exits the process, so report a rejected command in
-// Result.
+// StateMachine is the replicated state of one replica. Open is called first and Close last, each
+// once. Close is called without Open if the replica stops early. Apply, Sync, PrepareSnapshot,
+// RecoverFromSnapshot and Close never overlap, but SaveSnapshot runs concurrently with Apply. No
+// method may call the Host. Any error except those named below exits the process, so report a
+// rejected command in Entry.Result.
 //
-// ErrBroken does not exit the process. The replica votes and acknowledges until it is stopped, but
-// calls only Close from then on. Proposals end with an unknown outcome, reads fail with ErrBroken,
-// and the log keeps the entries that the state machine has not made durable.
+// ErrBroken does not exit the process. The replica continues to vote and to acknowledge entries
+// until it is stopped, but Close is the only method that is still called. Proposals end with an
+// unknown outcome, reads fail with ErrBroken, and the log keeps the entries that the state machine
+// has not made durable.
 type StateMachine interface {
 	// Open returns the index of the last applied entry. It must be 0 on a replica's first start,
 	// even if the state machine already holds data, and never below the index at the last Sync.
@@ -75,7 +76,8 @@ func (m *machine) explain(doing string, err error) error {
 
 func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	if m.r.broken.Load() {
-		// Dragonboat requires an index that covers the last snapshot.
+		// The state machine is not opened, but Dragonboat requires an applied index that covers the
+		// last snapshot.
 		ss, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
 		if err != nil {
 			return 0, m.fail("open", err)
@@ -164,7 +166,7 @@ func (m *machine) Sync() error {
 	} else if err != nil {
 		return m.fail("sync", err)
 	}
-	// Dragonboat writes a snapshot record next.
+	// Wait for free disk space, because Dragonboat writes a snapshot record next.
 	m.r.host.cfg.Room()
 	return nil
 }
@@ -194,7 +196,8 @@ func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 		// The stream failed. Report its error, because the state machine may not have preserved it.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStreaming, sink.err)
 	case errors.Is(err, ErrStopped), errors.Is(err, ErrBroken):
-		// Apply may still work although part of the state is unreadable.
+		// Cancel only this snapshot. Even after ErrBroken, Apply may still work although part of
+		// the state is unreadable.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
 	return m.fail("save a snapshot", err)

@@ -46,7 +46,7 @@ type memory struct {
 type memoryState struct {
 	Applied  uint64
 	Commands []string
-	// Seed is data that exists before the first entry, as in the child of a split.
+	// Seed is data that exists before the first log entry, as in a shard that a split has created.
 	Seed string
 }
 
@@ -275,7 +275,7 @@ func (c *cluster) quickGroup(shard uint64, first *testNode) {
 	}
 }
 
-// other returns another one of the first three nodes.
+// other returns a node that differs from n and is among the first three nodes.
 func (c *cluster) other(n *testNode) *testNode { return c.nodes[n.id%3] }
 
 // changeID returns the ID that the shard's next membership change must name.

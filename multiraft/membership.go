@@ -10,7 +10,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Membership is the membership of a group. The next change must pass ConfigChangeID.
+// Membership lists the replicas of a Raft group. The next membership change must pass
+// ConfigChangeID, to prove that it is based on this membership.
 type Membership struct {
 	ConfigChangeID uint64
 	// Voters and NonVoting map replicas to members.
@@ -39,8 +40,9 @@ func (h *Host) Membership(ctx context.Context, shard uint64) (Membership, error)
 	return out, nil
 }
 
-// KnownVoters returns a shard's voters as far as the local replica has applied them, without a
-// read. It returns nil if there is no replica, or it has not started yet.
+// KnownVoters maps the voting replicas of a shard to their members. It uses the membership that the
+// local replica has applied, without a linearizable read. It returns nil if there is no local
+// replica, or if the replica has not started yet.
 func (h *Host) KnownVoters(shard uint64) (map[uint64]uint64, error) {
 	if err := h.enter(); err != nil {
 		return nil, err
@@ -60,7 +62,8 @@ type voterCache struct {
 	addresses map[uint64]map[uint64]string
 }
 
-// cacheTimePerGroup times the number of groups is how long the cache is valid.
+// cacheTimePerGroup, multiplied by the number of Raft groups, is how long the cached voters stay
+// valid.
 const cacheTimePerGroup = 20 * time.Microsecond
 
 func (l *voterCache) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]string {
@@ -79,7 +82,8 @@ func (l *voterCache) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]string
 	return l.addresses[shard]
 }
 
-// readMembership retries the read, which raft drops silently when the leader changes.
+// readMembership reads a group's membership linearizably. It retries after a timeout, because Raft
+// silently drops the read when the leader changes.
 func (h *Host) readMembership(ctx context.Context, shard uint64) (*dragonboat.Membership, error) {
 	r := h.replica(shard)
 	if r == nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/internal/invariants"
 )
 
-// proposeTimeout ends proposals that were lost in a leader change. Callers should react to the
-// leader event, which arrives much earlier.
+// proposeTimeout is the time after which a proposal that was lost in a leader change fails. Callers
+// should react to the leader event instead, which arrives much earlier.
 const proposeTimeout = 30 * time.Second
 
 // OutcomeKind classifies the result of a proposal.
@@ -57,7 +57,8 @@ type Signal = dragonboat.RequestResult
 type Proposal struct {
 	rs *dragonboat.RequestState
 	r  *replica
-	// released is nil unless assertions are enabled.
+	// released detects the use of a Proposal after its outcome was taken. It is nil unless
+	// assertions are enabled.
 	released *bool
 }
 
@@ -83,7 +84,8 @@ func (p Proposal) Outcome(s Signal) Outcome {
 	}
 	p.rs.Release()
 	if o.Kind == Applied && p.r.broken.Load() {
-		// A broken replica skips entries, so the command may not have been applied here.
+		// A replica whose state machine has failed skips entries, so the command may not have been
+		// applied here.
 		o = Outcome{Kind: Unknown, Err: ErrBroken}
 	}
 	p.r.host.counters.settle(o.Kind)

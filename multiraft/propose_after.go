@@ -9,10 +9,10 @@ import (
 	"github.com/kvd-io/kvd/internal/invariants"
 )
 
-// ProposeAfter is like Propose, but cmd enters a log only together with the commands first, which
-// precede it in their order. Separate calls of Propose do not guarantee that: Raft may drop one
-// proposal and accept the next. The commands first may be appended even if cmd is not, and their
-// outcomes are not reported.
+// ProposeAfter is like Propose, but guarantees that cmd enters a log only if all commands in the
+// argument first precede it there, in their given order. Separate calls of Propose do not guarantee
+// that, because Raft may drop one proposal and accept the next. The commands in first may be
+// appended even if cmd is not, and their outcomes are not reported.
 func (h *Host) ProposeAfter(shard uint64, first [][]byte, cmd []byte) (Proposal, error) {
 	r := h.replica(shard)
 	if r == nil {
@@ -49,7 +49,8 @@ func (h *Host) ProposeAfter(shard uint64, first [][]byte, cmd []byte) (Proposal,
 	})
 	h.leave()
 	go func() {
-		// Every proposal ends within proposeTimeout, and has to be counted.
+		// Collect the outcomes of the preceding commands, so that the statistics do not count them
+		// as pending forever. Every proposal ends within proposeTimeout.
 		for _, p := range queued[:min(len(queued), len(first))] {
 			p.Wait(context.Background())
 		}

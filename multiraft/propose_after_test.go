@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// While leadership moves back and forth, Raft drops proposals. None of them may separate a command
-// from those that it was proposed after.
-func TestProposeAfterLeavesNoGap(t *testing.T) {
+// Raft drops proposals while leadership moves back and forth. Even so, the last command of each
+// ProposeAfter call must be applied directly after the commands that precede it in the call.
+func TestProposeAfterKeepsCommandsTogetherDuringLeaderChanges(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	var proposers sync.WaitGroup
@@ -47,7 +47,8 @@ func TestProposeAfterLeavesNoGap(t *testing.T) {
 	}
 }
 
-// waitBriefly paces a proposer. A proposal that is lost with its leader has no outcome for long.
+// waitBriefly waits up to 5 ms for a proposal, to pace a proposer. It does not wait longer, because
+// a proposal that is lost in a leader change has no outcome for a long time.
 func waitBriefly(t *testing.T, p Proposal, err error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 	defer cancel()

@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// The limits of the queues that wait for a replica's next step. The queues grow on demand, and a
-// tenant's queues shrink again when the replica is quiescent.
+// The maximum lengths of a replica's queues of messages, proposals and reads that wait for
+// Dragonboat's step worker. The queues grow on demand, and a tenant's queues shrink again when the
+// replica is quiescent.
 const (
 	maxMessages  = 256
 	maxProposals = 512
@@ -24,8 +25,9 @@ func (r *replica) shrinkQueues() {
 	in.Reads.Shorten()
 }
 
-// withQueueSpace calls deliver while the queues are long enough for its messages, for those that
-// other goroutines are delivering, and for a few ticks.
+// withQueueSpace grows the message queues of the receiving replicas, and then calls deliver. Each
+// queue gets space for the messages of this batch, for the messages that other goroutines are
+// delivering, and for a few ticks.
 func (h *Host) withQueueSpace(batch raftpb.MessageBatch, deliver func(raftpb.MessageBatch)) {
 	receivers := make([]*replica, 0, 128) // on the stack, for all but the largest batches
 	defer func() {
@@ -44,7 +46,9 @@ func (h *Host) withQueueSpace(batch raftpb.MessageBatch, deliver func(raftpb.Mes
 	deliver(batch)
 }
 
-// submit makes a request. While the request fails on a full queue, it grows the queue and retries.
+// submit calls request, which adds a proposal or a read to one of the replica's queues. As long as
+// the request fails because the queue is full, submit calls grow and retries, until the queue has
+// reached its limit.
 func submit[T any](r *replica, grow func(*inside.Replica) bool, request func() (T, error)) (T, error) {
 	rs, err := request()
 	for in, longer := r.inside.Load(), true; in != nil && longer && errors.Is(err, dragonboat.ErrSystemBusy); {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-func TestMembershipReadsGrowTheQueue(t *testing.T) {
+func TestBurstOfMembershipReadsDoesNotOverflowReadQueue(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	for _, shard := range []uint64{2, tenantShard(1)} {
 		c.group(shard, 3)

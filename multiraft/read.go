@@ -12,9 +12,10 @@ import (
 // when the call began. Success also proves that the leader confirmed its leadership after the call
 // began. ErrNotReady (no leader), ErrBusy and ErrTimeout can be retried.
 //
-// Raft silently drops a round when the leader changes, and never completes a round that was in
-// progress when the last other voter was removed. ReadIndex therefore starts a new round after each
-// change of leader or membership. That is safe, because it can only raise the index.
+// Raft silently drops a read request when the leader changes, and never completes a request that
+// was in progress when the last other voter was removed. ReadIndex therefore sends a new request
+// after each change of leader or membership. That is safe, because a later request can only return
+// a higher index.
 func (h *Host) ReadIndex(ctx context.Context, shard uint64) error {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -40,7 +41,7 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 	if err := h.enter(); err != nil {
 		return false, err
 	}
-	// Limit the duration of each round, because its messages can be lost.
+	// Limit each attempt to two election timeouts, because its messages can be lost.
 	rs, err := submit(r, growReads, func() (*dragonboat.RequestState, error) {
 		return h.nh.ReadIndex(r.shard, min(h.timeout(ctx), 2*h.cfg.Election))
 	})

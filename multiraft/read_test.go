@@ -22,10 +22,11 @@ func (m heldMachine) Apply(entries []Entry) error {
 	return m.StateMachine.Apply(entries)
 }
 
-// The leader starts a round while it still counts the removed voter, which never responds. Raft
-// does not evaluate that round again when the leader becomes the only voter.
+// The leader starts to confirm a read while it still counts the removed voter, which never
+// responds. Raft does not evaluate that read again when the leader becomes the only voter, so
+// ReadIndex has to retry it.
 func TestReadIndexCompletesAfterLastOtherVoterIsRemoved(t *testing.T) {
-	// No election or request timeout can end the round during the test.
+	// Use a long election timeout, so that no election or request timeout can end the read.
 	c := newTestCluster(t, 2, func(cfg *Config) { cfg.Election = time.Hour })
 	leader, follower := c.nodes[0], c.nodes[1]
 	var removed, roundStarted, learnerHeartbeat atomic.Bool
@@ -38,7 +39,7 @@ func TestReadIndexCompletesAfterLastOtherVoterIsRemoved(t *testing.T) {
 			if m.Type == raftpb.Heartbeat && m.To == 3 {
 				learnerHeartbeat.Store(true)
 			}
-			// A heartbeat carries the ID of a round as its hint.
+			// A heartbeat that confirms a read carries the read's ID in its Hint field.
 			if m.Type == raftpb.Heartbeat && m.Hint != 0 {
 				if _, old := confirmed.LoadOrStore(m.Hint, true); !old && removed.Load() {
 					roundStarted.Store(true)
@@ -74,7 +75,7 @@ func TestReadIndexCompletesAfterLastOtherVoterIsRemoved(t *testing.T) {
 	require.NoError(t, <-done)
 	require.NoError(t, <-done)
 
-	// The abandoned round must not stay pending, or the leader would ignore its learners.
+	// The abandoned read must not stay pending, or the leader would send no heartbeats to learners.
 	require.NoError(t, leader.host.AddNonVoting(ctx, 1, 3, 2, leader.changeID(1)))
 	eventually(t, "the leader sends heartbeats to a new learner", learnerHeartbeat.Load)
 }

@@ -40,13 +40,14 @@ type ReplicaConfig struct {
 	// timeout, until there is a leader. Set it on only one replica of a new group.
 	QuickFirstElection bool
 	// Contains, if not nil, is the applied index that the state machine's Open will return.
-	// StartReplica fails with ErrGap if the log lacks any later entries.
+	// StartReplica then fails with ErrGap if the log lacks any of the entries after that index.
 	Contains *uint64
 	// Broken is set for a replica whose log is intact but whose state machine cannot be opened. The
 	// replica votes and acknowledges, but calls only Close on the state machine. See StateMachine.
 	Broken bool
-	// Unattended, if not nil, reports whether this member has no clients of the group, which may
-	// then sleep. The clock calls it at each tick, so it must not block.
+	// Unattended, if not nil, reports whether no client of the group is connected to this member.
+	// An idle group without clients may sleep, which means that it gets almost no ticks. The
+	// function is called at each tick, so it must not block.
 	Unattended func() bool
 }
 
@@ -55,7 +56,8 @@ type replica struct {
 	host      *Host
 	shard, id uint64
 	session   *client.Session
-	// inside is set once Dragonboat has started the replica. Until then it gets no ticks.
+	// inside gives access to Dragonboat's internals for this replica. It is set once Dragonboat has
+	// started the replica, and until then the replica gets no ticks.
 	inside     atomic.Pointer[inside.Replica]
 	quiescence quiesce.Tracker
 	filters    filter.Replica
@@ -63,20 +65,22 @@ type replica struct {
 	arriving atomic.Int64
 	// restarted is set for a tenant's replica that has run here before. See restart.go.
 	restarted bool
-	// leading is set while Propose may append. leader is the last leader event.
+	// leading is set while this replica is the leader and accepts proposals. leader holds the last
+	// leader event.
 	leading atomic.Bool
 	leader  atomic.Pointer[leadership]
-	// elected is set once there has been a leader since the start.
+	// elected is set once the replica has known a leader at any time since it started.
 	elected atomic.Bool
 	ready   atomic.Bool
-	// applying times the current call of Apply.
+	// applying tracks how long the current call of Apply has been running.
 	applying progress.Work
 	// broken is set once the state machine has returned ErrBroken. Entries are then skipped.
 	broken atomic.Bool
-	// openFailed is set if the log is older than the state machine. The replica waits to be
-	// stopped.
+	// openFailed is set if the Raft log ends before the state machine's applied index. The replica
+	// then only waits to be stopped.
 	openFailed atomic.Bool
-	// flush is the state machine's Flush, if it has one. It is set before ready.
+	// flush is the state machine's Flush method, or nil if it has none. It is assigned before ready
+	// becomes true.
 	flush func()
 	// changed is signaled after each change of leader or membership, and when the replica ends.
 	changed broadcast
@@ -201,8 +205,9 @@ func (h *Host) start(
 	return nil
 }
 
-// nonVoting reports whether a replica must be configured as non-voting. A replica that began as
-// non-voting always is, because its log or snapshot promotes it again at each start.
+// nonVoting reports whether a replica must be configured as non-voting, and creates a marker file
+// to remember that. A replica that first started as non-voting is always configured that way, even
+// after a promotion, because its log or snapshot promotes it again at each start.
 func (h *Host) nonVoting(rc ReplicaConfig, known bool) (bool, error) {
 	path := h.markerPath(rc.Shard, rc.Replica)
 	_, err := os.Stat(path)
@@ -255,10 +260,10 @@ func (r *replica) requestStop() error {
 	return nil
 }
 
-// awaitWorkers waits until each of Dragonboat's workers knows the replica. A state machine is
-// closed once all workers that know it have released it. A worker that discovers a replica while it
-// stops is not counted and keeps it, and panics on the shard's next replica ("from two incarnations
-// found").
+// awaitWorkers waits until each of Dragonboat's workers has discovered the replica, so that the
+// replica can be stopped safely. Dragonboat closes a state machine once all workers that know the
+// replica have released it. A worker that discovers the replica only while it stops is not counted,
+// keeps the replica, and panics on the shard's next replica ("from two incarnations found").
 //
 // If the replica is ready, the apply worker and the snapshot workers know it. Any result of a read
 // shows that the step worker knows it.
@@ -285,7 +290,8 @@ func (h *Host) awaitWorkers(ctx context.Context, r *replica) error {
 	rs, err := h.nh.ReadIndex(r.shard, h.cfg.tick())
 	h.leave()
 	if err != nil {
-		// The replica is already stopping, or its read queue is full, so the worker knows it.
+		// There is no need to wait. Either the replica is already stopping, or its read queue is
+		// full, in which case the step worker knows the replica.
 		return nil
 	}
 	select {

@@ -13,7 +13,8 @@ import (
 //   - The previous leader of a group campaigns immediately, so few leaders have to move afterward.
 //     That does not disturb a live leader, for the reasons in failover.go.
 
-// restartQueue holds the restarted replicas that the workers do not know yet.
+// restartQueue holds the restarted replicas that have not been announced to Dragonboat's workers
+// yet.
 type restartQueue struct {
 	mu       sync.Mutex
 	replicas []*replica
@@ -32,7 +33,8 @@ func (q *restartQueue) take() (all []*replica) {
 	return all
 }
 
-// announceRestarts is called by the clock at each tick.
+// announceRestarts tells Dragonboat's workers about all replicas that have restarted since the last
+// tick, and makes the former leaders among them campaign. It is called once per tick.
 func (h *Host) announceRestarts() {
 	all := h.restarts.take()
 	if len(all) == 0 {
@@ -40,7 +42,8 @@ func (h *Host) announceRestarts() {
 	}
 	h.engine.ShowStarts(shardsOf(all))
 	for _, r := range all {
-		// Raft does not store the leader, but a leader has voted for itself.
+		// Guess whether this replica was the leader before the restart. Raft does not persist the
+		// leader, but a leader has voted for itself.
 		last, err := h.logs.Load().ReadRaftState(r.shard, r.id, math.MaxUint64)
 		if err == nil && last.State.Vote == r.id && h.cfg.PreVote {
 			h.reclaimLeadership(r, last.State.Term)
@@ -49,8 +52,8 @@ func (h *Host) announceRestarts() {
 	h.wakeUntilReady(all...)
 }
 
-// reclaimLeadership makes a replica request pre-votes until there is a leader or a later term, for
-// at most two election timeouts.
+// reclaimLeadership makes a restarted former leader request pre-votes repeatedly. It stops when the
+// group has a leader or a later term, or after two election timeouts.
 func (h *Host) reclaimLeadership(r *replica, term uint64) {
 	deadline := h.clock.ticks.Load() + 2*h.cfg.electionTicks()
 	retry(backoff.New(h.cfg.tick()/8, h.cfg.tick()), func() (again bool) {

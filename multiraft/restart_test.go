@@ -34,8 +34,8 @@ func TestPreviousLeadersAreReelectedAfterRestart(t *testing.T) {
 	}
 }
 
-// Workers learn of a tenant's restarted replica only at the next tick. The replica must also open
-// if another start makes some workers find it earlier.
+// Dragonboat's workers are told of a tenant's restarted replica only at the next tick. The replica
+// must also open if the start of another replica makes some workers find it earlier.
 func TestRestartedReplicasAreAnnouncedInBatches(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]

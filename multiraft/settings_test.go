@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-func TestSoftSettings(t *testing.T) {
+func TestDragonboatSettingOverridesTakeEffect(t *testing.T) {
 	for _, s := range inside.Settings {
 		require.Equal(t, s.Changed, *s.At, "%s is not what it was in the version of Dragonboat this was written for", s.Name)
 	}

@@ -45,13 +45,14 @@ func (s *sleepers) await() *testNode {
 	return s.nodes[leader-1]
 }
 
-// awaitFarHeartbeat returns when the last heartbeat has been replayed and the next one is far off.
+// awaitFarHeartbeat waits until the replica is between two heartbeats of its sleeping group: the
+// last heartbeat has already been replayed, and the next one is still far off.
 func (s *sleepers) awaitFarHeartbeat(r *replica) {
 	s.t.Helper()
 	eventually(s.t, "the next heartbeat is far", func() bool { return r.host.clock.ticks.Load()-r.quiescence.LastHeard() == 4 })
 }
 
-func TestClientsWakeASleepingGroup(t *testing.T) {
+func TestClientConnectionWakesSleepingRaftGroup(t *testing.T) {
 	s := newSleepers(t)
 	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
 		at := (s.await().id - 1 + away) % 3

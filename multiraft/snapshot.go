@@ -18,8 +18,9 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// A snapshot is sent as a gRPC client stream of chunks, and acknowledged at the end. It uses the
-// bulk connection, so that it cannot delay heartbeats.
+// A Raft snapshot is sent as a gRPC client stream of chunks, and acknowledged at the end. It uses
+// the members' gRPC connection instead of the connection for Raft messages, so that it cannot delay
+// heartbeats.
 
 const (
 	chunkService = "kvd.raft.Snapshots"
@@ -72,8 +73,8 @@ func (c *snapshotConnection) Close() {
 	c.cancel()
 }
 
-// SendChunk implements raftio.ISnapshotConnection. The last chunk returns once the receiver has the
-// whole snapshot.
+// SendChunk implements raftio.ISnapshotConnection. For the last chunk, it returns only once the
+// receiver has the whole snapshot.
 func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 	c.watchdog.Reset(chunkTimeout)
 	b, err := chunk.Marshal()

@@ -21,7 +21,8 @@ type snapshotProgress struct {
 
 type snapshotTransfer struct {
 	replica uint64
-	// chunks is the most that an attempt has delivered since the last complete transfer.
+	// chunks is the largest number of chunks that any attempt has delivered since the last complete
+	// transfer.
 	chunks             uint64
 	advancedAt, seenAt time.Time
 }

@@ -18,8 +18,8 @@ const (
 )
 
 // stamp is the content of raft.json: the settings that are fixed once a data directory has been
-// used. Only StepWorkers may change. It is stored because older releases read it from here and
-// compare it with Dragonboat's flag file.
+// used. Only StepWorkers may change. StepWorkers is stored because older releases read it from this
+// file and compare it with Dragonboat's flag file.
 type stamp struct {
 	Format       int    `json:"format"`
 	MemberID     string `json:"member"`
@@ -38,8 +38,9 @@ func (c *Config) stamp() stamp {
 		StepWorkers: c.stepWorkers, LogFormat: logstore.Format, SeparateWAL: c.WALDir != ""}
 }
 
-// readStamp checks the directory's stamp against want, and returns the stamp in effect. A new
-// directory gets an incomplete stamp, and must not contain any of the directories in logs.
+// readStamp reads the directory's raft.json, checks its settings against want, and returns the
+// settings in effect. If there is no such file, readStamp creates it with Complete unset. In that
+// case, none of the directories listed in logs may exist.
 func readStamp(dir string, want stamp, logs []string) (stamp, error) {
 	path := filepath.Join(dir, stampFile)
 	b, err := os.ReadFile(path)

@@ -32,7 +32,7 @@ func tryHost(t *testing.T, dir string, adjust func(*Config)) error {
 	return err
 }
 
-func TestForeignDirectoriesAreRefused(t *testing.T) {
+func TestNewHostRejectsDirectoryOfAnotherMemberOrFormat(t *testing.T) {
 	dir, wal := t.TempDir(), t.TempDir()
 	require.NoError(t, tryHost(t, dir, nil))
 	require.NoError(t, tryHost(t, dir, nil))
@@ -52,7 +52,7 @@ func TestForeignDirectoriesAreRefused(t *testing.T) {
 	require.NoError(t, tryHost(t, dir, nil))
 }
 
-func TestTheNumberOfStepWorkersMayChange(t *testing.T) {
+func TestNumberOfStepWorkersMayChangeAcrossRestarts(t *testing.T) {
 	for cores, want := range map[int]uint64{1: 1, 2: 1, 7: 1, 8: 2, 16: 4, 64: 16, 200: 16} {
 		require.Equal(t, want, stepWorkersFor(cores), "%d cores", cores)
 	}
@@ -72,23 +72,25 @@ func TestTheNumberOfStepWorkersMayChange(t *testing.T) {
 		c.nodes[0].run(ReplicaConfig{Shard: 2})
 		c.converged(1, want, c.nodes[0])
 		c.converged(2, want, c.nodes[0])
-		// An older kvd reads the number from the stamp.
+		// raft.json must have the new number of step workers, because older releases read it from
+		// there.
 		b, err := os.ReadFile(filepath.Join(c.nodes[0].dir, stampFile))
 		require.NoError(t, err)
 		require.Contains(t, string(b), fmt.Sprintf(`"step_workers": %d`, workers))
 	}
 }
 
-func TestADirectoryInUseIsRefused(t *testing.T) {
+func TestNewHostRejectsDirectoryThatIsInUse(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	require.Error(t, tryHost(t, c.nodes[0].dir, nil))
 }
 
-func TestInterruptedFirstStartIsRedone(t *testing.T) {
+func TestDirectoryIsReinitializedAfterCrashDuringFirstStart(t *testing.T) {
 	dir, wal := t.TempDir(), t.TempDir()
 	with := func(c *Config) { c.WALDir = wal }
 	require.NoError(t, tryHost(t, dir, with))
-	// Simulate a crash during the first start: an incomplete stamp and a torn flag file.
+	// Simulate a crash during the first start: raft.json is not marked complete, and Dragonboat's
+	// flag file is torn.
 	cfg := Config{MemberID: 1, DeploymentID: testClusterID, WALDir: wal}
 	require.NoError(t, writeStamp(dir, cfg.stamp()))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, hostElement, inside.FlagFile), []byte{1}, 0o600))
@@ -98,7 +100,7 @@ func TestInterruptedFirstStartIsRedone(t *testing.T) {
 	require.ErrorContains(t, tryHost(t, dir, with), "damaged")
 }
 
-func TestConfigurationIsChecked(t *testing.T) {
+func TestNewHostRejectsInvalidConfig(t *testing.T) {
 	err := tryHost(t, "", func(c *Config) { c.MemberID, c.DeploymentID, c.Heartbeat = 0, 0, 1500*time.Microsecond })
 	for _, want := range []string{"no directory", "member id is zero", "deployment id is zero", "1.5ms is not a number of milliseconds"} {
 		require.ErrorContains(t, err, want)
@@ -106,7 +108,7 @@ func TestConfigurationIsChecked(t *testing.T) {
 	require.ErrorContains(t, tryHost(t, t.TempDir(), func(c *Config) { c.Heartbeat, c.Election = time.Second, 2*time.Second }), "below three heartbeats")
 }
 
-func TestSeparateWALAndNoFsync(t *testing.T) {
+func TestLogSurvivesRestartWithSeparateWALAndNoFsync(t *testing.T) {
 	wal := t.TempDir()
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.WALDir, cfg.UnsafeNoFsync = wal, true })
 	c.group(1, 1)

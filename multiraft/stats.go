@@ -23,13 +23,14 @@ type Stats struct {
 	// counts those above SlowApply.
 	Applied, SlowApplies uint64
 	Applies              histogram.Snapshot
-	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed those that failed.
-	// ReadIndexesRepeated counts the rounds that were retried.
+	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed the calls that failed.
+	// ReadIndexesRepeated counts the internal retries of those calls.
 	ReadIndexes, ReadIndexesFailed, ReadIndexesRepeated uint64
 	// Withheld counts the heartbeats of idle groups that were not sent. Repeated counts the
 	// heartbeats and responses that were generated locally for stalled or reconnected members.
 	Withheld, Repeated uint64
-	// Deferred counts the appends whose entries exceeded the backlog limit and were dropped.
+	// Deferred counts the incoming appends whose entries were dropped, because the local followers
+	// already held too many unapplied entries. The leader sends such entries again.
 	Deferred uint64
 	// Restoring is the number of replicas that are installing a snapshot. Restored counts the
 	// installed snapshots.
@@ -75,8 +76,8 @@ func (h *Host) Stats() Stats {
 	return s
 }
 
-// Stands returns the longest-running write to the raft log or call of Apply, and its duration so
-// far. The duration is 0 if there is none.
+// Stands reports a possible stall. It describes the Raft log write or call of Apply that has been
+// running the longest, and returns its duration so far. The duration is 0 if none is running.
 func (h *Host) Stands() (what string, long time.Duration) {
 	if logs := h.logs.Load(); logs != nil {
 		what, long = "writing the raft log", logs.Stands()
@@ -117,8 +118,8 @@ func (h *Host) LogLatency() histogram.Snapshot {
 	return histogram.Snapshot{}
 }
 
-// ProbeLog adds a sample to LogLatency, even if no group writes. A write error exits the process,
-// as it does for any write to the log.
+// ProbeLog syncs an empty write to the Raft log, so that LogLatency gets a sample even if no group
+// writes. A write error exits the process, as it does for any write to the log.
 func (h *Host) ProbeLog() {
 	if h.enter() != nil {
 		return

@@ -19,8 +19,9 @@ import (
 // connectTimeout is how long the first raft messages to a member wait for the dial.
 const connectTimeout = 500 * time.Millisecond
 
-// transport carries Dragonboat's messages through the filters and over the mesh. It is also its own
-// factory.
+// transport passes Dragonboat's Raft messages through package filter, and sends and receives them
+// on the peer network (peer.Mesh). It also implements Dragonboat's transport factory, which returns
+// the transport itself.
 type transport struct {
 	h *Host
 
@@ -28,12 +29,12 @@ type transport struct {
 	chunks   raftio.ChunkHandler
 	progress snapshotProgress
 
-	// injector runs injectDue from Start until stop is closed.
+	// injector tracks the goroutine that runs injectDue, from Start until stop is closed.
 	injector sync.WaitGroup
 	stop     chan struct{}
 
-	// gate is held for reading during each call of messages and chunks, because Dragonboat releases
-	// what they use once the transport is closed.
+	// gate is read-locked during each call of the handlers messages and chunks, because Dragonboat
+	// releases the resources of those handlers once the transport is closed.
 	gate struct {
 		sync.RWMutex
 		closed bool
@@ -53,7 +54,7 @@ func (h *Host) newFilters() *filter.Chain {
 		Mesh: h.cfg.Mesh, Ticks: h.clock.ticks.Load, Tracker: h.tracker, Leader: h.Leader, Home: h.cfg.Home, OnTransfer: h.retryTransfer,
 		Log:         func() filter.Log { return h.logs.Load() },
 		OnForgotten: h.reportForgotten,
-		// Raft tolerates the loss of a message.
+		// The error is ignored, because Raft tolerates the loss of a message.
 		Deliver: func(m raftpb.Message) { _ = h.transport.inject(m) },
 		Replica: func(shard uint64) *filter.Replica {
 			if r := h.replica(shard); r != nil {
@@ -64,8 +65,8 @@ func (h *Host) newFilters() *filter.Chain {
 	})
 }
 
-// reportForgotten stops the member because its log lacks acknowledged entries. It runs on a
-// connection's reader, which must return for the member to close.
+// reportForgotten stops the member because its Raft log lacks entries that it has acknowledged. It
+// runs on a connection's reader goroutine, so it must return before the member can shut down.
 func (h *Host) reportForgotten(shard, last, acknowledged uint64) {
 	stop := h.cfg.OnFatal
 	if stop == nil {
@@ -140,9 +141,10 @@ func (t *transport) closed() bool {
 	return t.gate.closed
 }
 
-// GetConnection implements raftio.ITransport. Neither it nor a send fails because the member is not
-// connected. After such an error, Dragonboat drops all messages to the member for 0.5 to 1.5
-// seconds, so a restarted member would accept clients before its replicas could catch up.
+// GetConnection implements raftio.ITransport. Neither GetConnection nor a later send returns an
+// error just because the member is not connected. After such an error, Dragonboat would drop all
+// messages to the member for 0.5 to 1.5 seconds, so a restarted member would accept clients before
+// its replicas could catch up.
 func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
 	to, err := t.member(target)
 	if err != nil {
@@ -156,10 +158,12 @@ func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IC
 	return &connection{t: t, to: to, filters: t.h.filters.NewLink()}, nil
 }
 
-// member resolves the target of a new connection. It runs before any connection can fail.
+// member returns the member ID in the Raft address of a new connection. It also prepares the
+// circuit breaker for that address, because it runs before any connection to the address can fail.
 func (t *transport) member(target string) (uint64, error) {
-	// After a failure, the circuit breaker drops all messages to the target for about a second. On
-	// the wall clock, it would do so for as long as that clock is later set back.
+	// After a failure, Dragonboat's circuit breaker drops all messages to the target for about a
+	// second. Make it use the monotonic clock. If it used the wall clock and that clock were set
+	// back, it would keep dropping messages for that much longer.
 	t.h.engine.MakeBreakerMonotonic(target)
 	to, ok := parseAddress(target)
 	if !ok {
@@ -190,7 +194,7 @@ func (c *connection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	}
 	out := c.filters.Send(filter.Batch{Messages: batch.Requests, Member: c.to, Now: time.Now()})
 	if out.Err == nil && len(out.Messages) > 0 {
-		// The receiver takes the source from the handshake.
+		// Omit the source address, because the receiver knows the sender from the handshake.
 		batch.Requests, batch.SourceAddress = out.Messages, ""
 		if out.Err = c.t.h.cfg.Mesh.SendWith(c.to, peer.ChannelRaft, batch.Size(), batch.MarshalTo); out.Err != nil {
 			c.filters.SendFailed(out)
@@ -216,7 +220,8 @@ func (t *transport) receive(from uint64, frame []byte) {
 	if len(in.Messages) == 0 {
 		return
 	}
-	// Dragonboat updates its address registry for each message of a batch that has an address.
+	// Set the source address only if the batch has a new sender. If the address is set, Dragonboat
+	// updates its address registry for each message of the batch.
 	batch.Requests, batch.SourceAddress = in.Messages, ""
 	if in.NewSender {
 		batch.SourceAddress = address(from)
@@ -231,9 +236,9 @@ func (t *transport) inject(all ...raftpb.Message) error {
 	return t.deliver(raftpb.MessageBatch{DeploymentId: t.h.cfg.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
 }
 
-// deliver passes messages to Dragonboat. Its address registry panics if a replica has two members.
-// That can happen only if a member has lied before the log said otherwise, and deliver then drops
-// the messages.
+// deliver passes messages to Dragonboat, and drops them if Dragonboat panics. Its address registry
+// panics if it sees one replica on two members. That can happen only if a member has falsely sent
+// messages for a replica before the Raft log named the replica's real member.
 func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -249,7 +254,8 @@ func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	return nil
 }
 
-// logDropped logs an error the first time for each member, and at the debug level afterward.
+// logDropped logs that a member's Raft messages were dropped: at the error level the first time for
+// each member, and at the debug level afterward.
 func (t *transport) logDropped(from uint64, err error) {
 	level := zap.ErrorLevel
 	if _, again := t.warned.LoadOrStore(from, true); again {

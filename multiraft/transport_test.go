@@ -56,7 +56,7 @@ func TestLostAppendIsRetriedAfterReconnect(t *testing.T) {
 
 // A sole voter commits an entry before it has synced it. Its learner must not apply the entry until
 // then.
-func TestLearnerWaitsForTheSyncOfASoleVoter(t *testing.T) {
+func TestLearnerAppliesEntryOnlyAfterSoleVoterHasSyncedIt(t *testing.T) {
 	var disk sync.RWMutex
 	c := newTestCluster(t, 2, func(cfg *Config) {
 		if cfg.MemberID != 1 {
@@ -90,7 +90,7 @@ func TestLearnerWaitsForTheSyncOfASoleVoter(t *testing.T) {
 
 // A follower with a blocked state machine stays within the backlog limit and does not slow down the
 // group. It catches up once it is unblocked.
-func TestBlockedFollowerStaysWithinBacklogLimit(t *testing.T) {
+func TestBlockedFollowerLimitsMemoryOfUnappliedEntries(t *testing.T) {
 	const limit, size = 64 << 10, 20 << 10
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
