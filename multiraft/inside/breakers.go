@@ -15,7 +15,7 @@ import (
 
 // breakers gives access to Dragonboat's circuit breakers, of which it has one per peer.
 type breakers struct {
-	// mu serializes the replacement of clocks.
+	// mu serializes the calls that replace the clock of a circuit breaker.
 	mu        sync.Mutex
 	transport breakerSource
 }
@@ -36,8 +36,9 @@ func (b *breakers) find(nh *dragonboat.NodeHost) error {
 	return nil
 }
 
-// MakeBreakerMonotonic moves the circuit breaker for a peer's address to the monotonic clock. The
-// first call must precede the breaker's first failure, after which the breaker reads its clock.
+// MakeBreakerMonotonic makes the circuit breaker for a peer's address use the monotonic clock
+// instead of the wall clock. Call it before the breaker's first failure, because from then on the
+// breaker reads its clock.
 func (e *Engine) MakeBreakerMonotonic(address string) {
 	breaker := e.breakers.transport.GetCircuitBreaker(address)
 	e.breakers.mu.Lock()

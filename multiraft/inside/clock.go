@@ -8,7 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Dragonboat's own clock calls only these two functions.
+// Dragonboat's own tick goroutine calls only the following two functions. [Engine.Tick] calls them
+// in its place.
 
 //go:linkname sendTickMessage github.com/lni/dragonboat/v4.(*NodeHost).sendTickMessage
 func sendTickMessage(nh *dragonboat.NodeHost, nodes []unsafe.Pointer, tick uint64)
@@ -16,11 +17,12 @@ func sendTickMessage(nh *dragonboat.NodeHost, nodes []unsafe.Pointer, tick uint6
 //go:linkname setAllStepReady github.com/lni/dragonboat/v4.(*engine).setAllStepReady
 func setAllStepReady(engine unsafe.Pointer, nodes []unsafe.Pointer)
 
-// never is the interval given to Dragonboat's clock, which reads it once at its start.
+// never is the tick interval that disables Dragonboat's own tick goroutine. That goroutine reads
+// the interval only once, when it starts.
 const never = 200 * 365 * 24 * time.Hour
 
-// setTickInterval then stores the real interval, which Dragonboat uses to convert timeouts to
-// ticks.
+// setTickInterval replaces the placeholder interval (never) with the real one, once Dragonboat's
+// tick goroutine has started. Dragonboat needs the real interval to convert timeouts to ticks.
 func setTickInterval(nh *dragonboat.NodeHost, tick uint64) error {
 	interval, err := field(reflect.ValueOf(nh), "nhConfig", "RTTMillisecond")
 	if err == nil {
@@ -29,7 +31,8 @@ func setTickInterval(nh *dragonboat.NodeHost, tick uint64) error {
 	return err
 }
 
-// Tick delivers one tick to some replicas. Dragonboat expires requests by the tick's number.
+// Tick delivers one Raft tick to the given replicas. number is the sequence number of the tick,
+// which Dragonboat uses to time out requests.
 func (e *Engine) Tick(replicas []*Replica, number uint64) {
 	nodes := make([]unsafe.Pointer, len(replicas))
 	for i, r := range replicas {

@@ -69,12 +69,13 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 	return e, errors.Join(e.changes.find(nh), e.breakers.find(nh))
 }
 
-// Wake makes the apply worker of a shard check it.
+// Wake makes Dragonboat's apply worker check a shard for pending work.
 //
-// An apply worker opens each new replica. It gets two notifications: that the group exists, and
-// that it has work. A busy worker may see the second one first and ignore it, until its next scan
-// of all groups (NodeReloadMillisecond in settings.go). Under load, that delayed one start in a few
-// hundred, including those of newly split shards.
+// This works around a missed wakeup. An apply worker opens each new replica, and gets two
+// notifications for it: that the group exists, and that the group has work. A busy worker may see
+// the second notification first and ignore it, until its next scan of all groups
+// (NodeReloadMillisecond in settings.go). Under load, that delayed one in a few hundred replica
+// starts, including those of newly split shards.
 func (e *Engine) Wake(shard uint64) { setApplyReady(e.engine, shard) }
 
 // WakeAll is Wake for many shards. It notifies each worker only once, because a redundant
@@ -105,12 +106,15 @@ func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
 	return e.Wake
 }
 
-// A worker that wakes up with an empty list scans all its groups. That happens constantly under
-// load, and takes 20 ms for 2,000 groups. Adding a nonexistent group in each round prevents it.
+// noShard is the ID of a Raft group that does not exist. A Dragonboat worker that wakes up with an
+// empty list of ready groups scans all its groups. That happens constantly under load, and takes 20
+// ms for 2,000 groups. Adding noShard to the list in each iteration prevents the scan.
 const noShard = 0
 
-// Stepping must be called by each step worker in every round. Workers are numbered from 1.
+// Stepping keeps a step worker from scanning all its groups at its next wakeup (see noShard). Each
+// step worker must call it in every iteration of its loop. Workers are numbered from 1.
 func (e *Engine) Stepping(worker uint64) { setShardReady(e.steps[worker-1], noShard) }
 
-// Applying is called by the worker that applies the replica's entries.
+// Applying keeps the replica's apply worker from scanning all its groups at its next wakeup (see
+// noShard). The worker calls it when it applies the replica's entries.
 func (r *Replica) Applying() { setShardReady(r.applies, noShard) }

@@ -27,12 +27,14 @@ import (
 const (
 	// DataElement is the fixed name of the data directory.
 	DataElement = "data"
-	// FlagFile is the name of the flag file.
+	// FlagFile is the name of the file in which Dragonboat records the host name and other settings
+	// of a directory.
 	FlagFile = "dragonboat.ds"
 	flagHash = 8
 )
 
-// Nameless prepares a Dragonboat directory to be opened under the current host name.
+// Nameless prepares a Dragonboat directory so that it can be opened even if the host name has
+// changed. It links the current host name to the data, and clears the host name in the flag file.
 func Nameless(dir string, stepWorkers uint64) error {
 	host, err := os.Hostname()
 	if err != nil {

@@ -2,11 +2,12 @@ package inside
 
 import "github.com/lni/dragonboat/v4/raftpb"
 
-// Stand returns the messages that make a local replica campaign immediately. TimeoutNow is raft's
-// message for a leadership transfer, and is as safe as any campaign.
+// Stand returns the messages that make a local replica start an election immediately. It uses
+// TimeoutNow, Raft's message for a leadership transfer, which is as safe as any other campaign.
 //
-// A candidate does not campaign again before its timeout, so a NoOP in a higher term first makes it
-// a follower. candidate is the term in which the replica is a candidate, or 0.
+// candidate is the term in which the replica is already a candidate, or 0. A candidate does not
+// campaign again before its election timeout, so a NoOP message in a higher term first turns it
+// into a follower.
 func Stand(shard, replica, candidate uint64) []raftpb.Message {
 	now := raftpb.Message{Type: raftpb.TimeoutNow, ShardID: shard, To: replica, From: replica}
 	if candidate == 0 {
@@ -17,7 +18,8 @@ func Stand(shard, replica, candidate uint64) []raftpb.Message {
 	return []raftpb.Message{free, now}
 }
 
-// Ticks returns count tick messages for a local replica. tick is the current number, as for Tick.
+// Ticks returns count tick messages for a local replica. tick is the sequence number of the current
+// tick, as in [Engine.Tick].
 func Ticks(shard, replica, tick uint64, count int) []raftpb.Message {
 	all := make([]raftpb.Message, count)
 	for i := range all {

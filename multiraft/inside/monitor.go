@@ -6,12 +6,12 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Dragonboat's monitor stops replicas that have applied their removal. It lists all replicas on
-// each start and stop. If it runs late, it mistakes a restarted replica for its predecessor and
-// silently stops it. So Open leaves it blocked with an empty list, and the handler of NodeDeleted
-// must stop the replica.
+// Dragonboat's monitor goroutine stops the replicas that have applied their own removal. The
+// monitor lists all replicas whenever one starts or stops. If it runs late, it mistakes a restarted
+// replica for its predecessor and silently stops it. Open therefore leaves the monitor blocked with
+// an empty list, and kvd's handler of the NodeDeleted event must stop the replica instead.
 
-// dismissMonitor removes the channel that wakes the monitor.
+// dismissMonitor disables Dragonboat's monitor goroutine by removing the channel that wakes it.
 func dismissMonitor(nh *dragonboat.NodeHost) error {
 	tokens, err := monitorTokens(nh)
 	if err == nil {
@@ -20,8 +20,8 @@ func dismissMonitor(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// MonitorTokens returns the channel that wakes the monitor, or nil if there is none. It stays
-// exported for compatibility.
+// MonitorTokens returns the channel that wakes Dragonboat's monitor goroutine, or nil if there is
+// none. It stays exported for compatibility.
 func MonitorTokens(nh *dragonboat.NodeHost) chan<- struct{} {
 	tokens, err := monitorTokens(nh)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 // startTimeout limits the wait for a goroutine to start.
 const startTimeout = time.Minute
 
-// Open creates a node host whose monitor and clock are disabled. Its replicas get ticks only from
-// Tick, and each counts as cfg.RTTMillisecond.
+// Open creates a Dragonboat node host whose own tick and monitor goroutines are disabled. Its
+// replicas get ticks only from [Engine.Tick], and each tick counts as cfg.RTTMillisecond
+// milliseconds.
 func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	tick := cfg.RTTMillisecond
 	cfg.RTTMillisecond = uint64(never.Milliseconds())
@@ -38,11 +39,13 @@ func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	return nh, e, nil
 }
 
-// clockAndMonitor holds the function names that identify the two goroutines in a stack dump.
+// clockAndMonitor holds the function names that identify Dragonboat's tick goroutine and monitor
+// goroutine in a stack dump.
 var clockAndMonitor = [][]byte{[]byte("(*NodeHost).tickWorkerMain("), []byte("(*NodeHost).nodeMonitorMain(")}
 
-// awaitParked waits until a new clock and a new monitor have read their initial values and are
-// blocked. Only their stacks show that.
+// awaitParked waits until the tick goroutine and the monitor goroutine of a new node host have read
+// their initial values and are blocked. It polls the goroutine stacks, because nothing else shows
+// that state. Goroutines listed in before belong to older node hosts.
 func awaitParked(before map[string]bool) error {
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()
@@ -67,8 +70,8 @@ func awaitParked(before map[string]bool) error {
 //go:noinline
 func store[T any](to *T, v T) { *to = v }
 
-// backgroundGoroutines finds the clock and monitor goroutines that the calling goroutine has
-// started. It maps each goroutine's ID to whether it is blocked in a select.
+// backgroundGoroutines finds the Dragonboat tick and monitor goroutines that the calling goroutine
+// has started. It maps each goroutine's ID to whether it is blocked in a select.
 func backgroundGoroutines() map[string]bool {
 	var dump []byte
 	for size := 256 << 10; dump == nil; size *= 4 {

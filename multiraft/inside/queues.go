@@ -22,8 +22,9 @@ type Replica struct {
 	// Messages, Proposals and Reads queue the input for the replica's next step. If a queue is
 	// full, a message is dropped and later resent by raft, and a proposal or read is rejected.
 	Messages, Proposals, Reads Queue
-	// Asleep counts the ticks that the replica has slept through. Tick subtracts them, because a
-	// request's timeout starts at the last delivered tick, and would otherwise expire at the next.
+	// Asleep counts the ticks that the replica did not get because it was asleep. [Engine.Tick]
+	// subtracts this count from the tick number. A request's timeout starts at the last delivered
+	// tick, so without the correction the request would expire at the next tick.
 	Asleep atomic.Uint64
 
 	pending pendingReads
@@ -69,7 +70,8 @@ func (q *Queue) find(node reflect.Value, name string) (err error) {
 	return nil
 }
 
-// Reserve doubles the length, up to limit, until more additional items fit.
+// Reserve doubles the queue's capacity, up to limit, until the given number of additional items
+// fits.
 func (q *Queue) Reserve(more, limit uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -80,7 +82,8 @@ func (q *Queue) Reserve(more, limit uint64) {
 	q.resizeLocked(length)
 }
 
-// Double doubles the length, up to limit. It returns false if the queue was at the limit.
+// Double doubles the queue's capacity, up to limit. It returns false if the queue was already at
+// the limit.
 func (q *Queue) Double(limit uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,7 +101,8 @@ func (q *Queue) Shorten() {
 	}
 }
 
-// resizeLocked does not touch the slice that the step worker may be reading.
+// resizeLocked replaces both of the queue's slices with new slices of the given length. It does not
+// modify the old slice that the step worker may still be reading.
 func (q *Queue) resizeLocked(length uint64) {
 	if length == *q.length {
 		return

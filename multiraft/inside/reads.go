@@ -8,7 +8,7 @@ import (
 
 // pendingReads gives access to the reads that a leader has not yet confirmed with a quorum.
 type pendingReads struct {
-	// mu guards raft.
+	// mu is Dragonboat's lock for the replica's Raft state, which the field raft refers to.
 	mu   *sync.Mutex
 	raft reflect.Value
 }
@@ -26,7 +26,8 @@ func (p *pendingReads) find(node reflect.Value) error {
 	return err
 }
 
-// fieldsLocked looks the fields up each time, because raft replaces them in every term.
+// fieldsLocked returns Raft's private fields for the voters and the pending reads. It looks them up
+// on every call, because Raft replaces them in every term.
 func (p *pendingReads) fieldsLocked() (voters, byID, queue reflect.Value, _ error) {
 	voters, noVoters := field(p.raft, "remotes")
 	byID, noMap := field(p.raft, "readIndex", "pending")
@@ -34,8 +35,9 @@ func (p *pendingReads) fieldsLocked() (voters, byID, queue reflect.Value, _ erro
 	return voters, byID, queue, errors.Join(noVoters, noMap, noQueue)
 }
 
-// DropSoleVoterReads discards the unconfirmed reads if the replica's group has a single voter.
-// Dragonboat's event goroutine must not call it: events are published under the same lock.
+// DropSoleVoterReads discards the unconfirmed ReadIndex requests if the replica's group has a
+// single voter. Do not call it on Dragonboat's event goroutine, because Dragonboat publishes events
+// while it holds the lock that this method takes.
 func (r *Replica) DropSoleVoterReads() {
 	r.pending.mu.Lock()
 	defer r.pending.mu.Unlock()

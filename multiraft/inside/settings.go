@@ -12,8 +12,8 @@ import (
 // change these settings is a file in the working directory, which kvd does not control. Package
 // elsewhere prevents Dragonboat from reading such a file, and this file sets Dragonboat's variables
 // through linker names. A variable that does not have its expected default is left unchanged,
-// because it may mean something else in another version. TestSoftSettings in package multiraft
-// detects that.
+// because it may mean something else in another version. In package multiraft,
+// TestDragonboatSettingOverridesTakeEffect detects that.
 
 //go:linkname receiveQueueLen github.com/lni/dragonboat/v4.receiveQueueLen
 var receiveQueueLen uint64
@@ -48,7 +48,8 @@ var nodeReloadInterval uint64
 //go:linkname syncTaskInterval github.com/lni/dragonboat/v4.syncTaskInterval
 var syncTaskInterval uint64
 
-// Setting is a variable of Dragonboat.
+// Setting is an internal variable of Dragonboat, with its default value (Standard) and the value
+// that kvd gives it (Changed).
 type Setting struct {
 	// Name is the setting's name in Dragonboat's settings file.
 	Name              string
@@ -61,8 +62,8 @@ var Settings = []Setting{
 	{"ReceiveQueueLength", &receiveQueueLen, 1024, ShortQueue},
 	{"IncomingProposalQueueLength", &incomingProposalsMaxLen, 2048, ShortQueue},
 	{"IncomingReadIndexQueueLength", &incomingReadIndexMaxLen, 4096, ShortQueue},
-	// kvd sends all messages for a member over one connection. A single queue batches them best,
-	// and gets the capacity of the default four queues.
+	// kvd sends all Raft messages for a member over one connection, and a single send queue batches
+	// them best. That queue gets the combined capacity of Dragonboat's default four queues.
 	{"StreamConnections", &streamConnections, 4, 1},
 	{"SendQueueLength", &sendQueueLen, 2048, 8192},
 	{"PendingProposalShards", &pendingProposalShards, 16, 2},
@@ -72,8 +73,9 @@ var Settings = []Setting{
 	// The interval at which each worker scans all its groups, in nanoseconds despite the name. The
 	// scan delays writes, and workers are notified of their work anyway.
 	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
-	// Disables the sync of each state machine at its start and at this interval. That sync blocks
-	// all groups of the apply worker, and nothing in Dragonboat depends on it.
+	// Dragonboat syncs each state machine when it starts and then at this interval. The maximum
+	// value disables these syncs. They block all groups of an apply worker, and nothing in
+	// Dragonboat depends on them.
 	{"SyncTaskInterval", &syncTaskInterval, 180_000, math.MaxUint64},
 	// The capacity of a group's in-memory log, which is reallocated after each applied entry. A
 	// shard has few entries in flight.

@@ -8,8 +8,9 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Each of Dragonboat's workers lists all replicas again when the count of starts and stops changes,
-// so n starts cost n² work. A start that is not counted avoids that.
+// Dragonboat counts the starts and stops of replicas. Whenever that counter changes, each of its
+// workers lists all replicas again, so n starts cost n² work. This file avoids that cost by hiding
+// starts from the counter, and announcing them later in one batch.
 
 //go:linkname setCCIReady github.com/lni/dragonboat/v4.(*engine).setCCIReady
 func setCCIReady(engine unsafe.Pointer, shard uint64)
@@ -35,11 +36,13 @@ func (c *changes) find(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// HideStart keeps a replica's start from being counted. Call it from the state machine factory,
-// which Dragonboat runs with the lock held, before it increments the count. ShowStarts must follow.
+// HideStart cancels the increment of Dragonboat's start counter for one replica, so that the
+// workers do not list all replicas again. Call it from the state machine factory, which Dragonboat
+// runs with the counter's lock held, before the increment. Call ShowStarts afterward.
 func (e *Engine) HideStart() { *e.changes.count-- }
 
-// ShowStarts notifies the workers of the hidden starts of these shards' replicas.
+// ShowStarts notifies Dragonboat's workers of the replicas of these shards, whose starts HideStart
+// has hidden.
 func (e *Engine) ShowStarts(shards []uint64) {
 	e.changes.mu.Lock()
 	*e.changes.count++
@@ -47,7 +50,7 @@ func (e *Engine) ShowStarts(shards []uint64) {
 	for _, shard := range shards {
 		setCCIReady(e.engine, shard)
 		// An apply worker may have found the replica earlier, and asked the snapshot workers to
-		// open it before they knew it. Repeat that request.
+		// open it before they knew of the replica. Repeat that request.
 		setRecoverReady(e.engine, shard)
 	}
 }
