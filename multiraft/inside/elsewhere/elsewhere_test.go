@@ -8,6 +8,6 @@ import (
 
 // This test binary never calls Return. It therefore sees the working directory that the packages of
 // an embedding program see while they are initialized.
-func TestOrdinaryWorkingDirectoryIsNotLeft(t *testing.T) {
+func TestInitKeepsWorkingDirectoryWithoutDragonboatSettingsFile(t *testing.T) {
 	require.FileExists(t, "elsewhere.go")
 }
