@@ -18,17 +18,17 @@ func again(t *testing.T, dir string, user *syscall.Credential) {
 	program, err := os.Open("/proc/self/exe")
 	require.NoError(t, err)
 	defer program.Close()
-	// That user may lack access to dir and to the binary's directory, so the child inherits both
-	// the working directory and the open binary.
+	// The given user may lack access to dir and to the binary's directory, so the child process
+	// inherits both the working directory and the open binary.
 	t.Chdir(dir)
-	cmd := exec.Command("/proc/self/fd/3", "-test.run=^TestInTheFolder$")
+	cmd := exec.Command("/proc/self/fd/3", "-test.run=^TestChildProcessHasExpectedWorkingDirectory$")
 	cmd.ExtraFiles, cmd.Env = []*os.File{program}, []string{"FOLDER=" + dir}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: user}
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }
 
-func TestInTheFolder(t *testing.T) {
+func TestChildProcessHasExpectedWorkingDirectory(t *testing.T) {
 	want := os.Getenv("FOLDER")
 	if want == "" {
 		t.Skip("it is run by other tests")
@@ -43,7 +43,7 @@ func TestInTheFolder(t *testing.T) {
 
 func TestDragonboatSettingsFilesAreIgnored(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("TestInTheFolder takes any other user for one who may not enter")
+		t.Skip("TestChildProcessHasExpectedWorkingDirectory takes any other user for one who may not enter")
 	}
 	dir := t.TempDir()
 	for _, name := range []string{"dragonboat-soft-settings.json", "dragonboat-hard-settings.json"} {
@@ -52,7 +52,7 @@ func TestDragonboatSettingsFilesAreIgnored(t *testing.T) {
 	again(t, dir, nil)
 }
 
-func TestStartInInaccessibleWorkingDirectory(t *testing.T) {
+func TestProcessStartsInInaccessibleWorkingDirectory(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to run a program as another user")
 	}
