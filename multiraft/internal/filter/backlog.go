@@ -28,22 +28,24 @@ const maxBacklog = 128 << 20
 // Leaders need no such limit. shard.Limits bounds their unapplied proposals, and multiraft bounds
 // the send queue per member. Followers that are further behind are served from disk.
 type Backlog struct {
-	// Limit is for all replicas together, in bytes.
+	// Limit is the maximum size of the unapplied entries of all replicas together, in bytes.
 	Limit int64
 	total atomic.Int64
 }
 
-// held is one replica's share of the backlog.
+// held tracks the entries that one replica has received and not yet applied.
 type held struct {
 	sync.Mutex
-	// queued is the bytes that have arrived since raft's last step. logged is the unapplied entries
-	// from earlier steps, in log order.
+	// queued is the size of the entries that have arrived since Raft last processed the replica's
+	// message queue. logged lists the entries that Raft has appended but that are not applied yet,
+	// in log order.
 	queued  int64
 	logged  []heldEntries
 	stopped bool
 }
 
-// heldEntries is a run of entries that ends at the index last.
+// heldEntries describes consecutive unapplied log entries: the index of the last entry, and their
+// total size.
 type heldEntries struct {
 	last  uint64
 	bytes int64
@@ -56,8 +58,9 @@ func entryBytes(entries []raftpb.Entry) (bytes int64) {
 	return bytes
 }
 
-// limitBacklog removes the entries from appends that exceed the backlog. It also drops the memory
-// reports that followers of older releases send, which would make the local leader stop proposing.
+// limitBacklog strips the entries from incoming appends if they do not fit into the [Backlog]. It
+// also drops the RateLimit messages in which followers of older releases report their memory use,
+// because those would make the local leader stop proposing.
 func (c *Chain) limitBacklog(b Batch) Batch {
 	return b.without(func(m *raftpb.Message) bool {
 		if m.Type == raftpb.Replicate && len(m.Entries) > 0 {
@@ -73,7 +76,8 @@ func (c *Chain) limitBacklog(b Batch) Batch {
 // Bytes returns the current size of the backlog.
 func (b *Backlog) Bytes() int64 { return b.total.Load() }
 
-// admit counts incoming entries if they fit.
+// admit reports whether incoming entries of the given size fit into the backlog, and adds them to
+// it if they do.
 func (b *Backlog) admit(r *Replica, bytes int64) bool {
 	h := &r.held
 	h.Lock()
@@ -91,8 +95,9 @@ func (b *Backlog) admit(r *Replica, bytes int64) bool {
 	return true
 }
 
-// Stepped records what raft appends to a replica's log after it has processed its queue. The step
-// worker calls it. A leader's own entries do not count.
+// Stepped updates the backlog with the entries that Raft appends to a replica's log after it has
+// processed the replica's message queue. Dragonboat's step worker calls it. A leader's own entries
+// do not count.
 func (b *Backlog) Stepped(r *Replica, u *raftpb.Update, leading bool) {
 	h := &r.held
 	h.Lock()

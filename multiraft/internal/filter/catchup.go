@@ -6,8 +6,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// lagEntries is how far a follower must be behind to count as lagging, which it then does until it
-// has caught up. A shard's owner has at most this many batches in flight.
+// lagEntries is how many entries a follower must be behind to count as lagging. It then counts as
+// lagging until it has fully caught up. A shard's owner has at most this many batches in flight.
 const lagEntries = 16
 
 // laggingFollowers is the set of a leader's followers that are lagging.
@@ -16,12 +16,14 @@ type laggingFollowers struct {
 	replicas map[uint64]struct{}
 }
 
-// speedUpCatchUp adds a heartbeat response for each acknowledgement from a lagging follower.
+// speedUpCatchUp makes the local leader send entries to a lagging follower faster, by adding a
+// heartbeat response for each acknowledgement from that follower.
 //
-// Dragonboat sends such a follower the next megabyte of the log on each proposal, commit and
+// Dragonboat sends a lagging follower the next megabyte of the log on each proposal, commit and
 // heartbeat response, but not on an acknowledgement. Without writes, that is only 5 MB per second.
-// The added response releases one more chunk, so the data in flight does not grow. A follower whose
-// Backlog is full repeats its acknowledgement, and dropDuplicateAcks breaks that loop.
+// Each added response releases just one more chunk, so the data in flight does not grow. A follower
+// whose Backlog is full repeats its acknowledgement, and dropDuplicateAcks breaks the resulting
+// loop.
 func (c *Chain) speedUpCatchUp(b Batch) Batch {
 	for i := range len(b.Messages) {
 		if m := &b.Messages[i]; m.Type == raftpb.ReplicateResp && !m.Reject && c.lags(m) {

@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// Config holds the filters' dependencies on their host. No function may block.
+// Config holds the settings and callbacks that the message filters need from multiraft.Host. No
+// callback may block.
 type Config struct {
 	// Heartbeat is the configured interval, and Tick the interval at which leaders send heartbeats.
 	// IdleAfter is how long a group's heartbeats must stay the same before some are withheld.
@@ -27,7 +28,8 @@ type Config struct {
 	// or nil if there is no replica or the shard belongs to the host cluster.
 	Replica func(shard uint64) *Replica
 	Tracker func(shard uint64) *quiesce.Tracker
-	// Leader and Home are multiraft's Host.Leader and Config.Home.
+	// Leader returns the leader that a shard's local replica knows (multiraft's Host.Leader). Home
+	// returns the member that hosts a replica (multiraft's Config.Home).
 	Leader func(shard uint64) (replica, term uint64, known bool)
 	Home   func(shard, replica uint64) (member uint64, known bool)
 	// Deliver passes a message that a filter has withheld to its local replica.
@@ -53,14 +55,15 @@ type Log interface {
 	DeniesVote(*raftpb.Message) bool
 }
 
-// Replica is the filters' state of one local replica.
+// Replica holds the state that the message filters keep for one local replica.
 type Replica struct {
 	ID      uint64
 	Leading func() bool
 
 	held    held
 	lagging laggingFollowers
-	// checkedCommit is the last commit index that reportForgottenEntries has accepted.
+	// checkedCommit is the last commit index from a heartbeat that reportForgottenEntries has
+	// checked against the local log and accepted.
 	checkedCommit atomic.Uint64
 }
 
@@ -70,13 +73,14 @@ type Batch struct {
 	Messages []raftpb.Message
 	Member   uint64
 	Now      time.Time
-	// NewSender is set if an incoming message is the first from its replica.
+	// NewSender is set if the batch has the first incoming message from some remote replica.
 	NewSender bool
 	// Err is why an outgoing batch cannot be sent, or why an incoming message was rejected.
 	Err error
 }
 
-// without removes messages in place. It calls drop once for each message, in order.
+// without removes the messages for which drop returns true, in place. It calls drop once for each
+// message, in order.
 func (b Batch) without(drop func(*raftpb.Message) bool) Batch {
 	kept := 0
 	for i := range b.Messages {
@@ -96,8 +100,9 @@ func (b Batch) without(drop func(*raftpb.Message) bool) Batch {
 // Chain holds the filter state of one host. It is safe for concurrent use.
 type Chain struct {
 	Backlog Backlog
-	// Heartbeats counts the heartbeats that were sent, Withheld those that were not, Injected the
-	// messages that Due returned, and Deferred the appends whose entries were removed.
+	// Heartbeats counts the heartbeats that were sent, and Withheld the heartbeats of idle groups
+	// that were dropped. Injected counts the messages that the filters have generated (see Due).
+	// Deferred counts the appends whose entries were stripped because the backlog was full.
 	Heartbeats, Withheld, Injected, Deferred atomic.Uint64
 
 	ctx        context.Context
@@ -129,7 +134,8 @@ func (c *Chain) Receive(b Batch) Batch {
 	return b
 }
 
-// Due returns the messages to deliver to local replicas now. The transport calls it once per tick.
+// Due returns the messages that the filters generate for local replicas, such as replayed
+// heartbeats. The transport calls it once per tick and delivers the messages.
 func (c *Chain) Due(now time.Time) (all []raftpb.Message) {
 	for _, f := range slices.Backward(filters[:]) {
 		if f.inject != nil {
@@ -140,7 +146,8 @@ func (c *Chain) Due(now time.Time) (all []raftpb.Message) {
 	return all
 }
 
-// Forget releases the state of a shard. Config.Replica must no longer return its replica.
+// Forget releases the filters' state for a shard whose replica has stopped. Config.Replica must
+// already return nil for that shard.
 func (c *Chain) Forget(shard uint64) {
 	c.heartbeats.forget(shard)
 	c.preVotes.forget(shard)
@@ -161,7 +168,8 @@ func (c *Chain) unreachable(member uint64) bool { return c.cfg.Mesh.Lost(member,
 // connection's sender goroutine uses it.
 type Link struct {
 	chain *Chain
-	// since is when the mesh established the connection that the other fields describe.
+	// since is when the underlying network connection was established. The other fields describe
+	// what was sent on that connection.
 	since      time.Time
 	appends    map[uint64]sentMessage
 	acks       map[replicaKey]sentMessage

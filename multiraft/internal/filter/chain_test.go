@@ -18,7 +18,8 @@ const (
 	peerID, leaderID, lastIndex = 20, 2, 100
 )
 
-// testHost runs replica 1 of every shard below 100. All shards share one state.
+// testHost is a fake host for the filters. It has a local replica with ID 1 for every shard ID
+// below 100, and all shards share the same replica state.
 type testHost struct {
 	*Chain
 	replica Replica
@@ -120,7 +121,7 @@ func TestFiltersRunInTheRequiredOrder(t *testing.T) {
 	})
 }
 
-func TestSteadyTrafficDoesNotAllocate(t *testing.T) {
+func TestFilteringSteadyRaftTrafficDoesNotAllocate(t *testing.T) {
 	h, now := newTestHost(t), time.Now()
 	l, entries := h.NewLink(), []raftpb.Entry{{Cmd: make([]byte, largeAppendBytes)}}
 	traffic := []raftpb.Message{

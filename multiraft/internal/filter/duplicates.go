@@ -7,20 +7,23 @@ import (
 )
 
 const (
-	// largeAppendBytes is the size of entries from which duplicates of an append are dropped.
+	// largeAppendBytes is the minimum size of an append's entries for duplicates of the append to
+	// be dropped.
 	largeAppendBytes = 16 << 10
-	// resendHeartbeats is after how many heartbeat intervals a large append may be sent again.
+	// resendHeartbeats is the number of heartbeat intervals after which a large append may be sent
+	// again.
 	resendHeartbeats = 5
 )
 
-// sentMessage is the last append or acknowledgement that a link has sent for a key.
+// sentMessage identifies the last append or acknowledgement that a [Link] has sent to a replica, so
+// that duplicates can be recognized.
 type sentMessage struct {
 	from, to, term, index uint64
 	at                    time.Time
 }
 
-// duplicate reports whether m repeats the last message for key within the window, and otherwise
-// records m.
+// duplicate reports whether m repeats the message that was last sent for key, less than the
+// duration window ago. Otherwise it records m as the last message.
 func duplicate[K comparable](sent map[K]sentMessage, key K, m *raftpb.Message, now time.Time, window time.Duration) bool {
 	last, ok := sent[key]
 	if ok && last == (sentMessage{m.From, m.To, m.Term, m.LogIndex, last.at}) && now.Sub(last.at) < window {
@@ -42,11 +45,12 @@ func (l *Link) dropDuplicateAppends(b Batch) Batch {
 	})
 }
 
-// dropDuplicateAcks drops an acknowledgement that repeats one from the last half tick.
+// dropDuplicateAcks drops an outgoing acknowledgement if an identical one was sent less than half a
+// tick ago.
 //
-// A leader announces a commit with an empty append, and each follower responds with its unchanged
-// last index. If the first acknowledgement was lost, the leader resends the append after its next
-// heartbeat, and that acknowledgement passes.
+// Such duplicates are common: a leader announces a commit with an empty append, and each follower
+// responds with its unchanged last index. If the first acknowledgement was lost, the leader resends
+// the append after its next heartbeat, and the acknowledgement of that append is not dropped.
 func (l *Link) dropDuplicateAcks(b Batch) Batch {
 	return b.without(func(m *raftpb.Message) bool {
 		if m.Type != raftpb.ReplicateResp {

@@ -8,8 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// allowFailoverVotes flags a vote request as a leadership transfer if the member of the local
-// replica's leader is unreachable. Raft then considers the request although it has recently heard
+// allowFailoverVotes flags an incoming vote request as a leadership transfer if the current leader
+// is on an unreachable member. Raft then considers the request even though it has recently heard
 // from that leader. multiraft/failover.go explains why this is safe.
 func (c *Chain) allowFailoverVotes(b Batch) Batch {
 	for i := range b.Messages {
@@ -50,9 +50,10 @@ func (l *Link) recordPreVotes(b Batch) Batch {
 	return b
 }
 
-// breakTies drops a pre-vote request if the local replica has sent its own for the same term in the
-// last half tick, and is the better candidate: it has the newer log, or the same log and the lower
-// ID. The better candidate then gets the other's pre-vote and grants none.
+// breakTies prevents split votes. It drops an incoming pre-vote request if the local replica has
+// sent its own request for the same term in the last half tick, and is the better candidate: it has
+// the newer log, or the same log and the lower ID. The better candidate thus gets its rival's
+// pre-vote without granting one.
 //
 // An election timeout is only a few ticks, so two followers time out at the same tick in one of
 // five failovers. Both would get pre-votes and vote for themselves, and the group would have no

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPreVoteTieBreaking(t *testing.T) {
+func TestOnlyBetterOfTwoSimultaneousCandidatesGetsPreVote(t *testing.T) {
 	ask := func(from, term, logTerm, logIndex uint64) raftpb.Message {
 		return raftpb.Message{Type: raftpb.RequestPreVote, ShardID: 7, From: from, Term: term, LogTerm: logTerm, LogIndex: logIndex}
 	}
@@ -47,7 +47,7 @@ func TestPreVoteTieBreaking(t *testing.T) {
 	}
 }
 
-func TestVoteRequestIsFlaggedOnlyIfLeaderIsUnreachable(t *testing.T) {
+func TestVoteRequestCountsAsTransferOnlyIfLeaderIsUnreachable(t *testing.T) {
 	h := newTestHost(t)
 	h.Receive(batch(time.Now(), raftpb.Message{Type: raftpb.Heartbeat, ShardID: 7, From: leaderID, To: 1}))
 	hint := func() uint64 {
@@ -59,7 +59,7 @@ func TestVoteRequestIsFlaggedOnlyIfLeaderIsUnreachable(t *testing.T) {
 	require.EqualValues(t, 3, hint())
 }
 
-func TestPreVotesDisabled(t *testing.T) {
+func TestPreVoteMessagesAreDroppedIfPreVoteIsDisabled(t *testing.T) {
 	h := newTestHost(t)
 	h.cfg.PreVote = false
 	vote := raftpb.Message{Type: raftpb.RequestVote, ShardID: 7, From: 2}

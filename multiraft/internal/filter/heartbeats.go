@@ -29,14 +29,15 @@ import (
 // proposal whose first message is lost wakes no replica.
 
 const (
-	// silenceTicks is after how many ticks without a message a member counts as stalled. A busy
-	// member is sometimes one tick late. A false alarm costs one message per group.
+	// silenceTicks is the number of ticks without a message after which a member counts as stalled.
+	// A busy member is sometimes one tick late. A false alarm costs one message per group.
 	silenceTicks = 2
-	// sweepElections is after how many election timeouts a link forgets the groups that are gone.
+	// sweepElections is the interval, in election timeouts, at which a [Link] deletes its heartbeat
+	// records of groups that no longer send heartbeats.
 	sweepElections = 60
 )
 
-// sentHeartbeat is the last heartbeat to a follower on a link.
+// sentHeartbeat describes the last heartbeat that a [Link] has sent to one follower.
 type sentHeartbeat struct {
 	from, term, commit uint64
 	// since is when the leader first sent these values, and at when it last sent them.
@@ -92,13 +93,15 @@ type receivedHeartbeats struct {
 }
 
 type memberHeartbeats struct {
-	// heard is when the member's last message arrived. replayed is set if a replay followed it.
+	// heard is when the member's last message arrived. replayed is set if the member's heartbeats
+	// have been replayed to the local replicas since then.
 	heard    time.Time
 	replayed bool
 	shards   map[uint64]receivedHeartbeat
 }
 
-// receivedHeartbeat omits the commit index, so that a replay is valid for any state of the log.
+// receivedHeartbeat is a stored heartbeat or heartbeat response that can be replayed. It omits the
+// commit index, so that a replay is valid for any state of the log.
 type receivedHeartbeat struct {
 	at             time.Time
 	kind           raftpb.MessageType
@@ -128,9 +131,11 @@ func (c *Chain) recordHeartbeats(b Batch) Batch {
 	return b
 }
 
-// replayHeartbeats returns the last heartbeats and responses of members that have just stalled. It
-// skips a message that the member had already stopped sending an election timeout before the stall.
-// It replays nothing once the stall itself has lasted for an election timeout.
+// replayHeartbeats returns copies of the last heartbeats and heartbeat responses from members that
+// have just stalled, for delivery to the local replicas. This makes up for the heartbeats that
+// those members withheld while their groups were idle. It skips a message that was already an
+// election timeout old when the stall began. It replays nothing once the stall itself has lasted
+// for an election timeout.
 func (c *Chain) replayHeartbeats(now time.Time) (all []raftpb.Message) {
 	c.heartbeats.mu.Lock()
 	defer c.heartbeats.mu.Unlock()

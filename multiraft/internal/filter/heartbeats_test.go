@@ -12,8 +12,9 @@ func heartbeatOf(shard, term, commit uint64) raftpb.Message {
 	return raftpb.Message{Type: raftpb.Heartbeat, ShardID: shard, From: 1, To: 2, Term: term, Commit: commit}
 }
 
-// TestWithholdHeartbeats follows one follower while another group keeps the link busy.
-func TestWithholdHeartbeats(t *testing.T) {
+// TestMostHeartbeatsOfIdleGroupAreNotSent counts the heartbeats that are sent to one follower,
+// while another group keeps the connection busy.
+func TestMostHeartbeatsOfIdleGroupAreNotSent(t *testing.T) {
 	l := newTestHost(t).NewLink()
 	start := time.Now()
 	entries := raftpb.Message{Type: raftpb.Replicate, ShardID: 1, From: 1, To: 2, Term: 5}
@@ -49,8 +50,8 @@ func TestWithholdHeartbeats(t *testing.T) {
 	}
 }
 
-// TestIdleGroupsSendFewMessages limits the number of messages that 1,000 idle groups send, in
-// simulated time.
+// TestIdleGroupsSendFewMessages checks that 1,000 idle groups send only about two heartbeats per
+// second each. Time is simulated.
 func TestIdleGroupsSendFewMessages(t *testing.T) {
 	const groups, seconds = 1000, 20
 	l := newTestHost(t).NewLink()
@@ -76,8 +77,9 @@ func TestIdleGroupsSendFewMessages(t *testing.T) {
 	require.Len(t, l.heartbeats, 1)
 }
 
-// TestReplayHeartbeats checks which messages are replayed when a member falls silent.
-func TestReplayHeartbeats(t *testing.T) {
+// TestLastHeartbeatsAreReplayedOnceWhenMemberStalls checks which messages are replayed when a
+// member falls silent.
+func TestLastHeartbeatsAreReplayedOnceWhenMemberStalls(t *testing.T) {
 	start := time.Now()
 	at := func(tenths int) time.Time { return start.Add(time.Duration(tenths) * tick) }
 	h := newTestHost(t)

@@ -14,7 +14,8 @@ func (c *Chain) preventSelfRemoval(b Batch) Batch {
 		switch m.Type {
 		case raftpb.RequestPreVote, raftpb.RequestVote:
 			if c.cfg.Log().DeniesVote(m) {
-				// Raft rejects a candidate with an empty log, but still learns its term.
+				// Make the candidate's log look empty. Raft then rejects the candidate, but still
+				// learns its term.
 				m.LogTerm, m.LogIndex = 0, 0
 			}
 		case raftpb.Propose:

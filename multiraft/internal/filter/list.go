@@ -6,7 +6,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// filter is one entry of the list. Each function is optional.
+// filter is one stage through which Raft messages pass. send handles outgoing messages, and receive
+// handles incoming messages. Each function is optional.
 type filter struct {
 	send    func(*Link, Batch) Batch
 	receive func(*Chain, Batch) Batch
@@ -18,58 +19,73 @@ type filter struct {
 // Outgoing messages pass it downward. Incoming messages pass it upward, and injected messages are
 // collected in that order too, but go directly to raft.
 var filters = [...]filter{
-	// Dragonboat counts a leader toward the quorum of an entry that it is still syncing. This
-	// filter is first, because the acknowledgements that it withholds later go directly to raft.
+	// holdAcks delays acknowledgements until the leader has synced the entry, because Dragonboat
+	// counts a leader toward the quorum of an entry that it is still syncing. This filter must be
+	// first in the list, because it later delivers the delayed acknowledgements directly to Raft.
 	{receive: (*Chain).holdAcks},
 
-	// Dragonboat does not send a lagging follower more entries when it acknowledges the last ones.
-	// The filters below must not take the responses that this filter adds for real ones.
+	// speedUpCatchUp adds heartbeat responses, because Dragonboat does not send a lagging follower
+	// more entries when the follower acknowledges the previous ones. It is listed this early so
+	// that the filters below do not mistake the added responses for real ones.
 	{receive: (*Chain).speedUpCatchUp},
 
-	// A sole voter commits an entry before it has synced it, and could lose it after a learner has
-	// applied it. A leader could likewise forget a removal that the removed replica has applied.
+	// awaitSync delays appends until the leader has synced its log. A sole voter commits an entry
+	// before it has synced it, and could lose the entry after a learner has applied it. A leader
+	// could likewise forget a removal that the removed replica has applied.
 	{send: (*Link).awaitSync},
 
-	// A tenant's replicas get fewer ticks while they exchange only heartbeats (package quiesce).
-	// This filter is above those that drop heartbeats, so an unreachable follower prevents sleep.
+	// markSleep and trackActivity let a tenant's replicas get fewer ticks while they exchange only
+	// heartbeats (package quiesce). They are listed above the filters that drop heartbeats, so that
+	// an unreachable follower keeps its group from sleeping.
 	{send: (*Link).markSleep, receive: (*Chain).trackActivity},
 
-	// A leader may never resend appends that were lost because the member was not connected. The
-	// filters below see only messages for which there is a connection.
+	// These filters make a leader resend the appends that were lost because the member was not
+	// connected, which it might otherwise never do. The filters below see only messages for which
+	// there is a connection.
 	{send: (*Link).requireConnection, inject: (*Chain).retryLostAppends},
 
-	// A leader that probes a follower sends the same large append many times per second.
+	// Drop duplicate appends, because a leader that probes a follower sends the same large append
+	// many times per second.
 	{send: (*Link).dropDuplicateAppends},
 
-	// A follower acknowledges each entry twice, and wakes the leader each time.
+	// Drop duplicate acknowledgements, because a follower acknowledges each entry twice, and wakes
+	// the leader each time.
 	{send: (*Link).dropDuplicateAcks},
 
-	// The heartbeats of a thousand idle groups are ten thousand messages per second. The receiver
-	// compensates for the withheld heartbeats if the sender stalls.
+	// Send fewer heartbeats for idle groups, because a thousand idle groups would send ten thousand
+	// messages per second. If the sender stalls, the receiver replays heartbeats to make up for the
+	// withheld ones.
 	{send: (*Link).withholdHeartbeats, receive: (*Chain).recordHeartbeats, inject: (*Chain).replayHeartbeats},
 
-	// A member with a slow disk must limit its memory without stopping the leaders' writes.
+	// limitBacklog lets a member with a slow disk limit its memory without stopping the leaders'
+	// writes.
 	{receive: (*Chain).limitBacklog},
 
-	// Raft rejects candidates for an election timeout, even if the leader's process has exited.
+	// allowFailoverVotes permits an immediate election after the leader's process has exited. Raft
+	// would otherwise reject candidates for an election timeout.
 	{receive: (*Chain).allowFailoverVotes},
 
-	// A leader that commits its own removal stops before the others have learned of the commit.
+	// preventSelfRemoval keeps a leader from committing its own removal, because it would stop
+	// before the other replicas have learned of the commit.
 	{receive: (*Chain).preventSelfRemoval},
 
-	// Two replicas that campaign at the same time split the vote.
+	// These filters keep two replicas that campaign at the same time from splitting the vote.
 	{send: (*Link).recordPreVotes, receive: (*Chain).breakTies},
 
-	// Raft ignores a leadership transfer that arrives while the replica has entries to apply.
+	// reportTransfers lets the host retry a leadership transfer, because Raft ignores a transfer
+	// that arrives while the replica has entries to apply.
 	{receive: (*Chain).reportTransfers},
 
-	// Dragonboat panics if a heartbeat commits entries that the follower has lost.
+	// reportForgottenEntries intercepts a heartbeat that commits entries that the follower has
+	// lost, because Dragonboat would panic on it.
 	{receive: (*Chain).reportForgottenEntries},
 
-	// Dragonboat panics if a replica's messages come from two members. This filter is below all
-	// filters that keep state, so that they see only messages from the right member.
+	// checkSenders drops messages that come from the wrong member, because Dragonboat panics if a
+	// replica's messages come from two members. It is listed below all filters that keep state, so
+	// that they see only messages from the right member.
 	{receive: (*Chain).checkSenders},
 
-	// Dragonboat panics on a pre-vote message if pre-votes are disabled.
+	// dropPreVotes drops pre-vote messages if pre-votes are disabled, because Dragonboat would
+	// panic on them.
 	{receive: (*Chain).dropPreVotes},
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// maxLostAppends limits the records per member, because a removed member never reconnects.
+// maxLostAppends limits how many unsent appends are recorded per member. The limit is needed
+// because a removed member never reconnects, so its records are never cleared.
 const maxLostAppends = 1 << 16
 
 // lostAppends records the appends that could not be sent, by member and receiving replica.
@@ -33,7 +34,8 @@ func (l *Link) requireConnection(b Batch) Batch {
 	return b
 }
 
-// SendFailed must be called with a result of Send that the mesh has rejected.
+// SendFailed records the appends of a batch as lost, so that they are resent after a reconnect.
+// Call it with the result of Send if the peer network has rejected that batch.
 func (l *Link) SendFailed(b Batch) {
 	lost := &l.chain.lost
 	lost.mu.Lock()

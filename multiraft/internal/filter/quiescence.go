@@ -2,7 +2,8 @@ package filter
 
 import "github.com/kvd-io/kvd/multiraft/internal/quiesce"
 
-// markSleep marks the heartbeats and responses of replicas that are ready to sleep.
+// markSleep flags the outgoing heartbeats and heartbeat responses of idle replicas that are ready
+// to sleep, that is, to run with almost no ticks (see package quiesce).
 func (l *Link) markSleep(b Batch) Batch {
 	for i := range b.Messages {
 		if m := &b.Messages[i]; quiesce.PlainHeartbeat(m) {

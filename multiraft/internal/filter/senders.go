@@ -22,9 +22,10 @@ func (c *Chain) MemberOf(shard, replica uint64) (member uint64, seen bool) {
 	return member, seen
 }
 
-// checkSenders drops messages that do not come from their replica's member. It also drops those of
-// replicas that do not exist yet, whose sender would later be mistaken for their member. The other
-// messages of the batch pass, because they may belong to another tenant.
+// checkSenders drops each incoming message whose sending replica is not hosted on the member that
+// the batch came from. It also drops the messages of replicas that do not exist yet, because their
+// sender would later be mistaken for their host. The other messages of the batch pass, because they
+// may belong to another tenant.
 func (c *Chain) checkSenders(b Batch) Batch {
 	var last replicaKey
 	var accepted bool
@@ -39,7 +40,8 @@ func (c *Chain) checkSenders(b Batch) Batch {
 	return b
 }
 
-// checkSender reports whether a member may send for a replica, and whether that is its first time.
+// checkSender reports whether a member may send messages on behalf of a replica, and whether this
+// is the first such message.
 func (c *Chain) checkSender(member uint64, from replicaKey) (accepted, first bool, err error) {
 	if local := c.cfg.Replica(from.shard); local != nil && local.ID == from.replica {
 		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is this member's own", from.replica, from.shard)

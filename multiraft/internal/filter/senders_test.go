@@ -8,7 +8,7 @@ import (
 )
 
 // A replica's messages are accepted only from its member, as soon as that member is known.
-func TestMessagesAreAcceptedOnlyFromReplicasMember(t *testing.T) {
+func TestMessagesAreAcceptedOnlyFromMemberThatHostsReplica(t *testing.T) {
 	homes := map[uint64]uint64{}
 	h := newTestHost(t)
 	h.cfg.Home = func(_, replica uint64) (uint64, bool) {

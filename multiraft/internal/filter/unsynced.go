@@ -43,8 +43,8 @@ func (c *Chain) waitOrDrop(b Batch) Batch {
 	return b
 }
 
-// unsynced returns nil if m can be sent, or else a channel that is closed by the leader's next
-// sync.
+// unsynced returns nil if the message m can be sent now. If m must wait for the leader's log to be
+// synced, it returns a channel that the next sync closes.
 func (c *Chain) unsynced(m *raftpb.Message) <-chan struct{} {
 	if m.Type != raftpb.Replicate {
 		return nil
@@ -52,7 +52,8 @@ func (c *Chain) unsynced(m *raftpb.Message) <-chan struct{} {
 	return c.cfg.Log().HoldAppend(m)
 }
 
-// holdAcks withholds the acknowledgements of entries that the leader syncs in the background.
+// holdAcks delays the followers' acknowledgements of entries that the local leader is still syncing
+// in the background.
 func (c *Chain) holdAcks(b Batch) Batch {
 	return b.without(func(m *raftpb.Message) bool {
 		return m.Type == raftpb.ReplicateResp && !m.Reject && c.cfg.Log().HoldAck(m, c.cfg.Deliver)
