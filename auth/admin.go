@@ -19,8 +19,8 @@ import (
 // Change applies an administrator's change of users or roles.
 func (s *Service) Change(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 	err := s.Run(ctx, (*Caller).ChangeAsRoot, func(marked context.Context) error {
-		// Each attempt gets a new ID, because a command that was rejected as outdated stays
-		// rejected.
+		// Each attempt gets a new command ID. If a command was rejected because its auth version
+		// was outdated, a retry with the same ID would be rejected too.
 		var id [8]byte
 		if _, err := rand.Read(id[:]); err != nil {
 			return fmt.Errorf("generate a command ID: %w", err)
@@ -31,7 +31,8 @@ func (s *Service) Change(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 		return s.clientError(ctx, s.cfg.Placement.ChangeAuth(wait, cmd))
 	})
 	if err == nil {
-		// Log only the names. The rest of the change may be secret.
+		// Log only the names of users and roles. The rest of the command may be secret, such as a
+		// password hash.
 		s.log.Info("changed users and roles", zap.String("change", describeChange(cmd)), zap.Uint64("auth-revision", s.cfg.Placement.Auth().Revision()))
 	}
 	return err
@@ -93,8 +94,8 @@ func (s *Service) Turn(ctx context.Context, on bool) error {
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_Switch{Switch: change}})
 }
 
-// AddUser adds a user. A password hash in the request is ignored, because only etcd's members send
-// one, to each other.
+// AddUser adds a user and hashes the user's password. It ignores the request's HashedPassword
+// field, which etcd uses only between its own members.
 func (s *Service) AddUser(ctx context.Context, r *pb.AuthUserAddRequest) error {
 	u := &kvdpb.AuthPutUser{Name: r.Name, NoPassword: r.Options.GetNoPassword()}
 	if !u.NoPassword {
@@ -126,7 +127,8 @@ func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswo
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_ChangePassword{ChangePassword: u}})
 }
 
-// Look calls look with the current auth state, read linearizably, if check permits the caller.
+// Look reads the users and roles linearizably and, if check permits the caller, passes them to the
+// callback look.
 func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.State) error) error {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
@@ -161,7 +163,8 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 		if err != nil {
 			return "", s.clientError(ctx, err)
 		}
-		// The password may have changed since it was compared.
+		// The password may have changed during the comparison, so confirm with the sequencer that
+		// the users and roles are still current.
 		current, err := s.confirm(wait, rules)
 		switch {
 		case err != nil:
@@ -178,7 +181,8 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 	}
 }
 
-// authenticateLocally is Authenticate on a member without quorum. See the package documentation.
+// authenticateLocally implements Authenticate on a member without quorum. It checks the password
+// against the member's local state, and issues only simple tokens. See the package documentation.
 func (s *Service) authenticateLocally(ctx context.Context, name, password string) (string, error) {
 	state := s.Rules().state
 	if _, simple := s.tokens.(*simpleTokens); !simple || !state.Enabled() {

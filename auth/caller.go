@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// gatewayHeader is a header that only the JSON gateway sets. Such requests carry the gateway's
-// certificate, not the client's.
+// gatewayHeader is a header that only the JSON gateway sets. A request with this header carries the
+// gateway's certificate, not the client's.
 const gatewayHeader = "grpcgateway-accept"
 
 // caller identifies the user of a request.
@@ -71,8 +71,8 @@ func commonName(ctx context.Context) string {
 	return ""
 }
 
-// CallerName returns the user of a request under rules, or an empty string. It does not check
-// whether the rules are current.
+// CallerName returns the name of the user who sent the request, or an empty string if there is no
+// user. It uses the given rules (users and roles), and does not check whether they are current.
 func (s *Service) CallerName(ctx context.Context, rules *Rules) (string, error) {
 	c, err := s.caller(ctx, rules)
 	if err != nil {
@@ -81,7 +81,8 @@ func (s *Service) CallerName(ctx context.Context, rules *Rules) (string, error) 
 	return c.name, nil
 }
 
-// KeysOf returns the function that lists a lease's keys, for Caller.KV.
+// KeysOf returns a function that lists the keys attached to a lease, to be passed to [Caller.KV].
+// It returns nil until SetLeaseKeys has been called.
 func (s *Service) KeysOf(ctx context.Context) func(lease int64) ([][]byte, error) {
 	f := s.keys.Load()
 	if f == nil {

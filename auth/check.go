@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// Each check returns nil or etcd's error. While authentication is disabled, the checks reject only
-// the requests that a standby does not serve.
+// Each permission check in this file returns nil if the request is allowed, and otherwise etcd's
+// error. While authentication is disabled, the checks reject only the requests that a standby
+// cluster does not serve.
 
 // off reports whether authentication is disabled.
 func (c *Caller) off() bool { return !c.rules.state.Enabled() }
@@ -62,10 +63,10 @@ func (c *Caller) Has(role string) error {
 	return nil
 }
 
-// Read permits reading a key, or a range.
+// Read checks that the caller may read a key or a range.
 func (c *Caller) Read(key, rangeEnd []byte) error { return c.permit(key, rangeEnd, false) }
 
-// Write permits writing a key, or deleting a range.
+// Write checks that the caller may write a key or delete a range.
 func (c *Caller) Write(key, rangeEnd []byte) error { return c.permit(key, rangeEnd, true) }
 
 func (c *Caller) permit(key, rangeEnd []byte, write bool) error {
@@ -89,7 +90,8 @@ func (c *Caller) permit(key, rangeEnd []byte, write bool) error {
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-// known rejects a caller without a user, or with a token from before the last change of the rules.
+// known returns an error if the caller has no user, or if its token was issued before the last
+// change to users or roles.
 func (c *Caller) known() error {
 	switch {
 	case c.revision == 0:
@@ -104,7 +106,8 @@ func (c *Caller) known() error {
 // this for the attached keys.
 func (c *Caller) WriteAll(keys [][]byte) error { return c.all(keys, true) }
 
-// ReadAll permits an operation that reveals all of the keys.
+// ReadAll checks that the caller may read all of the keys. Operations that reveal the keys require
+// this.
 func (c *Caller) ReadAll(keys [][]byte) error { return c.all(keys, false) }
 
 func (c *Caller) all(keys [][]byte, write bool) error {
@@ -119,7 +122,8 @@ func (c *Caller) all(keys [][]byte, write bool) error {
 	return nil
 }
 
-// Watch permits a watch.
+// Watch checks that the caller may watch a key or a range. That requires read permission, and a
+// cluster that is not a standby.
 func (c *Caller) Watch(key, rangeEnd []byte) error {
 	if err := c.Change(); err != nil {
 		return err
@@ -130,9 +134,9 @@ func (c *Caller) Watch(key, rangeEnd []byte) error {
 	return c.permit(key, rangeEnd, false)
 }
 
-// KV permits a Range, Put, DeleteRange or Txn. keys lists the keys of a lease. A put may attach a
-// key to a lease only if the caller may write all of the lease's keys, because they are deleted
-// together.
+// KV checks that the caller may execute m, which is a Range, Put, DeleteRange or Txn request. The
+// function keys lists the keys of a lease. A put may attach a key to a lease only if the caller may
+// write all of the lease's keys, because those keys are deleted together.
 func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) error {
 	if err := c.checkStandby(m); err != nil || c.off() {
 		return err
@@ -153,9 +157,9 @@ func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) e
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-// checkCurrentRevision rejects a token for any auth revision but the current one. As in etcd, this
-// applies only to reads. Writes and watches accept a future revision, which only another holder of
-// the signing key can issue.
+// checkCurrentRevision rejects a token whose auth revision is not the current one. As in etcd, only
+// reads make this check. Writes and watches also accept a token with a future revision. Such a
+// token can only come from another issuer that has the signing key.
 func (c *Caller) checkCurrentRevision() error {
 	if c.revision != 0 && c.revision != c.rules.state.Revision() {
 		return rpctypes.ErrGRPCAuthOldRevision
@@ -198,8 +202,8 @@ func (c *Caller) delete(m *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// txn checks everything that a transaction could do: both branches, and the compares, which reveal
-// values.
+// txn checks the permissions for everything that a transaction could do: the operations of both
+// branches, and the compares. Compares need read permission because they reveal values.
 func (c *Caller) txn(m *pb.TxnRequest, keys func(int64) ([][]byte, error)) error {
 	for _, cmp := range m.Compare {
 		if err := c.Read(cmp.Key, cmp.RangeEnd); err != nil {
@@ -238,7 +242,8 @@ func (c *Caller) op(op *pb.RequestOp, keys func(int64) ([][]byte, error)) error 
 	return nil
 }
 
-// Readable returns the keys that the caller may read, as sorted, disjoint encoded spans.
+// Readable returns the key ranges that the caller may read. The spans are sorted, do not overlap,
+// and use kvd's internal key encoding (package keyspace).
 func (c *Caller) Readable() ([]keyspace.Span, error) {
 	if c.off() {
 		return []keyspace.Span{keyspace.Users()}, nil

@@ -31,8 +31,9 @@ func nest(m *pb.TxnRequest) *pb.RequestOp {
 
 func compare(key string) *pb.Compare { return &pb.Compare{Key: []byte(key)} }
 
-// TestKVRequestPermissions checks which permissions each kind of KV request requires.
-func TestKVRequestPermissions(t *testing.T) {
+// TestEachKVRequestKindRequiresItsPermissions checks which permissions each kind of KV request
+// requires.
+func TestEachKVRequestKindRequiresItsPermissions(t *testing.T) {
 	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.role("role")
@@ -114,8 +115,9 @@ func TestKVRequestPermissions(t *testing.T) {
 	require.NoError(t, NewRules(newFakePlacement().Auth()).Named("").Root(), "auth is off")
 }
 
-// Around never widens the range to keys that the caller has no permission for.
-func TestAroundReturnsOnlyPermittedKeys(t *testing.T) {
+// The key range that Caller.Around returns never extends to keys that the caller has no permission
+// for.
+func TestPermittedRangeAroundKeyContainsOnlyPermittedKeys(t *testing.T) {
 	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.role("role")

@@ -6,13 +6,15 @@ import (
 	"time"
 )
 
-// contact tracks the sequencer's confirmations that this member's rules are current.
+// contact tracks whether this member can reach the sequencer, and when the sequencer last confirmed
+// that this member has the current users and roles.
 type contact struct {
 	mu sync.Mutex
-	// confirmed is the start of the last request in which the sequencer confirmed the rules.
+	// confirmed is the start time of the last request in which the sequencer confirmed that this
+	// member's users and roles are current.
 	confirmed time.Time
-	// reachable is canceled when a periodic confirmation gets no response, and replaced at the next
-	// response.
+	// reachable is canceled when the sequencer does not respond to the periodic check of the auth
+	// version. It is replaced with a new context when the sequencer responds again.
 	reachable context.Context
 	cancel    context.CancelFunc
 	// changed is closed and replaced when the sequencer becomes unreachable or reachable again.
@@ -25,8 +27,8 @@ func newContact() *contact {
 	return c
 }
 
-// responded records the response to a request that started at the given time. current reports
-// whether the sequencer had the same rules as this member.
+// responded records that the sequencer responded to a request that was sent at the time started.
+// current is true if the sequencer had the same auth version as this member.
 func (c *contact) responded(started time.Time, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,7 +41,8 @@ func (c *contact) responded(started time.Time, current bool) {
 	}
 }
 
-// lost records that a periodic confirmation got no response.
+// lost marks the sequencer as unreachable. It is called when the periodic check of the auth version
+// gets no response.
 func (c *contact) lost() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +58,8 @@ func (c *contact) announceLocked() {
 }
 
 // Isolated reports whether authentication is enabled and this member cannot reach the sequencer to
-// confirm its rules. The channel is closed when that changes.
+// confirm that its users and roles are current. The returned channel is closed when the result
+// changes.
 func (s *Service) Isolated() (isolated bool, changed <-chan struct{}) {
 	c := s.contact
 	c.mu.Lock()
@@ -63,16 +67,16 @@ func (s *Service) Isolated() (isolated bool, changed <-chan struct{}) {
 	return c.reachable.Err() != nil, c.changed
 }
 
-// whileReachable returns a context that ends when the sequencer becomes unreachable, or has ended
-// if it is unreachable now.
+// whileReachable returns a context that is canceled when the sequencer becomes unreachable. If the
+// sequencer is unreachable now, the context is already canceled.
 func (c *contact) whileReachable() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.reachable
 }
 
-// lagging reports whether the sequencer is reachable, but has not confirmed the rules for
-// maxRulesAge.
+// lagging reports whether this member's users and roles are stale: the sequencer is reachable, but
+// has not confirmed them for longer than maxRulesAge.
 func (c *contact) lagging(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,12 +15,12 @@
 //
 //  1. Once a change has returned, it applies to every linearizable request that starts afterward,
 //     on any member. A request is checked against the rules that this member knows, and carries
-//     their version ([Version]). The code that gets the sequencer's response for the request
-//     (package shard, or the sequencer itself for writes) compares the versions. If they differ,
-//     the request is not executed and [Service.Run] checks it again. For requests that go to no
-//     shard, [Service.Run] compares the versions itself when the caller asks it to.
-//  2. Denials are as current as grants: before a request is denied, the version is compared with
-//     the sequencer's.
+//     their version ([Version]). That version is compared with the sequencer's: by package shard
+//     when it gets the sequencer's response for the request, or by the sequencer itself for writes.
+//     If they differ, the request is not executed and [Service.Run] checks it again. For requests
+//     that go to no shard, [Service.Run] compares the versions itself when the caller asks it to.
+//  2. A request is never denied because of outdated rules: before a denial, the version of the
+//     rules is compared with the sequencer's.
 //  3. Serializable reads and watches do not contact the sequencer. They are rejected if this
 //     member's rules have lagged behind the sequencer's for [maxRulesAge].
 //  4. While authentication is disabled, the cost per request is one pointer load.
@@ -32,9 +32,10 @@
 // # Without quorum
 //
 // A member that cannot reach the sequencer checks serializable reads, watches and the requests that
-// package noquorum has marked against its own rules, as etcd does. A revocation that the member has
-// missed does not apply to these requests, but the member has also missed the later writes.
-// When quorum returns, package api holds back newer data until the rules are confirmed.
+// are allowed without quorum (package noquorum) against its own rules, as etcd does. A revocation
+// that the member has missed does not apply to these requests, but the member has also missed the
+// later writes. When quorum returns, package api holds back newer data until the rules are
+// confirmed.
 //
 // Such a member also issues simple tokens. If the password has changed meanwhile, every member that
 // has applied the change rejects the token. That is not true of JSON web tokens, so they need
@@ -47,6 +48,6 @@
 //
 // # What it must never do
 //
-// It must never compare a password on a shard's or raft's goroutine, and never allow a request
-// because the rules are unknown.
+// This package must never compare a password on a shard's or Raft's goroutine, and must never allow
+// a request because the rules are unknown.
 package auth

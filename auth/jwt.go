@@ -22,8 +22,9 @@ import (
 // defaultJWTTTL is the default lifetime of a JSON web token, as in etcd.
 const defaultJWTTTL = 5 * time.Minute
 
-// jwtTokens are JSON web tokens with etcd's claims: username, revision and exp. A token is valid
-// only for its auth revision, so clients get a new one after each change.
+// jwtTokens issues and verifies JSON web tokens with etcd's claims: username, revision and exp. A
+// token is valid only for the auth revision at which it was issued, so clients need a new token
+// after each change to users or roles.
 type jwtTokens struct {
 	method jwt.SigningMethod
 	// private is nil if only the public key was given. The member then verifies tokens but issues

@@ -16,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// waitingPlacement blocks while it is cut off, as a real placement node does.
+// waitingPlacement is a fakePlacement whose Current method blocks while the sequencer is
+// unreachable, as a real placement node's does.
 type waitingPlacement struct{ *fakePlacement }
 
 func (p waitingPlacement) Current(ctx context.Context) (ownership.Grant, error) {
@@ -27,7 +28,7 @@ func (p waitingPlacement) Current(ctx context.Context) (ownership.Grant, error) 
 	return g, err
 }
 
-func TestOnlyMarkedRequestsUseLocalRulesWithoutQuorum(t *testing.T) {
+func TestWithoutQuorumOnlyOptedInRequestsUseLocalPermissions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, func(c *Config) {
 			c.Placement, c.RequestTimeout = waitingPlacement{c.Placement.(*fakePlacement)}, time.Minute

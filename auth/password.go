@@ -15,14 +15,15 @@ import (
 // maxPendingHashes limits the number of password hashes that are running or queued.
 const maxPendingHashes = 256
 
-// hasher computes bcrypt hashes. They are deliberately expensive, so it limits how many cores they
-// use, and other requests never wait for them.
+// hasher computes bcrypt hashes. Hashing is deliberately expensive, so the hasher limits how many
+// CPU cores it uses. Requests that need no hash never wait for the hasher.
 type hasher struct {
 	cost int
-	// slots and waiting are semaphores for running and for admitted computations.
+	// slots and waiting are semaphores. slots limits the hash computations that run at once.
+	// waiting limits those that are running or queued.
 	slots, waiting chan struct{}
-	// decoy is the hash that is compared for an unknown user, so that the response time does not
-	// reveal whether a user exists.
+	// decoy is a dummy hash. The password of an unknown user is compared with it, so that the
+	// response time does not reveal whether a user exists.
 	decoy []byte
 }
 
@@ -38,9 +39,10 @@ func newHasher(cost int) (*hasher, error) {
 	return &hasher{cost: cost, slots: make(chan struct{}, cap(cores)), waiting: make(chan struct{}, maxPendingHashes), decoy: decoy.([]byte)}, nil
 }
 
-// All tenants in a process share the decoy hash for each bcrypt cost, and the semaphore that limits
-// the cores used for hashing. Only computations that hold one of their hasher's slots wait for a
-// core, so no tenant queues behind another tenant's backlog.
+// All tenants in a process share these variables. decoys caches the dummy hash (hasher.decoy) for
+// each bcrypt cost. cores is a semaphore that limits the CPU cores used for hashing. A computation
+// waits for a core only after it has a slot of its own tenant's hasher, so no tenant queues behind
+// another tenant's backlog.
 var (
 	decoys sync.Map
 	cores  = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))

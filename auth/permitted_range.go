@@ -1,8 +1,8 @@
 package auth
 
-// Around returns the largest range containing key that the caller may read or, if there is none,
-// that the caller may write. If the caller may do neither, the range is only the key. A nil end
-// means no upper bound.
+// Around returns the largest key range that contains key and that the caller may read. If the
+// caller may not read key, it returns the largest such range that the caller may write. If the
+// caller may do neither, the range contains only key. A nil end means no upper bound.
 func (c *Caller) Around(key []byte) (start, end []byte) {
 	if c.Root() == nil {
 		return nil, nil

@@ -57,7 +57,7 @@ func newRanges(all []interval) ranges {
 
 // around returns the interval that holds key; ok is false if none does.
 func (r ranges) around(key []byte) (in interval, ok bool) {
-	// The last interval that begins at or before key.
+	// Find the last interval that begins at or before key.
 	i, found := slices.BinarySearchFunc(r, key, func(i interval, key []byte) int { return bytes.Compare(i.start, key) })
 	if !found {
 		i--

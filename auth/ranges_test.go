@@ -25,9 +25,10 @@ func inRange(i int, key, end []byte) bool {
 	return k >= string(key) && k < string(end)
 }
 
-// A request is covered exactly if some permission contains each key of its range. All bounds are
-// single letters and all permissions are ranges, so checking one key per letter is enough.
-func TestPermissionRangesMatchModel(t *testing.T) {
+// cover must return true if and only if every key of the requested range is in some permission. All
+// bounds are single letters and all permissions are ranges, so checking one key per letter is
+// enough.
+func TestPermissionRangeCheckMatchesBruteForceCheck(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := func(what string, points bool) (key, end []byte) {
 			a := rapid.IntRange(0, modelKeys-1).Draw(t, what+" from")

@@ -14,7 +14,7 @@ type Rules struct {
 	users sync.Map
 }
 
-// NewRules returns the rules of a state.
+// NewRules returns the Rules for the users and roles in state.
 func NewRules(state *authstate.State) *Rules { return &Rules{state: state} }
 
 // Version returns the auth version of the rules (see authstate.State.Version).
@@ -57,7 +57,8 @@ func (r *Rules) compile(u *kvdpb.AuthUser) *permissions {
 	return p
 }
 
-// Caller is the user of a request, under one version of the rules.
+// Caller is the user who sent a request, together with the version of the users and roles that the
+// request is checked against.
 type Caller struct {
 	rules *Rules
 	name  string
@@ -66,8 +67,8 @@ type Caller struct {
 	revision uint64
 }
 
-// Named returns the caller for an already authenticated name, such as a watch's. An empty name is a
-// caller without a user.
+// Named returns the Caller for a user who is already authenticated, such as the user of an open
+// watch. An empty name returns an unauthenticated Caller.
 func (r *Rules) Named(name string) *Caller {
 	if name == "" {
 		return &Caller{rules: r}

@@ -20,29 +20,32 @@ import (
 )
 
 const (
-	// maxRulesAge is how long a member that reaches the sequencer may serve serializable reads and
-	// watches with rules that the sequencer has not confirmed.
+	// maxRulesAge is how long a member may keep serving serializable reads and watches after the
+	// sequencer last confirmed that the member's users and roles are current. The limit applies
+	// only while the sequencer is reachable.
 	maxRulesAge = 3 * time.Second
-	// confirmInterval is how often the rules are confirmed while auth is on.
+	// confirmInterval is how often the member checks with the sequencer that its users and roles
+	// are current, while authentication is enabled.
 	confirmInterval = time.Second
 	// sweepEvery is how often expired tokens are dropped.
 	sweepEvery = time.Minute
-	// recheckFirst and recheckMax bound how long a request waits for newer rules before it is
-	// checked again.
+	// recheckFirst and recheckMax are the initial and maximum backoff. A request that was checked
+	// against outdated users and roles waits this long for an update before it is checked again.
 	recheckFirst = time.Millisecond
 	recheckMax   = 50 * time.Millisecond
-	// authOffTimeout limits a confirmation while auth is off locally. A member that cannot reach
-	// the sequencer then serves the request.
+	// authOffTimeout limits the wait for the sequencer's auth version on a member where
+	// authentication is disabled. If the sequencer does not respond in time, the member serves the
+	// request anyway.
 	authOffTimeout = 500 * time.Millisecond
 )
 
 // Placement is the part of placement.Node that a Service uses.
 type Placement interface {
-	// Auth is the state as this member has applied it.
+	// Auth returns the users and roles that this member has applied.
 	Auth() *authstate.State
-	// Current queries the sequencer. The returned stamp has the current auth version.
+	// Current queries the sequencer. The result has the current auth version in Stamp.AuthVersion.
 	Current(ctx context.Context) (ownership.Grant, error)
-	// Barrier returns once every change that had finished is applied here.
+	// Barrier waits until this member has applied every change that completed before the call.
 	Barrier(ctx context.Context) error
 	// ChangeAuth commits a change of users or roles; see placement.Node.
 	ChangeAuth(ctx context.Context, cmd *kvdpb.AuthCommand) error
@@ -55,12 +58,13 @@ type Config struct {
 	// to 5 minutes.
 	Token    string
 	TokenTTL time.Duration
-	// BcryptCost is --bcrypt-cost: 10 if zero.
+	// BcryptCost is the value of --bcrypt-cost, and defaults to 10.
 	BcryptCost int
 	// If ClientCertAuth is set, a request without a token is authenticated by the common name of
 	// the client certificate.
 	ClientCertAuth bool
-	// RequestTimeout limits how long a request is rechecked.
+	// RequestTimeout limits how long a request is retried while this member's users and roles are
+	// outdated.
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 	// Now is the clock for tokens and confirmations. The default is time.Now.
@@ -85,22 +89,24 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// Service checks the requests of one member. It is safe for concurrent use.
+// Service authenticates and authorizes the requests that one member receives. It is safe for
+// concurrent use.
 type Service struct {
 	cfg    Config
 	log    *zap.Logger
 	tokens tokens
 	hasher *hasher
-	// contact is kept up to date only while auth is on.
+	// contact tracks whether the sequencer is reachable. It is kept up to date only while
+	// authentication is enabled.
 	contact *contact
-	// known caches the rules of the last state that was read.
+	// known caches the Rules for the auth state that was read last.
 	known atomic.Pointer[Rules]
 	// keys lists the keys of a lease. It is nil until SetLeaseKeys is called.
 	keys atomic.Pointer[LeaseKeys]
 
 	mu struct {
 		sync.Mutex
-		// changed is closed and replaced when there may be newer rules.
+		// changed is closed and replaced when the users or roles may have changed.
 		changed chan struct{}
 		// on records whether authentication was enabled at the last call of Changed.
 		on bool
@@ -162,13 +168,14 @@ func (s *Service) Rules() *Rules {
 	return next
 }
 
-// Changed notifies the service that there may be newer rules.
+// Changed notifies the service that the users or roles may have changed.
 func (s *Service) Changed() {
 	on := !s.Off()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if on && !s.mu.on {
-		// The member has just learned that auth is on, which counts as a confirmation.
+		// The member has just learned that authentication is enabled. Treat that as a confirmation
+		// from the sequencer that its users and roles are current.
 		s.contact.responded(s.cfg.Now(), true)
 	}
 	s.mu.on = on
@@ -176,8 +183,8 @@ func (s *Service) Changed() {
 	s.mu.changed = make(chan struct{})
 }
 
-// News returns a channel that is closed when there may be newer rules. Call it before Rules, so
-// that no change is missed.
+// News returns a channel that is closed when the users or roles may have changed. Call News before
+// Rules, so that no change is missed.
 func (s *Service) News() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,9 +194,10 @@ func (s *Service) News() <-chan struct{} {
 // Check returns etcd's error if the caller lacks a permission.
 type Check func(c *Caller) error
 
-// Run authorizes a client's request with check and executes it with do. do must pass its context
-// on, because the shard compares the auth version in it. If do returns ownership.ErrOldAuth, the
-// request is checked and executed again.
+// Run authorizes a client's request by calling check, and then executes it by calling do. The
+// context that do receives carries the auth version of the check. do must pass that context on, so
+// that the shard can verify that the version is current. If do returns ownership.ErrOldAuth, the
+// request is authorized and executed again.
 func (s *Service) Run(ctx context.Context, check Check, do func(ctx context.Context) error) error {
 	return s.authorizeAndRun(ctx, check, do, false)
 }
@@ -247,7 +255,8 @@ func (s *Service) permit(ctx context.Context, rules *Rules, check Check) (user s
 	return c.name, check(c)
 }
 
-// await waits for newer rules, for at most wait.
+// await blocks until the channel changed signals new users or roles, or until the duration wait has
+// passed.
 func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.Duration) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -262,8 +271,9 @@ func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.
 	return nil
 }
 
-// confirm reports whether rules are current. If the sequencer is unreachable, it assumes that they
-// are if auth is off locally, or if the request may be served without quorum.
+// confirm asks the sequencer whether rules has the current auth version. If the sequencer is
+// unreachable, confirm still returns true in two cases: authentication is disabled on this member,
+// or the request may be served without quorum.
 func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err error) {
 	timeout := s.cfg.RequestTimeout
 	if rules.Version() == 0 {
@@ -294,9 +304,9 @@ func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err 
 	return current, nil
 }
 
-// Fresh returns an error if auth is on and this member's rules lag behind those of the sequencer.
-// Serializable reads and watches must then be rejected. It returns nil while the sequencer is
-// unreachable.
+// Fresh returns an error if authentication is enabled and this member's users and roles lag behind
+// the sequencer's. The caller must then reject serializable reads and watches. Fresh returns nil
+// while the sequencer is unreachable.
 func (s *Service) Fresh() error {
 	if !s.Off() && s.contact.lagging(s.cfg.Now()) {
 		return rpctypes.ErrGRPCNoLeader
@@ -304,7 +314,8 @@ func (s *Service) Fresh() error {
 	return nil
 }
 
-// run confirms the rules periodically while auth is on, and drops expired tokens.
+// run is the background loop. While authentication is enabled, it periodically checks with the
+// sequencer that the users and roles are current. It also drops expired tokens.
 func (s *Service) run(ctx context.Context) {
 	sweep := time.NewTicker(sweepEvery)
 	defer sweep.Stop()

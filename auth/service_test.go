@@ -38,9 +38,9 @@ func (w *fixture) ask(ctx context.Context, check Check) (version uint64, err err
 	return version, err
 }
 
-// A member that has not applied a permission change yet must not decide any request by the old
-// rules.
-func TestRequestsAreNotDecidedByStaleRules(t *testing.T) {
+// A member that has not applied a permission change yet must not allow or deny any request based on
+// the old permissions.
+func TestRequestsAreNotAllowedOrDeniedByStalePermissions(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	alice := w.token("alice", "alicepw")
@@ -93,8 +93,9 @@ func TestDisabledAuthNeedsNoSequencer(t *testing.T) {
 	require.NoError(t, w.s.RunConfirmed(context.Background(), (*Caller).Root, func(context.Context) error { return nil }))
 }
 
-// Locally served requests continue without a sequencer, but not with rules that are known to lag.
-func TestLocalReadsAreRejectedOnlyIfRulesLag(t *testing.T) {
+// A member keeps serving serializable reads and watches while the sequencer is unreachable. It
+// rejects them if the sequencer is reachable and has newer users or roles.
+func TestLocalReadsAreRejectedOnlyIfPermissionsAreKnownStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
 		defer w.s.Close()
@@ -117,7 +118,7 @@ func TestLocalReadsAreRejectedOnlyIfRulesLag(t *testing.T) {
 	})
 }
 
-func TestAuthenticate(t *testing.T) {
+func TestAuthenticateIssuesTokenOnlyForCorrectPassword(t *testing.T) {
 	w := newFixture(t, nil)
 	_, err := w.s.Authenticate(context.Background(), "alice", "alicepw")
 	require.Equal(t, rpctypes.ErrGRPCAuthNotEnabled, err)
@@ -206,7 +207,7 @@ func TestCertificateCommonNameIdentifiesUser(t *testing.T) {
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 }
 
-func TestTokenHeaders(t *testing.T) {
+func TestTokenIsAcceptedInTokenOrAuthorizationHeader(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	token, err := w.s.Authenticate(context.Background(), "alice", "alicepw")

@@ -23,8 +23,8 @@ import (
 const (
 	macBytes   = 16
 	nonceBytes = 8
-	// maxInUse limits the tokens whose last use is tracked. An untracked token is valid for its TTL
-	// from when it was issued.
+	// maxInUse limits the number of tokens whose last use is tracked. Using an untracked token does
+	// not extend it: it expires one TTL after it was issued.
 	maxInUse = 1 << 16
 	// extendStep is the granularity by which a token's expiry is extended.
 	extendStep = time.Second
@@ -36,11 +36,12 @@ const (
 //
 //	base64url( mac[16] | generation | issued_ms | nonce[8] | user ) "." revision
 //
-// The secret changes whenever auth is turned on. A user's generation changes with its password, and
-// when it is deleted and added again. Both invalidate older tokens.
+// The secret changes whenever auth is turned on. A user's generation number changes when the
+// password changes, and when the user is deleted and added again. A new secret or a new generation
+// invalidates older tokens.
 //
 // A token is valid for its TTL from when it was issued, by the members' clocks. As in etcd, each
-// use renews it on the member where it is used, in memory only.
+// use renews the token, but only in the memory of the member where it is used.
 type simpleTokens struct {
 	ttl time.Duration
 	now func() time.Time
@@ -55,7 +56,7 @@ type simpleToken struct {
 	generation uint64
 	// secret is the key that signed the token.
 	secret [authstate.SecretBytes]byte
-	// end is the expiry, as a monotime reading.
+	// end is the time at which the token expires, on the monotonic clock (package monotime).
 	end atomic.Int64
 }
 
@@ -140,7 +141,8 @@ func (s *simpleTokens) verify(state *authstate.State, token string, now time.Tim
 	}
 	t := &simpleToken{user: string(payload[n+m+nonceBytes:]), generation: generation}
 	copy(t.secret[:], state.Secret())
-	// A clock that is behind the issuer's must not make a token last longer.
+	// Cap the remaining lifetime at the TTL, so that a token does not last longer on a member whose
+	// clock is behind the issuing member's.
 	t.end.Store(monotime.Of(now.Add(min(time.UnixMilli(int64(issued)).Add(s.ttl).Sub(now), s.ttl))))
 	return t
 }

@@ -7,10 +7,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A standby (package clusterstate) serves ranges and rejects writes and watches, which belong on
-// its source.
+// The checks in this file apply to a standby cluster (see package clusterstate). A standby serves
+// Range requests. It rejects writes and watches, which clients must send to the source cluster.
 
-// Change rejects a change of data, leases, users or roles if the cluster is a standby.
+// Change returns an error if the cluster is a standby. It is the check for requests that change
+// data, leases, users or roles.
 func (c *Caller) Change() error {
 	b := c.rules.state.Standby()
 	if b == nil {

@@ -30,7 +30,7 @@ type tokens interface {
 	// user returns a token's user and the auth revision that it is valid for. ok is false for an
 	// unknown or expired token.
 	user(state *authstate.State, token string) (name string, revision uint64, ok bool)
-	// sweep drops expired state.
+	// sweep drops the in-memory state of expired tokens.
 	sweep()
 }
 

@@ -30,7 +30,7 @@ type manualClock struct{ now time.Time }
 
 func (c *manualClock) Now() time.Time { return c.now }
 
-func TestSimpleTokens(t *testing.T) {
+func TestSimpleTokenIsValidOnAllMembersUntilExpiredOrInvalidated(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	clock := &manualClock{now: time.Unix(1000, 0)}
@@ -92,7 +92,7 @@ func TestSimpleTokens(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestTrackedSimpleTokensAreLimited(t *testing.T) {
+func TestSimpleTokenCacheEvictsOneTokenWhenFull(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	clock := &manualClock{now: time.Unix(1000, 0)}
@@ -137,7 +137,7 @@ func keyFiles(t *testing.T, kind string) (private, public string) {
 	return private, public
 }
 
-func TestJWT(t *testing.T) {
+func TestJWTIsAcceptedOnlyIfSignedUnexpiredAndWellFormed(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	state := w.f.Auth()
@@ -192,7 +192,7 @@ func TestJWT(t *testing.T) {
 	}
 }
 
-func TestTokenOptions(t *testing.T) {
+func TestInvalidAuthTokenFlagValuesAreRejected(t *testing.T) {
 	for _, good := range []string{"simple", "", "simple,x=y"} {
 		require.NoError(t, CheckTokenOption(good), good)
 	}

@@ -10,11 +10,12 @@ import (
 
 type markKey struct{}
 
-// mark is the context value of an authorized request.
+// mark is stored in the context of an authorized request. It records how the request was
+// authorized.
 type mark struct {
-	// version is the auth version under which it was checked.
+	// version is the auth version under which the request's permissions were checked.
 	version uint64
-	// user is empty for a request without a user.
+	// user is the name of the authenticated user, or empty if there is none.
 	user string
 }
 
@@ -27,7 +28,8 @@ func markOf(ctx context.Context) mark {
 	return m
 }
 
-// Exempt marks one of kvd's own requests, which needs no permission.
+// Exempt returns a context for one of kvd's internal requests, which are exempt from permission
+// checks.
 func Exempt(ctx context.Context) context.Context {
 	return withMark(ctx, mark{version: ownership.AuthExempt})
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/writers"
 )
 
-// Writer identifies the author of the changes made under a context: the authorized user, or else
-// the common name of the client's certificate, and the client's address. For kvd's own writes it is
-// the value set by writers.As.
+// Writer returns the author of the writes that are made with ctx. For a client request, the author
+// consists of the client's address and a name: the authenticated user, or else the common name of
+// the client's certificate. For kvd's internal writes, it is the value set by writers.As.
 func Writer(ctx context.Context) writers.Writer {
 	w := writers.Of(ctx)
 	p, ok := peer.FromContext(ctx)
