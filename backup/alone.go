@@ -25,10 +25,10 @@ func (s *Saver) shardLacksQuorum() bool {
 	return slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !member.HasQuorum(d.Shard) })
 }
 
-// pinLocalReplicas pins this member's own replicas at their applied state, for a save without a
-// quorum. This may be the only copy of the data, so writes are left out only to keep a transaction
-// atomic. The newest single-shard writes may therefore be present in one shard and missing in
-// another.
+// pinLocalReplicas pins (freezes a view of) this member's own replicas at their applied state, for
+// a snapshot without quorum. These replicas may be the only copy of the data, so writes are left
+// out only where that keeps a transaction atomic. As a result, one shard may include its newest
+// single-shard writes while another shard lacks them.
 func (s *Saver) pinLocalReplicas(ctx context.Context) (*pinned, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -51,7 +51,8 @@ func (s *Saver) pinLocalReplicas(ctx context.Context) (*pinned, error) {
 	return p, nil
 }
 
-// pinReplicas adds the local replicas of all shards to p, and returns them in key order.
+// pinReplicas pins this member's replica of every shard and adds it to p. It returns the replicas
+// as sources, in key order, and fails if this member lacks a replica of any shard.
 func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSource, _ error) {
 	live := p.view.Map.Live()
 	var missing []string
@@ -78,9 +79,10 @@ func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSou
 	return sources, p.check()
 }
 
-// completeTxns makes the sources show each cross-shard transaction entirely or not at all, unless
-// that needs compacted history. The file keeps the highest revision in any case, so that a restored
-// cluster does not reuse one.
+// completeTxns adjusts the sources so that the snapshot contains each cross-shard transaction
+// entirely or not at all. That is impossible if it needs history that has been compacted. Even if
+// writes are left out, the snapshot keeps the highest revision number, so that a restored cluster
+// does not reuse a revision.
 func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crossshard.Commit, resolved, dropped int64) (err error) {
 	shards := make([]*shardTxns, len(sources))
 	for i, src := range sources {

@@ -26,7 +26,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// left and right are the IDs of the survivor's two shards, which meet at the key "m".
+// left and right are the IDs of the two shards in these tests. The boundary between them is the key
+// "m".
 const left, right = 2, 3
 
 // survivor is a member without quorum. The test applies the log entries of its replicas.
@@ -118,7 +119,8 @@ func (s *survivor) decide(id uint64, revision int64) {
 
 func (s *survivor) forget(id uint64) { s.step(id, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}}) }
 
-// stage stages a part of a commit group with the revisions 4 and 5.
+// stage applies one shard's staged writes for a parallel commit of two cross-shard transactions, at
+// revisions 4 and 5.
 func (s *survivor) stage(id uint64) {
 	update := mvcc.Effect{Key: userKey("b"), Value: []byte("w"), Create: 2, Version: 2, Lease: 7}
 	effects, subs := []mvcc.Effect{update, creation("a")}, []int64{0}
@@ -136,7 +138,9 @@ func (s *survivor) stage(id uint64) {
 
 var anchorParticipants = []*kvdpb.KeySpan{{Start: userKey("b"), End: userKey("m")}}
 
-// prepare prepares the left part of an anchor commit: a bulk delete, and a put that it deletes.
+// prepare applies the left shard's prepared writes for a cross-shard transaction that the right
+// shard (the anchor) commits. The writes are a bulk delete, and a put whose key the transaction
+// then deletes.
 func (s *survivor) prepare() {
 	bulk := mvcc.Effect{Key: userKey("b"), Tombstone: true, Bulk: &mvcc.BulkDelete{End: userKey("d"), Count: 2}}
 	put := creation("e")
@@ -185,8 +189,8 @@ func (s *survivor) saved() (rows []string) {
 	return rows
 }
 
-// However far each replica has applied its log, the snapshot has the whole transaction if both
-// parts have arrived, and none of it otherwise.
+// The snapshot contains the whole cross-shard transaction if both replicas have received their
+// writes, and none of it otherwise. This must hold however far each replica has applied its log.
 func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
 	for name, logs := range map[string]func(*survivor) (l, r []func()){
 		"parallel commit": func(s *survivor) (l, r []func()) {
@@ -234,7 +238,7 @@ func TestSaveWithoutQuorumOmitsAbortedTransactions(t *testing.T) {
 	require.Equal(t, want, s.saved())
 }
 
-func TestSaveWithoutQuorumUsesRecordsAfterARestart(t *testing.T) {
+func TestSaveWithoutQuorumFindsCommitsInTxnRecordsAfterRestart(t *testing.T) {
 	s := newSurvivor(t)
 	s.commitAnchor()
 	s.ledger = &crossshard.Ledger{}
@@ -252,12 +256,14 @@ func TestSaveWithoutQuorumEndsBeforeAPartialTransaction(t *testing.T) {
 	s.view.CompactRevision = 6
 	require.Equal(t, before, s.saved())
 
-	// After --force-new-cluster, a part can be missing from a replica that does not lag.
+	// After --force-new-cluster, even an up-to-date replica can lack its writes of a cross-shard
+	// transaction. The snapshot then keeps all rows.
 	s.resolved = 6
 	all := s.saved()
 	require.Len(t, all, len(before)+2)
 
-	// The state before the transaction is gone, but this may be the only copy of the data.
+	// Compact the history before the incomplete transaction. The snapshot must keep all rows,
+	// because this may be the only copy of the data.
 	s.resolved = 0
 	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 6}}})
 	require.Equal(t, all, s.saved())
@@ -281,14 +287,14 @@ func TestSaveUsesLocalReplicasIfOnlyAShardLacksQuorum(t *testing.T) {
 	})
 }
 
-func TestLaggingReplicaMayLackCommitsThatTheLedgerDropped(t *testing.T) {
+func TestSaveEndsAtLaggingReplicaIfOlderCommitsAreUnknown(t *testing.T) {
 	record := &kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants, Revision: 90}
 	x := decideTxns([]*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}, []crossshard.Commit{{Record: record, First: 90}})
 	require.EqualValues(t, 89, x.completeUpTo(0, 10))
 	require.EqualValues(t, 10, x.completeUpTo(0, 50))
 }
 
-func TestSaveWithoutQuorumReportsItsDefect(t *testing.T) {
+func TestSaveWithoutQuorumReportsIncompleteDataInVersionString(t *testing.T) {
 	s := newSurvivor(t)
 	expect := func(want crossshard.SnapshotDefect, after int64) {
 		t.Helper()
@@ -306,7 +312,8 @@ func TestSaveWithoutQuorumReportsItsDefect(t *testing.T) {
 	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 5}}})
 	expect(crossshard.PartialTxn, 4)
 
-	// After a Raft snapshot, nothing shows that the revision belongs to a cross-shard transaction.
+	// After the replica recovers from a Raft snapshot, it no longer knows that the revision belongs
+	// to a cross-shard transaction.
 	s.forget(right)
 	s.ledger = &crossshard.Ledger{}
 	captured, err := s.replicas[right].PrepareSnapshot()

@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// shardTxns is the state of the cross-shard transactions in one pinned replica.
+// shardTxns holds the state of the cross-shard transactions in one replica, as of the time when the
+// replica was pinned for the snapshot.
 type shardTxns struct {
 	shardstate.TxnTable
 	start []byte
-	// revision is the last one applied, even if it only read this shard. A shard applies revisions
-	// in order.
+	// revision is the last revision that the replica has applied, including transactions that only
+	// read from this shard. A shard applies revisions in order.
 	revision int64
 }
 
@@ -36,7 +37,8 @@ func loadTxns(pin *shard.Pinned) (*shardTxns, error) {
 	return s, s.Load(sn)
 }
 
-// localTxns decides cross-shard transactions from this member's replicas alone.
+// localTxns determines which cross-shard transactions are committed, using only this member's
+// replicas.
 type localTxns struct {
 	// shards are in key order and cover the key space.
 	shards []*shardTxns
@@ -44,8 +46,9 @@ type localTxns struct {
 	commits map[string]crossshard.Commit
 }
 
-// decideTxns finds the committed transactions: those that a replica has applied, as a record or
-// the ledger shows, and the commit groups whose parts are all staged.
+// decideTxns finds the cross-shard transactions that are known to be committed. There are three
+// kinds of evidence: a replica has a commit record, the member's list of applied commits (ledger)
+// has an entry, or all participating shards have staged their writes for a parallel commit.
 func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *localTxns {
 	x := &localTxns{shards: shards, commits: map[string]crossshard.Commit{}}
 	for _, s := range shards {
@@ -72,7 +75,8 @@ func (x *localTxns) shardOf(key []byte) *shardTxns {
 	return x.shards[max(after-1, 0)]
 }
 
-// pending returns a shard's parts that are committed but not yet applied.
+// pending returns the writes that shard s has prepared for committed cross-shard transactions, but
+// has not applied yet.
 func (x *localTxns) pending(s *shardTxns) (parts []pendingPart) {
 	for id, p := range s.Prepared {
 		if c, ok := x.commits[id]; ok {
@@ -82,9 +86,10 @@ func (x *localTxns) pending(s *shardTxns) (parts []pendingPart) {
 	return parts
 }
 
-// completeUpTo returns the revision before the first commit whose part is missing from a replica,
-// or math.MaxInt64 if no part is missing. Every replica has all writes up to revision resolved, and
-// the ledger lists all commits above revision dropped.
+// completeUpTo returns the last revision before the first committed cross-shard transaction whose
+// writes are missing from a local replica. It returns math.MaxInt64 if no writes are missing. Every
+// replica is known to have all writes up to the revision in resolved. The member's list of commits
+// (crossshard.Ledger) is complete above the revision in dropped.
 func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for id, c := range x.commits {
@@ -93,7 +98,8 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 			switch applied := max(s.revision, resolved, 1); {
 			case applied >= c.Record.Revision || s.Prepared[id] != nil:
 			case applied < dropped:
-				// The replica may lack earlier commits too.
+				// The list of commits is incomplete up to dropped, so the replica may also lack
+				// earlier transactions that are not listed.
 				limit = min(limit, applied)
 			default:
 				limit = min(limit, max(applied, c.First-1))
@@ -103,8 +109,10 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	return limit
 }
 
-// checkedUpTo returns the revision after which a replica may lack a commit that the ledger does not
-// list, or math.MaxInt64 if there is none.
+// checkedUpTo returns the last revision up to which cross-shard transactions could be checked for
+// missing writes. After it, a lagging replica may lack a transaction that is no longer in the
+// member's list of commits (crossshard.Ledger). It returns math.MaxInt64 if no replica lags that
+// far.
 func (x *localTxns) checkedUpTo(resolved, dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for _, s := range x.shards {

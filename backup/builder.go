@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// importCache and importMemtables are the memory of the storage engine while
-	// stores are built, in bytes.
+	// importCache and importMemtables are the sizes, in bytes, of the storage engine's block cache
+	// and memtables while a restore builds the shard stores.
 	importCache     = 8 << 20
 	importMemtables = 64 << 20
 )
@@ -55,7 +55,8 @@ func (b *builder) build(ctx context.Context) error {
 	}
 	stamp := datadir.Stamp{ClusterID: datadir.ID(b.cluster.ID), MemberID: datadir.ID(b.member), Name: b.cfg.Name}
 	if len(b.survey.ended) > 0 {
-		// Level 0 cannot read a history in which one revision puts a key and then deletes it.
+		// Raise the directory's compatibility Level, because a release at level 0 cannot read a
+		// history in which one revision puts a key and then deletes it.
 		stamp.Level = version.Level1
 	}
 	return dir.EndRestore(stamp)
@@ -76,8 +77,8 @@ func (b *builder) fill(ctx context.Context, dir string) error {
 	return writeBootstrapFile(dir, b.cluster, b.cfg.WALDir != "")
 }
 
-// makeWAL creates the directory of --wal-dir. It must be new, or its files would be taken for this
-// member's log.
+// makeWAL creates the directory given by --wal-dir. The directory must be missing or empty, because
+// existing files would be mistaken for this member's Raft log.
 func (b *builder) makeWAL() error {
 	dir := b.cfg.WALDir
 	if dir == "" {
@@ -153,7 +154,8 @@ func (b *builder) stores(ctx context.Context, dir string) (err error) {
 // rows imports each row of the snapshot file into the store of its shard.
 func (b *builder) rows(ctx context.Context, imports []*mvcc.Import) error {
 	var key []byte
-	// ended holds the current revision's puts whose keys the same revision deletes again.
+	// ended holds the puts of the current revision whose keys are deleted later in the same
+	// revision.
 	ended, at := map[string]*mvcc.Put{}, int64(0)
 	return b.reader.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 {

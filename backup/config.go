@@ -26,7 +26,7 @@ type Cluster interface {
 	// Resolve asks each shard's owner for a Raft index at which all writes up to rev are applied.
 	// It calls answer, from any goroutine, for each shard whose owner responds.
 	Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved))
-	// Conn is the bulk connection to a member.
+	// Conn returns the gRPC connection for bulk transfers to a member.
 	Conn(member uint64) (grpc.ClientConnInterface, error)
 }
 

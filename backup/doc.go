@@ -9,8 +9,8 @@
 //  1. R is the current revision. Each shard's owner reports the raft index at which all its writes
 //     up to R are applied, and confirms that no more can appear.
 //  2. One replica of each shard is pinned at or after that index: the local replica if there is
-//     one, otherwise a remote one over the bulk connection. A pin (mvcc.Pin) holds files but no
-//     memory, and protects its history from garbage collection.
+//     one, otherwise a remote one over the bulk connection. A pin (mvcc.Pin) is a fixed view of a
+//     replica. It holds files but no memory, and protects its history from garbage collection.
 //  3. The pinned spans must cover all user keys, and none of them may have compacted anything that
 //     R needs. If a split or compaction got in between, the save restarts with a new R, before it
 //     has written anything. After this step, compactions no longer affect the save.
@@ -35,12 +35,13 @@
 //
 // # Saving without quorum
 //
-// A member without quorum saves its own replicas. It adds the prepared parts of the cross-shard
-// transactions that these replicas prove to be committed. If a replica has not received its part of
-// such a transaction, the rows of all shards end before that transaction, because later writes may
-// depend on it. The proof is incomplete only for a replica that is still catching up with what
-// another local replica got from a Raft snapshot or before a restart (crossshard.Ledger). If the
-// history before the transaction is compacted, the member saves all rows and logs a warning.
+// A member without quorum saves its own replicas. If these replicas show that a cross-shard
+// transaction is committed, the member includes the transaction's prepared writes. If a replica has
+// not received its writes for such a transaction, the rows of all shards end before that
+// transaction, because later writes may depend on it. The member can overlook such a transaction in
+// only one case: one local replica got it from a Raft snapshot or before a restart, and another
+// local replica is still catching up (see crossshard.Ledger). If the history before the transaction
+// is compacted, the member saves all rows and logs a warning.
 //
 // # Restoring
 //

@@ -12,10 +12,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// leaseCollector gathers the leases of a save.
+// leaseCollector collects the leases to write to a snapshot file.
 //
-// Lease records have no revision, so a pinned shard shows them as of some time after the snapshot's
-// revision R. The collector derives a set of leases that matches the keys at R:
+// Lease records have no revision, so a shard returns them as they were at some time after the
+// snapshot's revision R. The collector derives a set of leases that matches the keys at R:
 //
 //   - A lease that existed at both times is saved with its granted TTL. As after a restart of etcd,
 //     its countdown restarts on restore.
@@ -29,7 +29,8 @@ import (
 type leaseCollector struct {
 	sorter *extsort.Sorter
 	dir    string
-	// recent caches the leases already noted as having keys, which avoids most duplicate notes.
+	// recent caches the IDs of leases that were recently recorded as having keys. It avoids most
+	// duplicate entries in the sorter.
 	recent map[int64]struct{}
 }
 
@@ -41,7 +42,8 @@ const (
 	recentLeases = 16 << 10
 )
 
-// The kinds of notes about a lease. leaseCollector.each relies on reading them in this order.
+// These are the kinds of entries that the sorter holds for a lease: it has an attached key, it is
+// granted, or it is being revoked. leaseCollector.each relies on reading the entries in this order.
 const (
 	noteAttached = iota
 	noteGranted
@@ -63,7 +65,7 @@ func (b *leaseCollector) note(id int64, kind byte, ttl int64) error {
 	return b.sorter.Add(key, binary.AppendVarint(nil, ttl))
 }
 
-// record notes a lease's TTL and whether it is being revoked.
+// record adds an entry with a lease's TTL and whether the lease is being revoked.
 func (b *leaseCollector) record(l *kvdpb.LeaseRecord) error {
 	if l.GetRevoking() {
 		return b.note(l.GetId(), noteRevoking, l.GetTtl())
@@ -71,7 +73,7 @@ func (b *leaseCollector) record(l *kvdpb.LeaseRecord) error {
 	return b.note(l.GetId(), noteGranted, l.GetTtl())
 }
 
-// attached notes that a key is attached to a lease at the save's revision.
+// attached records that the lease has an attached key at the snapshot's revision.
 func (b *leaseCollector) attached(id int64) error {
 	if _, ok := b.recent[id]; ok {
 		return nil
@@ -83,8 +85,8 @@ func (b *leaseCollector) attached(id int64) error {
 	return b.note(id, noteAttached, 0)
 }
 
-// each calls fn for each lease that belongs in the file, in ID order with negative IDs last. No
-// notes may be added afterward.
+// each calls fn for each lease that belongs in the snapshot file, in ID order with negative IDs
+// last. Nothing may be added to the collector afterward.
 func (b *leaseCollector) each(ctx context.Context, fn func(etcdfile.Lease) error) error {
 	b.recent = nil
 	var l etcdfile.Lease
@@ -112,7 +114,8 @@ func (b *leaseCollector) each(ctx context.Context, fn func(etcdfile.Lease) error
 		case noteAttached:
 			keys = true
 		case noteRevoking:
-			// Prefer a lease that was granted again meanwhile.
+			// Save a lease that is being revoked only if it still has keys. If the same ID was
+			// granted again meanwhile, keep the TTL of the new lease.
 			if keys && l.TTL == 0 {
 				l.TTL = ttl
 			}

@@ -28,7 +28,7 @@ func TestSavedLeasesMatchSavedKeys(t *testing.T) {
 	attached(9)
 	attached(9)
 	record(8, 30, false) // granted, no keys
-	attached(7)          // ended after the revision
+	attached(7)          // ended after the snapshot's revision
 	record(6, 20, true)  // being revoked, its keys are in the file
 	attached(6)
 	record(5, 20, true) // being revoked, its keys are gone
@@ -47,7 +47,7 @@ func TestSavedLeasesMatchSavedKeys(t *testing.T) {
 
 // A restored lease records the key ranges that hold its keys. The lease index contains neither keys
 // that were later detached, nor keys whose lease is missing from the file.
-func TestRestoreLeases(t *testing.T) {
+func TestRestoreRebuildsLeaseRecordsAndAttachedKeyIndex(t *testing.T) {
 	const lease, other, dangling = 77, -5, 99
 	file := snapshotFile(t, 600, &etcdfile.Contents{}, func(w *etcdfile.Writer) {
 		rev := int64(5000)

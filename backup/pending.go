@@ -12,10 +12,11 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// pendingPart is a shard's part of a committed transaction whose decision it has not applied.
+// pendingPart holds the writes that one shard has prepared for a cross-shard transaction. The
+// transaction is committed, but the shard has not applied the commit yet.
 type pendingPart struct {
 	prepared *kvdpb.Prepared
-	// revision is the commit's last revision.
+	// revision is the last revision that the committed transaction uses.
 	revision int64
 }
 
@@ -31,9 +32,10 @@ func (p pendingPart) txns() ([]command.Txn, error) {
 	return []command.Txn{{Revision: p.revision, Effects: effects, Subs: subs}}, nil
 }
 
-// pendingVersions returns the key versions that applying parts would add to sn, up to revision upto
-// and in the order of mvcc.Snapshot.Versions. A prepared transaction latches its keys, so these
-// versions are newer than any version of the same key in sn.
+// pendingVersions returns the key versions that would be added to sn if the prepared writes in
+// parts were applied, up to revision upto. They are sorted as in mvcc.Snapshot.Versions. A prepared
+// transaction holds latches on its keys, so these versions are newer than any version of the same
+// key in sn.
 func pendingVersions(sn *mvcc.Snapshot, parts []pendingPart, upto int64) (all []mvcc.Version, _ error) {
 	for _, p := range parts {
 		txns, err := p.txns()

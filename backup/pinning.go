@@ -22,27 +22,28 @@ import (
 )
 
 const (
-	// pinTimeout limits all attempts to pin the shards at one revision. It is long enough for a
-	// failover or a split.
+	// pinTimeout limits the total time, including retries, to get a consistent view of all shards
+	// at one revision. It is long enough for a failover or a split.
 	pinTimeout = 30 * time.Second
-	// attemptTimeout bounds one attempt.
+	// attemptTimeout limits a single attempt to pin replicas for a snapshot.
 	attemptTimeout = 5 * time.Second
 	retryFirst     = 20 * time.Millisecond
 	retryMax       = time.Second
-	// maxConcurrentPins limits how many shards are being pinned concurrently.
+	// maxConcurrentPins limits how many shards are opened (pinned) for a snapshot concurrently.
 	maxConcurrentPins = 32
 )
 
 // pinned is a consistent view of all shards at one revision.
 type pinned struct {
 	revision, compact int64
-	// sources are in key order.
+	// sources has one reader per shard, in key order.
 	sources  []source
 	requests []pinRequest
 	view     *clusterstate.View
 	// alone is set if only this member's replicas were used, because quorum is lost.
 	alone bool
-	// defect is the label of a crossshard.SnapshotDefect, if there is one.
+	// defect describes how a snapshot without quorum may be incomplete (see
+	// crossshard.SnapshotDefect). It is empty if no problem is known.
 	defect string
 }
 
@@ -54,7 +55,8 @@ func (p *pinned) close() {
 	}
 }
 
-// pinAll pins every shard at one revision. The sources live as long as ctx.
+// pinAll returns a consistent view of all shards at one revision, by pinning one replica of each
+// shard. It retries for up to pinTimeout. The view stays readable until ctx ends.
 func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
 	for delays := backoff.New(retryFirst, retryMax); ; {
@@ -73,7 +75,8 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 			if s.shardLacksQuorum() {
 				return s.pinLocalReplicas(ctx)
 			}
-			// Use a code that clients do not retry, because this function already has.
+			// Return a gRPC code that clients do not retry, because this function has already
+			// retried.
 			return nil, status.Errorf(codes.FailedPrecondition, "kvd: snapshot: could not read all shards at a single revision: %v",
 				err)
 		}
@@ -121,8 +124,8 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	return p, nil
 }
 
-// resolve asks each shard's owner which Raft index covers rev. The results are in the order of
-// live.
+// resolve asks each shard's owner for a Raft index at which all writes up to rev are applied. The
+// results are in the same order as the descriptors in live.
 func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor) ([]pinRequest, error) {
 	ids := make([]uint64, len(live))
 	for i, d := range live {
@@ -148,8 +151,8 @@ func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor
 	return wants, nil
 }
 
-// open pins a replica of a shard, preferring the local one. ctx limits the lifetime of the source,
-// and attempt limits only this call.
+// open pins a replica of a shard and returns a source that reads it. It prefers the local replica.
+// ctx limits the lifetime of the source, and attempt limits only this call.
 func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w pinRequest) (source, error) {
 	src, err := s.openLocal(attempt, w)
 	if err == nil {
@@ -169,7 +172,8 @@ func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w pinReq
 	return nil, fmt.Errorf("pin shard %d: %w", d.Shard, errors.Join(errs...))
 }
 
-// openBounded is like openRemote, but attempt limits the call and ctx the lifetime of the source.
+// openBounded is like openRemote, but takes two contexts: attempt limits this call, and ctx limits
+// the lifetime of the returned source.
 func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRequest, start []byte) (source, error) {
 	life, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(attempt, cancel)

@@ -11,15 +11,16 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// replacedDir is a data directory that a restore is replacing. It is kept next to the new one until
-// that is complete.
+// replacedDir is an old data directory that a restore is replacing. It is kept under another name
+// until the new directory is complete.
 type replacedDir struct {
 	path, aside string
 	dir         *datadir.Dir
 }
 
-// setAside moves an existing directory out of the way, and returns nil if there is none. It also
-// finishes the cleanup of an interrupted earlier run.
+// setAside renames the data directory at path to path.replaced, and returns nil if there is no such
+// directory. If an interrupted restore left a path.replaced behind, that directory is cleaned up
+// too.
 func setAside(path string, discardTenants bool) (*replacedDir, error) {
 	r := &replacedDir{path: path, aside: filepath.Clean(path) + ".replaced"}
 	for _, dir := range []string{r.path, r.aside} {
@@ -54,7 +55,8 @@ func setAside(path string, discardTenants bool) (*replacedDir, error) {
 	return r, nil
 }
 
-// finish removes the old directory after a successful restore, and otherwise puts it back.
+// finish removes the old data directory if the restore succeeded (failure is nil). Otherwise it
+// moves the old directory back to its original path.
 func (r *replacedDir) finish(failure error) error {
 	if r == nil {
 		return failure
@@ -62,7 +64,7 @@ func (r *replacedDir) finish(failure error) error {
 	switch {
 	case failure == nil:
 		failure = os.RemoveAll(r.aside)
-	case r.dir == nil: // whatever is there now may not belong to this restore
+	case r.dir == nil: // keep r.path: its content may not belong to this restore
 		failure = fmt.Errorf("%w (the data from before an earlier, incomplete restore is in %s)", failure, r.aside)
 	default:
 		err := os.RemoveAll(r.path)

@@ -29,7 +29,7 @@ type RestoreConfig struct {
 	// Replace allows DataDir to hold the data of a stopped member. That data is removed after a
 	// successful restore, and kept if the restore fails.
 	Replace bool
-	// DiscardTenants lets Replace remove a directory that holds tenants.
+	// DiscardTenants allows Replace to remove a data directory that holds the data of tenants.
 	DiscardTenants      bool
 	InitialCluster      string
 	InitialClusterToken string
@@ -59,13 +59,14 @@ type Restored struct {
 //
 //  1. The whole file is read and validated before anything is written.
 //  2. The shard boundaries and the new IDs are derived from the file and the flags alone, so all
-//     members agree on them. All replicas of a shard get identical stores, with applied index 0
-//     and records that depend only on the descriptor and the revision. The Raft group starts as
-//     after a split: its first entry fails on a replica that lacks such a store.
-//  3. This member's stores are built in place, while a marker prevents kvd from starting on them.
-//     The directory's stamp is written last. Without the stamp, kvd rejects the directory and the
-//     next restore clears it. Unless Replace is set, a directory that has a stamp, or files that
-//     no restore created, is never modified.
+//     members agree on them. All replicas of a shard get identical stores, with applied index 0 and
+//     records that depend only on the descriptor and the revision. The shard's Raft group starts
+//     the same way as after a split: its first log entry fails on a replica that lacks such a
+//     store.
+//  3. This member's stores are built in place, while a marker file prevents kvd from starting on
+//     them. The directory's identity file (its stamp) is written last. Without the stamp, kvd
+//     rejects the directory and the next restore clears it. Unless Replace is set, a directory that
+//     has a stamp, or files that no restore created, is never modified.
 //
 // Revisions, versions, leases, users and roles come from the file; members, IDs and alarms do not.
 // Lease countdowns restart when the cluster starts, as after a restart of etcd. Memory use does not
@@ -80,7 +81,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = r.Close() }() // it was only read
+	defer func() { _ = r.Close() }() // ignore the error: the file was only read
 	s, err := cfg.survey(ctx, r)
 	if err != nil {
 		return nil, err
@@ -103,16 +104,16 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	return s.restored(c, me.Id), nil
 }
 
-// RestoreSeat is Restore for an initial member of a tenant. The data directory must exist, and must
-// not be used until RestoreSeat returns. It uses the fields File, DataDir, SkipHashCheck,
-// BumpRevision and Logger of cfg.
+// RestoreSeat is like Restore, but restores one of a tenant's initial members. The data directory
+// must exist, and must not be used until RestoreSeat returns. It uses the fields File, DataDir,
+// SkipHashCheck, BumpRevision and Logger of cfg.
 func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
 	cfg.ShardBytes = legacyShardBytes
 	r, err := etcdfile.Open(cfg.File)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = r.Close() }() // it was only read
+	defer func() { _ = r.Close() }() // ignore the error: the file was only read
 	s, err := cfg.survey(ctx, r)
 	if err != nil {
 		return nil, err
@@ -139,7 +140,8 @@ func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey
 		go func() { verified <- r.VerifySum(ctx) }()
 	}
 	s, err := surveyFile(ctx, r, c.ShardBytes)
-	// A wrong checksum explains any other error.
+	// Report a checksum mismatch in preference to a scan error, because corruption would be the
+	// cause of both.
 	if err := cmp.Or(<-verified, err); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.File, err)
 	}
@@ -193,8 +195,9 @@ func (c *RestoreConfig) check() error {
 	return errors.Join(errs...)
 }
 
-// cluster returns the new cluster's bootstrap state. It depends only on the file and the flags,
-// except for the random secret for simple tokens: the cluster uses the first member's secret.
+// cluster returns the new cluster's bootstrap state. The state depends only on the file and the
+// flags, so it is the same on all members. The exception is the random secret that signs simple
+// tokens: the cluster uses the first member's secret.
 func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *survey) (*clusterstate.Cluster, error) {
 	sum, err := r.Sum(ctx)
 	if err != nil {
@@ -203,7 +206,8 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	// Include the checksum, so that restoring a different file gives a different cluster ID.
 	token := fmt.Sprintf("%s\x00restored %x %d", c.InitialClusterToken, sum, c.BumpRevision)
 	if c.ShardBytes == DefaultShardBytes && s.bytes > legacyShardBytes {
-		// With the same flags, an earlier release chooses other shards. Its members must not join.
+		// Given the same flags, an earlier release chooses different shard boundaries. Change the
+		// token, and with it the cluster ID, so that members restored by that release cannot join.
 		token += fmt.Sprint(" ", c.ShardBytes)
 	}
 	cluster, err := clusterstate.Bootstrap(c.InitialCluster, token, s.splits)

@@ -16,8 +16,9 @@ import (
 type restoredLease struct {
 	// ttl and remaining are in seconds.
 	ttl, remaining int64
-	// shards are the sorted indexes of the shards in which any key version was attached to the
-	// lease. An outdated entry only costs a useless query when the lease ends.
+	// shards holds the sorted indexes of the shards in which any key version was attached to the
+	// lease. If a listed shard no longer has such a key, the only cost is one unnecessary query
+	// when the lease expires or is revoked.
 	shards []uint16
 }
 
@@ -39,9 +40,10 @@ func (b *builder) readLeases(ctx context.Context) error {
 	})
 }
 
-// writeLeases writes each lease's record to its home shard, and removes unknown leases from the
-// stores' lease indexes. It must run after all rows are imported. A record depends only on the file
-// and the shard boundaries, so it is the same on all members.
+// writeLeases writes each lease's record to the shard that stores the lease. It also removes the
+// leases that are not in the snapshot file from the stores' lease indexes. It must run after all
+// rows are imported. A record depends only on the file and the shard boundaries, so it is the same
+// on all members.
 func (b *builder) writeLeases(ctx context.Context, imports []*mvcc.Import) error {
 	shards := b.cluster.Init.Shards
 	for _, id := range slices.Sorted(maps.Keys(b.leases)) {

@@ -209,15 +209,15 @@ func snapshotWithDuplicatePut(t *testing.T) string {
 }
 
 // One revision may delete a key, put it again and delete it again. A restore keeps each of these
-// changes, and raises the directory's level if the history requires it.
-func TestRestoreOfRepeatedChanges(t *testing.T) {
+// changes, and raises the data directory's compatibility level if the history requires it.
+func TestRestoreKeepsRepeatedChangesToAKeyInOneRevision(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// changes has one letter for each change to the key: 'd' for a delete, 'p' for a put.
 		changes string
 		level   version.Level
 	}{"replaced": {"dp", version.Level0}, "ended": {"dpd", version.Level1}} {
 		t.Run(name, func(t *testing.T) {
-			key := []byte("key-00000") // It has two versions.
+			key := []byte("key-00000") // snapshotFile has already written two versions of this key
 			file := snapshotFile(t, 1, &etcdfile.Contents{}, func(w *etcdfile.Writer) {
 				for sub, c := range tc.changes {
 					kv := etcdfile.KeyValue{Key: key}
@@ -277,7 +277,7 @@ func snapshotWithInvalidRow(t *testing.T) string {
 
 // The directory of an interrupted restore is not accepted as a data directory, and the next restore
 // replaces it. A completed restore is never overwritten.
-func TestInterruptedRestore(t *testing.T) {
+func TestInterruptedRestoreIsUnusableAndCanBeRerun(t *testing.T) {
 	file := snapshotFile(t, 300, &etcdfile.Contents{}, nil)
 	cfg := restoreConfig(t, file, "m1")
 	d, err := datadir.BeginRestore(cfg.DataDir)
@@ -332,7 +332,7 @@ func (c *countedContext) Err() error {
 	return nil
 }
 
-func TestSamplerChoosesEvenSplits(t *testing.T) {
+func TestKeySamplerChoosesEvenlySizedShards(t *testing.T) {
 	s := sampler{step: 10}
 	for i := range 10000 {
 		s.add(fmt.Appendf(nil, "%04d", (i*7919)%10000), 10)
@@ -355,7 +355,7 @@ func TestSamplerChoosesEvenSplits(t *testing.T) {
 
 // Earlier releases split a large store at different keys by default, so their members must get
 // different IDs. A small store has one shard in every release.
-func TestDefaultShardSizeIsPartOfTheClusterID(t *testing.T) {
+func TestDefaultShardSizeChangesClusterIDOnlyForLargeRestores(t *testing.T) {
 	cfg := restoreConfig(t, snapshotFile(t, 3, &etcdfile.Contents{}, nil), "m1")
 	r, err := etcdfile.Open(cfg.File)
 	require.NoError(t, err)

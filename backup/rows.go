@@ -14,7 +14,7 @@ import (
 // item is one key version to be written to a snapshot file. Its bytes are valid until the next item
 // is read.
 type item struct {
-	// key is the encoded key, rev its revision.
+	// key is the key in kvd's internal encoding, and rev is the revision of this version.
 	key []byte
 	rev etcdfile.Revision
 	// lease is the ID of the version's lease, or 0 for none.
@@ -41,7 +41,8 @@ func (it *item) set(v *mvcc.Version) (ok bool) {
 	return true
 }
 
-// appendItem appends an item to the rows of a chunk.
+// appendItem encodes an item and appends it to dst, the Rows field of a RowsChunk message for
+// another member.
 func appendItem(dst []byte, it *item) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(it.row)))
 	dst = binary.AppendUvarint(dst, uint64(len(it.value)))
@@ -50,7 +51,8 @@ func appendItem(dst []byte, it *item) []byte {
 
 var errBadRows = errors.New("backup: rows of another member are malformed")
 
-// takeItem decodes the first item of a chunk's rows and returns the rest. The item aliases b.
+// takeItem decodes the first item in b, the Rows field of a RowsChunk message, and returns the
+// remaining bytes. The decoded item points into b.
 func takeItem(b []byte, it *item) (rest []byte, err error) {
 	k, n := binary.Uvarint(b)
 	if n <= 0 {
@@ -74,9 +76,10 @@ func takeItem(b []byte, it *item) (rest []byte, err error) {
 	return b[k+v:], nil
 }
 
-// filter selects the rows that a store compacted at a revision would hold: all newer rows, and each
-// key's version at that revision. Rows arrive in key order, newest first. It also skips the rows
-// that a replacement source repeats.
+// filter selects the rows that belong in a snapshot that is compacted at revision compact: all
+// newer rows, and each key's version at that revision. Rows must arrive in key order, with each
+// key's newest version first. The filter also skips rows that arrive twice after a failover to
+// another replica.
 type filter struct {
 	compact, upto int64
 	// key, rev and sub identify the previous row. base is set once the key's version at the

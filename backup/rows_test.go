@@ -18,7 +18,7 @@ func versionAt(key string, rev int64, dead bool) *mvcc.Version {
 	return v
 }
 
-func TestItemEncodingRoundTrip(t *testing.T) {
+func TestSnapshotRowEncodingRoundTrip(t *testing.T) {
 	var it, got item
 	var buf []byte
 	in := []*mvcc.Version{versionAt("a", 3, false), versionAt("a", 2, true), versionAt("\xff", 1<<40, false)}
@@ -61,9 +61,9 @@ func FuzzTakeItem(f *testing.F) {
 	})
 }
 
-// TestFilterDropsCompactedAndRepeatedRows checks that the filter drops compacted versions, and the
-// rows that are repeated when another replica takes over in the middle of a key.
-func TestFilterDropsCompactedAndRepeatedRows(t *testing.T) {
+// TestSnapshotRowFilterDropsCompactedAndRepeatedRows checks that the filter drops compacted
+// versions, and the rows that are repeated when another replica takes over in the middle of a key.
+func TestSnapshotRowFilterDropsCompactedAndRepeatedRows(t *testing.T) {
 	all := []*mvcc.Version{
 		versionAt("a", 9, false), versionAt("a", 5, false), versionAt("a", 4, false), versionAt("a", 2, false),
 		versionAt("b", 7, true), versionAt("b", 3, false),

@@ -21,7 +21,7 @@ const (
 	// maxFiles limits the snapshots that are being built or sent. Only one is built at a time,
 	// because building needs the most memory.
 	maxFiles = 8
-	// maxReopens limits how often the read of a shard resumes on another replica.
+	// maxReopens limits how many times the read of one shard may fail over to another replica.
 	maxReopens = 16
 )
 
@@ -55,7 +55,8 @@ type File struct {
 	dir     string
 	release func()
 
-	// mu makes Close wait for WriteTo, which reads the spool. The stream is nil after Close.
+	// mu makes Close wait for a running WriteTo, which reads the temporary files in spool. stream
+	// is nil after Close.
 	mu     sync.Mutex
 	stream *etcdfile.Stream
 	spool  *spool
@@ -95,16 +96,17 @@ func (f *File) Close() error {
 	return err
 }
 
-// Begun is a snapshot whose revision is pinned but whose file has not been built yet.
+// Begun is a snapshot in progress. Its revision has been chosen and its data is protected from
+// compaction, but its file has not been built yet.
 type Begun struct {
 	saver   *Saver
 	pinned  *pinned
 	release func()
 }
 
-// Begin pins the whole store at the current revision, which needs a response from every owner. ctx
-// must last until the file is built. It returns ResourceExhausted if too many saves are in
-// progress.
+// Begin starts a snapshot at the current revision, by pinning a view of every shard. That needs a
+// response from every shard's owner. ctx must not end before the file is built. Begin returns
+// ResourceExhausted if too many snapshots are in progress.
 func (s *Saver) Begin(ctx context.Context) (*Begun, error) {
 	select {
 	case s.files <- struct{}{}:
@@ -176,7 +178,7 @@ func (s *Saver) build(ctx context.Context, p *pinned) (*File, error) {
 	return f, nil
 }
 
-// spoolShards reads the rows and leases of all shards.
+// spoolShards copies the rows and leases of all shards to temporary files on disk (the spool).
 func (s *Saver) spoolShards(ctx context.Context, p *pinned, into *spool) error {
 	for i := range p.sources {
 		if err := s.spoolShard(ctx, p, i, into); err != nil {
@@ -188,7 +190,8 @@ func (s *Saver) spoolShards(ctx context.Context, p *pinned, into *spool) error {
 	return nil
 }
 
-// spoolShard reads one shard, and fails over to another replica if its source is lost.
+// spoolShard copies the rows and leases of shard i to the spool. If the replica that it reads
+// becomes unavailable, it fails over to another replica.
 func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) error {
 	f := filter{compact: p.compact, upto: p.revision}
 	to := &sink{
@@ -208,7 +211,8 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 	}
 	for attempt := 0; ; attempt++ {
 		err := p.sources[i].read(ctx, f.key, p.compact, to)
-		// Without quorum, another replica may have applied other transactions.
+		// Do not fail over without quorum (p.alone), because another replica may have applied a
+		// different set of transactions.
 		if err == nil || ctx.Err() != nil || p.alone || !errors.Is(err, errSourceLost) || attempt == maxReopens {
 			return err
 		}
@@ -235,7 +239,7 @@ func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span
 	if d == nil || d.Shard != w.shard {
 		return nil, fmt.Errorf("shard %d was merged during the snapshot; save it again", w.shard)
 	}
-	// Any replica will do, because all have the same log.
+	// Accept a replica at any descriptor generation, because all replicas have the same Raft log.
 	w.generation = 0
 	var errs []error
 	for _, r := range d.Replicas {

@@ -20,7 +20,8 @@ const (
 	chunkBytes = 256 << 10
 	// chunkLeases is how many leases one message carries.
 	chunkLeases = 4096
-	// maxServedPins limits how many pins other members can hold on this member's replicas.
+	// maxServedPins limits how many of this member's replicas other members can hold open (pinned)
+	// for their snapshots at once.
 	maxServedPins = 4096
 )
 
@@ -60,7 +61,8 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	return sendAll(ctx, src, req.Start, max(src.compacted(), min(req.CompactRevision, req.Revision)), stream.Send)
 }
 
-// sendAll sends the history of a source from a revision on, in chunks.
+// sendAll sends the leases of src and its history since revision compact, in chunks. It begins at
+// the key start.
 func sendAll(ctx context.Context, src source, start []byte, compact int64, send func(*kvdpb.RowsChunk) error) error {
 	var buf []byte
 	var leases []*kvdpb.LeaseRecord

@@ -16,20 +16,23 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// source is one shard's state, pinned at or after a revision.
+// source reads one shard for a snapshot. It is a fixed (pinned) view of a replica that has all
+// writes up to the snapshot's revision.
 type source interface {
 	span() keyspace.Span
 	// compacted returns the first revision for which the source has complete history.
 	compacted() int64
-	// read passes the shard's leases to the sink, and then the history of the keys from start on,
-	// from revision compact (at or above compacted). It is called once.
+	// read passes the shard's leases to the sink, followed by the versions of all keys from the key
+	// start on. The history begins at revision compact, which must not be below compacted(). read
+	// is called only once.
 	read(ctx context.Context, start []byte, compact int64, to *sink) error
 	close()
 }
 
 // sink receives the leases and rows of a source.
 type sink struct {
-	// lease receives the lease records, approximately as of the time when the source was pinned.
+	// lease receives the lease records. They reflect approximately the time when the source was
+	// opened.
 	lease func(*kvdpb.LeaseRecord) error
 	// row receives rows in key order, with the newest version of each key first.
 	row func(*item) error
@@ -39,13 +42,15 @@ type sink struct {
 // continue from another replica.
 var errSourceLost = errors.New("the replica that was being read became unavailable")
 
-// pinRequest describes the required state of a shard: all writes up to revision. A replica has them
-// once it reaches the raft index applied with the given generation (0 matches any).
+// pinRequest describes the state that a replica must reach before a snapshot reads it: it must have
+// all writes up to revision. That is the case once it has applied the Raft index in applied and its
+// descriptor has the given generation. Generation 0 matches any descriptor.
 type pinRequest struct {
 	shard               uint64
 	generation, applied uint64
 	revision            int64
-	// compact is the revision from which remote replicas send history, even if they have more.
+	// compact is the oldest revision of history that remote replicas send, even if they still have
+	// older history.
 	compact int64
 }
 
@@ -53,8 +58,9 @@ type pinRequest struct {
 type localSource struct {
 	pin     *shard.Pinned
 	request pinRequest
-	// pending holds committed transaction parts, which are read as if they were applied. It is set
-	// only in a save without quorum, which always reads a shard from its first key.
+	// pending holds the writes of committed cross-shard transactions that the replica has not
+	// applied yet. They are read as if they were applied. It is set only for a snapshot without
+	// quorum, which always reads a shard from its first key.
 	pending []pendingPart
 }
 
@@ -129,13 +135,14 @@ type remoteSource struct {
 	head   *kvdpb.RowsChunk
 }
 
-// openRemote returns once the other member has pinned its replica. start is the first key to read.
+// openRemote opens a stream that reads another member's replica, beginning at the key start. It
+// returns once that member has pinned the replica.
 func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, start []byte) (source, error) {
 	conn, err := s.cfg.Cluster.Conn(member)
 	if err != nil {
 		return nil, err
 	}
-	// The stream outlives the call.
+	// The stream stays open after this function returns, so the source keeps the cancel function.
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := kvdpb.NewBackupClient(conn).Rows(ctx, &kvdpb.RowsRequest{
 		Shard: w.shard, Generation: w.generation, Applied: w.applied, Revision: w.revision, Start: start, CompactRevision: w.compact,

@@ -38,9 +38,10 @@ func (s *spool) add(it *item) error {
 	return s.rows.Add(it.row, it.value)
 }
 
-// revisionMarker returns the key of an empty row that raises the file's revision to the
-// snapshot's, or nil if none is needed. After an owner is lost, the newest revisions may be ones
-// that no write used, and the file's revision must not be below what clients have seen.
+// revisionMarker returns the key of an empty row that raises the file's revision to the snapshot's
+// revision. It returns nil if the newest row already has that revision. The row is needed because
+// the newest revisions may belong to no write after a shard's owner has failed, and the file's
+// revision must not be lower than any that clients have seen.
 func (s *spool) revisionMarker() []byte {
 	if s.newest >= s.revision {
 		return nil

@@ -32,11 +32,13 @@ type change struct {
 }
 
 const (
-	// DefaultShardBytes is the approximate size of a restored cluster's shards. It is the average
-	// if shards split at 512 MiB, the smallest default of split-bytes.
+	// DefaultShardBytes is the approximate size of a restored cluster's shards. It equals the
+	// average shard size in a cluster that splits shards at 512 MiB, which is the smallest default
+	// of the split-bytes setting.
 	DefaultShardBytes = 384 << 20
-	// legacyShardBytes was the default up to level 5. Tenants still use it, because each host
-	// restores its own member, and hosts of different releases must choose the same shards.
+	// legacyShardBytes was the default shard size of a restore up to cluster compatibility level 5.
+	// Tenant restores still use it: each host restores its own member of the tenant, and hosts that
+	// run different releases must choose the same shard boundaries.
 	legacyShardBytes = 128 << 20
 	// maxShards limits the number of shards in a restored cluster. With more data, the shards get
 	// larger instead.
@@ -96,7 +98,8 @@ func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*sur
 // revisionPuts tracks the keys that the current revision puts. Revisions must arrive in order.
 type revisionPuts struct {
 	rev int64
-	// one is the revision's first key. Most revisions put only one key, and need no set.
+	// one is the first key that the revision puts. Most revisions put only one key, so the set in
+	// more is allocated only for a second key.
 	one  []byte
 	any  bool
 	more *etcdfile.KeySet
@@ -130,8 +133,9 @@ func (p *revisionPuts) has(rev int64, key []byte) bool {
 	return p.any && bytes.Equal(p.one, key)
 }
 
-// sampler samples one key for about every step bytes, weighted by the bytes since the previous
-// sample, to estimate quantiles in bounded memory.
+// sampler estimates how data is distributed over the keys, in bounded memory. It samples one key
+// for about every step bytes of data, and weights each sample by the bytes since the previous
+// sample.
 type sampler struct {
 	step, left int64
 	kept       []sample
