@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// EncodeAuth converts users and roles to the form that log files store.
+// EncodeAuth converts users and roles to the form in which the backup's log files store them.
 func EncodeAuth(a *etcdfile.Auth) (*kvdpb.ArchiveAuth, error) {
 	out := &kvdpb.ArchiveAuth{Enabled: a.Enabled, Revision: a.Revision}
 	for _, u := range a.Users {

@@ -22,7 +22,7 @@ type Catalog struct {
 	Bases []Base
 }
 
-// GapError means that revisions are missing.
+// GapError reports that the revisions From to To are missing from the backup.
 type GapError struct{ From, To int64 }
 
 func (e *GapError) Error() string {
@@ -36,12 +36,13 @@ func (e *GapError) Error() string {
 // It ignores files that are not part of a backup.
 func Lines(ctx context.Context, s store.Store) ([]*Catalog, error) { return list(ctx, s, "") }
 
-// LinesOf is Lines for one cluster.
+// LinesOf is like [Lines], but returns only the timelines of one cluster.
 func LinesOf(ctx context.Context, s store.Store, cluster uint64) ([]*Catalog, error) {
 	return list(ctx, s, fmt.Sprintf("%016x-", cluster))
 }
 
-// LinesNamed is Lines for the timeline with the given name. It returns at most one catalog.
+// LinesNamed is like [Lines], but returns only the timeline with the given name. It returns at most
+// one catalog.
 func LinesNamed(ctx context.Context, s store.Store, name string) ([]*Catalog, error) {
 	if line, ok := parseLine(name + "/"); !ok || line.String() != name {
 		return nil, nil
@@ -64,7 +65,7 @@ func list(ctx context.Context, s store.Store, prefix string) ([]*Catalog, error)
 // listing collects files by timeline.
 type listing map[Line]*Catalog
 
-// add ignores files that are not part of a backup.
+// add adds a file to the catalog of its timeline. It ignores files that are not part of a backup.
 func (found listing) add(f store.File) {
 	line, ok := parseLine(f.Name)
 	if !ok {
@@ -97,8 +98,8 @@ func (found listing) catalogs() []*Catalog {
 	return all
 }
 
-// ignoreForeign drops the error about unreadable directories if none of them belongs to a listed
-// timeline.
+// ignoreForeign returns nil if err only reports unreadable directories that are unrelated to the
+// backup, that is, not timeline directories under prefix. Other errors are kept.
 func ignoreForeign(err error, prefix string) error {
 	var unreadable *store.UnreadableError
 	if !errors.As(err, &unreadable) {
@@ -158,7 +159,7 @@ func (c *Catalog) Reach(from int64) int64 {
 	return next - 1
 }
 
-// Newest is the last revision that can be restored, 0 if there is no base.
+// Newest returns the last revision that can be restored, or 0 if the timeline has no base snapshot.
 func (c *Catalog) Newest() (revision int64) {
 	for _, b := range c.Bases {
 		revision = max(revision, c.Reach(b.Revision+1))
@@ -166,7 +167,8 @@ func (c *Catalog) Newest() (revision int64) {
 	return revision
 }
 
-// BaseFor is the newest base from which a revision can be restored without a gap.
+// BaseFor returns the newest base snapshot from which the revision can be restored, and the log
+// files that lead from that snapshot to the revision without a gap.
 func (c *Catalog) BaseFor(revision int64) (Base, []Log, error) {
 	var gap error
 	for _, b := range slices.Backward(c.Bases) {
@@ -187,7 +189,7 @@ func (c *Catalog) BaseFor(revision int64) (Base, []Log, error) {
 	return Base{}, nil, gap
 }
 
-// Last is the last revision that any file has, 0 for none.
+// Last returns the highest revision in any file of the timeline, or 0 if there are no files.
 func (c *Catalog) Last() (revision int64) {
 	for _, l := range c.Logs {
 		revision = max(revision, l.To)
@@ -198,7 +200,8 @@ func (c *Catalog) Last() (revision int64) {
 	return revision
 }
 
-// Gap returns the newest of Gaps, or nil.
+// Gap returns the most recent range of missing revisions (see [Catalog.Gaps]), or nil if there is
+// none.
 func (c *Catalog) Gap() *GapError {
 	if gaps := c.Gaps(); len(gaps) > 0 {
 		return &gaps[len(gaps)-1]

@@ -17,12 +17,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// tenantsDir holds the backups that tenants write because their host cluster's backup includes
-// them.
+// tenantsDir is the subdirectory of a host cluster's backup target in which its tenants store their
+// backups, if the host cluster's backup includes tenants.
 const tenantsDir = "kvd-tenants"
 
-// TenantTarget returns where a tenant is backed up as part of its host cluster's backup. The
-// cluster ID keeps apart tenants that have had the same name.
+// TenantTarget returns the location of a tenant's backup within the backup target of its host
+// cluster. The path includes the tenant's cluster ID, to separate tenants that had the same name at
+// different times.
 func TenantTarget(host target.Target, name string, clusterID uint64) target.Target {
 	below := tenantDir(name, clusterID)
 	if host.Directory != "" {
@@ -37,8 +38,8 @@ func tenantDir(name string, clusterID uint64) string {
 	return fmt.Sprintf("%s/%s-%016x", tenantsDir, name, clusterID)
 }
 
-// FormerTenants lists the timelines in a host cluster's backup that belong to none of its present
-// tenants, by directory. id is the host cluster's backup id.
+// FormerTenants returns the timelines in a host cluster's backup that belong to tenants which are
+// not in present. The map key is the tenant's directory. id is the host cluster's backup ID.
 func FormerTenants(ctx context.Context, s store.Store, id uint64, present []*kvdpb.ArchiveTenant) (map[string][]*Catalog, error) {
 	skip := map[string]bool{}
 	for _, t := range present {
@@ -67,20 +68,22 @@ func FormerTenants(ctx context.Context, s store.Store, id uint64, present []*kvd
 	return former, nil
 }
 
-// IsTenantTarget reports whether a URL has the form of those of TenantTarget.
+// IsTenantTarget reports whether a URL has the form that [TenantTarget] produces.
 func IsTenantTarget(url string) bool {
 	url, _, _ = strings.Cut(url, "?")
 	return path.Base(path.Dir(url)) == tenantsDir
 }
 
-// ErrNoConfig means that a backup was written by a release that did not record the configuration,
-// or that could store a base before the first record.
+// ErrNoConfig means that the backup has no record of the cluster configuration. The release that
+// wrote the backup either did not record the configuration, or could store a base snapshot before
+// the first record.
 var ErrNoConfig = errors.New("the backup has no record of settings and tenants at that time")
 
-// ReadConfig returns the settings, rate limits and tenants that the cluster had at w.At. For a time
-// before the first record, it returns that record. It does the same between a base and the next
-// record, if the log before the base is corrupt or missing. The result is marked as uncertain if
-// the configuration may have changed unobserved.
+// ReadConfig returns the settings, rate limits and tenants that the cluster had at the time w.At.
+// It returns the next later record instead in two cases: w.At is before the first record, or w.At
+// is between a base snapshot and the next record and the log before that snapshot is corrupt or
+// missing. The result is marked as uncertain if the configuration may have changed without being
+// recorded.
 func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err error) {
 	logs := w.Catalog.inOrder()
 	last := slices.IndexFunc(logs, func(l Log) bool { return l.To >= w.Revision && !l.Time.Before(w.At) })
@@ -88,8 +91,9 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		last = len(logs) - 1
 	}
 	at := w.At.UnixMilli()
-	// resumed is what a writer found when it started observing, after the wanted time. It counts
-	// only in a part that begins before that time.
+	// resumed is the configuration that a backup writer recorded when it started, if that was after
+	// w.At. It is used only if the log part that holds it begins before the requested point. If it
+	// differs from the result, the result is marked as uncertain.
 	var resumed *kvdpb.ArchiveConfig
 	read := func(l Log) error {
 		var inFile *kvdpb.ArchiveConfig
@@ -114,7 +118,8 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		}
 		return err
 	}
-	// The writer stores a record after each base.
+	// readLater searches the log files of the hour after w.At for a configuration record. The
+	// backup writer stores such a record after each base snapshot.
 	readLater := func() (err error) {
 		for i := last + 1; i > 0 && i < len(logs) && err == nil && found == nil && logs[i-1].Time.Sub(w.At) < time.Hour; i++ {
 			err = tolerate(read(logs[i]))
@@ -137,7 +142,7 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		err = tolerate(err)
 	}
 	if err == nil {
-		err = readLater() // right after the oldest base, the earlier records have expired
+		err = readLater() // just after the oldest base snapshot, earlier records have been pruned
 	}
 	switch {
 	case err != nil:
@@ -153,8 +158,8 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 	return found, nil
 }
 
-// supersedes reports whether a base that was taken by a time makes a log file needless for the
-// keys, users and leases.
+// supersedes reports whether a base snapshot taken at or before the time at already contains the
+// changes to keys, users and leases in log file l.
 func (c *Catalog) supersedes(l Log, at time.Time) bool {
 	return slices.ContainsFunc(c.Bases, func(b Base) bool {
 		return !b.Time.After(at) && (l.precedes(b) || !l.Empty() && l.To <= b.Revision)

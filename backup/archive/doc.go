@@ -4,25 +4,25 @@
 // # Layout
 //
 // At the target, each timeline of a cluster has a directory named ID-NUMBER. The code calls a
-// timeline a line. ID is a random backup id, or the cluster ID for backups that began below level
-// 5. A new timeline starts when the cluster contradicts what is stored, because it was restarted
-// from an older disk image or with --force-new-cluster.
+// timeline a line. ID is a random backup id, or the cluster ID for backups that began below cluster
+// compatibility level 5. A new timeline starts when the cluster's history has diverged from the
+// backup, because the cluster was restarted from an older disk image or with --force-new-cluster.
 //
 //	ID-NUMBER/log/FROM-TO-TIME-RUN.kvdlog   the changes of revisions FROM to TO
 //	ID-NUMBER/base/REVISION-TIME-RUN.db     a base: a snapshot in etcd's format; .db.age if encrypted
 //	ID-NUMBER/damaged/TIME-SIZE-NAME        an empty marker of a file that is known to be corrupt
 //	kvd-tenants/NAME-CLUSTER/ID-NUMBER/...  the same for each tenant, with the host cluster's ID
 //
-// The names are enough to decide what can be restored (windows.go) and to continue a backup, so
-// neither needs a private key. TIME is the last time that a file covers, never a timestamp of the
-// storage. RUN is a random number of the writer, so two concurrent writers do not overwrite each
-// other's files. A revision has only one content, so any chain of files without a gap is the
-// history.
+// The file names are enough to decide what can be restored (windows.go) and to continue a backup,
+// so neither task needs a private key. TIME is the last time that a file covers, never a timestamp
+// of the storage. RUN is a random number that identifies the writer, so two concurrent writers do
+// not overwrite each other's files. A revision has the same changes in every file, so any sequence
+// of files without a gap gives the correct history.
 //
 // A log file with FROM above TO has no revisions. It is either a heartbeat, which shows that
 // nothing changed until TIME and is replaced by the next file, or a state file, which holds changes
-// to users, roles, leases or the configuration and is kept. Names cannot show that a state file is
-// missing, so the next file names it inside.
+// to users, roles, leases or the configuration and is kept. File names cannot show that a state
+// file is missing, so the next log file refers to the state file in its content.
 //
 // # Log files
 //

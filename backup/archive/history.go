@@ -20,9 +20,9 @@ type Place struct {
 	Keys *seal.Identities
 }
 
-// lostState is called when changes to users, roles, leases or the configuration cannot be read,
-// although all keys can. If the store has a method LostState that returns nil, reading continues
-// without them.
+// lostState decides whether to tolerate err, which says that changes to users, roles, leases or the
+// configuration are unreadable although all keys are readable. If the store has a LostState method
+// that returns nil, lostState returns nil and reading continues without those changes.
 func (p Place) lostState(err error) error {
 	if s, ok := p.Store.(interface{ LostState(error) error }); ok && err != nil {
 		return s.LostState(err)
@@ -30,7 +30,8 @@ func (p Place) lostState(err error) error {
 	return err
 }
 
-// listener receives a history in revision order. Its arguments are valid only during the call.
+// listener holds the callbacks that receive the backup's history in revision order. The arguments
+// of a callback are valid only during the call.
 type listener struct {
 	// row receives a version of a key, with its revision and sub-revision.
 	row func(etcdfile.Revision, *etcdfile.KeyValue) error
@@ -49,15 +50,15 @@ func asFileError(name string, err error) error {
 	return err
 }
 
-// openBase opens a base and verifies its checksum. A base that is remote or encrypted is first
-// copied to dir.
+// openBase opens a base snapshot and verifies its checksum. A snapshot that is remote or encrypted
+// is first copied to a temporary file in dir.
 func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*etcdfile.Reader, error) {
 	name := line.Prefix() + b.Name()
 	content, err := from.Get(ctx, name)
 	if err != nil {
 		return nil, asFileError(b.Name(), fmt.Errorf("read %s: %w", name, err))
 	}
-	defer func() { _ = content.Close() }() // it was only read
+	defer func() { _ = content.Close() }() // ignore the error: the file was only read
 	damaged := func(err error) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -100,12 +101,12 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 	name := line.Prefix() + l.Name()
 	content, err := from.Get(ctx, name)
 	if l.Empty() && errors.Is(err, store.ErrMissing) {
-		return nil // the writer has replaced its heartbeat file; if it was a state file, the next file names it
+		return nil // heartbeat files get replaced; a missing state file is detected through the next file
 	}
 	if err != nil {
 		return asFileError(l.Name(), fmt.Errorf("read %s: %w", name, err))
 	}
-	defer func() { _ = content.Close() }() // it was only read
+	defer func() { _ = content.Close() }() // ignore the error: the file was only read
 	r, err := NewReader(content, name, from.Keys)
 	if err != nil {
 		return err
@@ -131,7 +132,8 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 	}
 }
 
-// follow passes the changes in (after, to] from a chain of files to a listener.
+// follow reads a sequence of log files, and passes the changes with revisions in (after, to] to a
+// listener.
 func follow(ctx context.Context, from Place, line Line, chain []Log, after, to int64, tell listener) error {
 	f := &logFollower{after: after, to: to, tell: tell}
 	for _, l := range chain {
@@ -149,8 +151,8 @@ func follow(ctx context.Context, from Place, line Line, chain []Log, after, to i
 }
 
 type logFollower struct {
-	// Only changes in (after, to] are delivered. Earlier ones came from the base or a previous
-	// file.
+	// Only changes with revisions in (after, to] are delivered. Earlier changes were already
+	// delivered from the base snapshot or a previous log file.
 	after, to int64
 	tell      listener
 	rev       etcdfile.Revision

@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// goneTTL is the TTL, in seconds, of leases that ended before their real TTL was observed. Their
-// keys must still expire.
+// goneTTL is the TTL, in seconds, that a restore gives to a lease that expired or was revoked
+// before the backup recorded its real TTL. The lease is still needed, so that its keys expire.
 const goneTTL = 5
 
 // leases tracks which leases exist and which have keys while a history is replayed.

@@ -20,16 +20,18 @@ const (
 	mergedSpan = time.Hour
 )
 
-// MergedRun is the run of a file that merges the groups of Mergeable. Writers never use it. Only
-// such a file replaces files without revisions.
+// MergedRun is the Run value in the name of a log file that was merged from a group returned by
+// Mergeable. Backup writers never use this value as their own. Only a file with this value can
+// replace log files that have no revisions.
 const MergedRun = math.MaxUint32
 
-// Mergeable groups the files that one file can replace: consecutive files of one hour that ended
-// before a time. Merge the groups in order, and stop at the first failure.
+// Mergeable returns groups of log files that can each be merged into one file. A group consists of
+// consecutive files from the same hour, all of which end before the given time. Merge the groups in
+// order, and stop at the first failure.
 func (c *Catalog) Mergeable(before time.Time) (groups [][]Log) {
 	all := c.inOrder()
-	// loose are the files without revisions that are in no group. A merged file must not appear to
-	// contain one.
+	// loose holds the log files without revisions that are not in any group yet. A group is skipped
+	// if the name of its merged file would wrongly imply that it contains such a file.
 	loose := slices.DeleteFunc(slices.Clone(all), func(l Log) bool { return !l.Empty() })
 	var group []Log
 	size := int64(0)
@@ -48,8 +50,8 @@ func (c *Catalog) Mergeable(before time.Time) (groups [][]Log) {
 			continue
 		}
 		if n := len(group); n > 0 {
-			// A group also ends where the clock was set back, so that names still bound the times
-			// within their files.
+			// Also end the group where the wall clock was set back, so that the time in a file's
+			// name remains an upper bound for the times inside the file.
 			last := group[n-1]
 			if l.From != last.To+1 || l.Time.Before(last.Time) || !sameSpan(l, last) || size+l.Size > mergedBytes && !last.Empty() {
 				end()
@@ -68,7 +70,8 @@ func mergedName(group []Log, run uint32) Log {
 	return Log{From: group[0].From, To: last.To, Time: last.Time, Run: run}
 }
 
-// contains reports whether a merged file contains a file without revisions.
+// contains reports whether the merged log file l includes empty, a log file without revisions. It
+// decides from the file names alone.
 func (l Log) contains(empty Log) bool {
 	return empty.Run != MergedRun && l.From <= empty.From && empty.To <= l.To && sameSpan(l, empty) && !empty.Time.After(l.Time)
 }
@@ -114,7 +117,7 @@ func (c *Catalog) partition() (needed, covered []Log) {
 		}
 	}
 	var reach, mergedReach int64
-	for _, l := range c.Logs { // by first revision, longer and larger files first
+	for _, l := range c.Logs { // sorted by first revision, then by most revisions and largest size
 		var replaced bool
 		switch {
 		case l.Empty():

@@ -25,7 +25,8 @@ import (
 
 const cluster = 0xabc
 
-// model is a store that remembers the state at each revision.
+// model is an in-memory key-value store that remembers its state at each revision. Tests compare
+// restored data with it.
 type model struct {
 	changes []*kvdpb.ArchiveChange
 	states  []map[string]*kvdpb.ArchiveChange
@@ -43,7 +44,7 @@ func (m *model) revision() int64 { return int64(len(m.states)) - 1 }
 // at returns the time of a revision. The model writes one revision per second.
 func (m *model) at(rev int64) time.Time { return m.began.Add(time.Duration(rev) * time.Second) }
 
-// write makes a revision that changes some keys.
+// write adds a revision that puts or deletes up to three random keys.
 func (m *model) write(rng *rand.Rand) {
 	rev := m.revision() + 1
 	state := maps.Clone(m.states[rev-1])
@@ -69,7 +70,7 @@ func (m *model) write(rng *rand.Rand) {
 	m.states = append(m.states, state)
 }
 
-// log stores the changes of some revisions.
+// log stores a log file with the changes of the revisions [from, to].
 func (m *model) log(t *testing.T, s store.Store, line Line, from, to int64, run uint32) Log {
 	t.Helper()
 	w, err := NewWriter(&kvdpb.ArchiveHead{ClusterId: line.Cluster, From: from, Run: uint64(run)}, m.to)
@@ -90,7 +91,7 @@ func (m *model) log(t *testing.T, s store.Store, line Line, from, to int64, run 
 	return l
 }
 
-// base stores a snapshot at a revision with the history from compact on.
+// base stores a base snapshot at revision rev, with the history since revision compact.
 func (m *model) base(t *testing.T, s store.Store, line Line, compact, rev int64) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "db")

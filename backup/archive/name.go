@@ -11,7 +11,8 @@ import (
 
 // Log describes a log file. All fields except Size are encoded in the file's name.
 type Log struct {
-	// From and To are the first and the last revision. From is To + 1 where there are no changes.
+	// From and To are the first and the last revision in the file. In a file without revisions,
+	// From is To + 1.
 	From, To int64
 	// Time is the latest time that the file covers.
 	Time time.Time
@@ -46,7 +47,8 @@ func (l Log) Name() string {
 	return fmt.Sprintf("%s%019d-%019d-%s-%08x.kvdlog", logDir, l.From, l.To, l.Time.UTC().Format(stamp), l.Run)
 }
 
-// Empty reports whether the file has no changes.
+// Empty reports whether the file has no revisions. Such a file may still hold changes to users,
+// roles, leases or the configuration.
 func (l Log) Empty() bool { return l.From > l.To }
 
 // Name returns the file's path relative to its timeline's directory.

@@ -12,31 +12,34 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// observations collects the changes to users, roles and leases from log files, and applies those
-// between a base and the wanted point. These changes have no revision. Each is dated with the
-// revision and time at which the writer observed it.
+// observations collects the changes to users, roles and leases from log files, and applies the
+// changes made between a base snapshot and the restore point. These changes have no revision of
+// their own, so each is dated with the revision and time at which the backup writer observed it.
 type observations struct {
-	// base and point bound the changes that apply. The time of point is zero for the time when its
-	// revision was written.
+	// base is the position of the base snapshot, and point is the restore point. Only the changes
+	// between them are applied. A zero point.Time means the time at which point.Revision was
+	// written.
 	base, point Moment
 	head        *kvdpb.ArchiveHead
 
 	auth   *kvdpb.ArchiveAuth
 	authAt Moment
-	// resumed is the auth state that a writer found when it started observing, after the wanted
-	// point.
+	// resumed holds the users and roles that a backup writer recorded when it started, if that was
+	// after the restore point. If they differ from the restored ones, the restore warns.
 	resumed   *kvdpb.ArchiveAuth
 	resumedAt time.Time
 
 	leases []datedLeases
-	// late is a change to leases that was observed after the wanted time, but may precede it.
+	// late is a change to leases that the backup writer observed after the restore point, but that
+	// may have happened before it.
 	late datedLeases
-	// ttls are the TTLs in the changes that do not apply. Keys may refer to a lease before the
-	// writer observed it.
+	// ttls holds, by lease ID, the TTLs from lease changes that are not applied. They are needed
+	// because a restored key may refer to a lease that the backup writer observed only later.
 	ttls map[int64]int64
 
-	// present are the state files that were read, and needed those that other files name as their
-	// predecessor.
+	// A state file is a log file that has no revisions but changes users, roles, leases or the
+	// configuration. present holds the state files that were read. needed holds the state files
+	// that other log files name as their predecessor.
 	present map[stateFile]bool
 	needed  []stateFile
 }
@@ -81,7 +84,8 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	at := Moment{block.Observed.GetRevision(), time.UnixMilli(block.Observed.GetAtMs())}
 	stale := at.compare(o.base) < 0
 	if block.Observed == nil {
-		// Older releases observed once per part, at most five seconds after its first revision.
+		// Log files from older releases do not date these changes. Those releases checked for
+		// changes once per log part, at most five seconds after the part's first revision.
 		at, stale = Moment{o.head.From - 1, l.Time}, false
 	}
 	applies := at.compare(o.point) <= 0
@@ -106,9 +110,9 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	}
 }
 
-// mayPrecede reports whether a change that was observed after the wanted time may have been made
-// before it. Times are accurate to a second anyway, but the first list of a writer can find
-// changes of any age.
+// mayPrecede reports whether a change that was observed after the restore point may have been made
+// before it. An uncertainty of up to a second is ignored, because times are only that accurate
+// anyway. The first observation after a backup writer starts can include changes of any age.
 func (o *observations) mayPrecede(seen *kvdpb.ArchiveObserved) bool {
 	at := o.point.Time
 	if at.IsZero() || seen == nil {
@@ -118,13 +122,14 @@ func (o *observations) mayPrecede(seen *kvdpb.ArchiveObserved) bool {
 	return seen.First && o.reaches(o.head.From-1) || seen.SinceMs != 0 && seen.SinceMs < at.UnixMilli() && !precise
 }
 
-// reaches reports whether a change that was made while a revision was current can precede the
-// wanted point.
+// reaches reports whether the restore point may include a change to users, roles or leases that was
+// made while the cluster was at the given revision.
 func (o *observations) reaches(revision int64) bool {
 	return revision < o.point.Revision || revision == o.point.Revision && !o.point.Time.IsZero()
 }
 
-// check returns an error if a state file is missing.
+// check returns an error if a log file with changes to users, roles or leases is missing, although
+// a later file names it as its predecessor.
 func (o *observations) check() error {
 	for _, f := range o.needed {
 		if !o.present[f] {
@@ -135,7 +140,8 @@ func (o *observations) check() error {
 	return nil
 }
 
-// leaseWarning returns a warning if the leases that apply has produced are uncertain.
+// leaseWarning returns a warning if the restored leases in l may be inaccurate, because a lease was
+// granted or ended at an unknown time near the restore point. Call it after apply.
 func (o *observations) leaseWarning(l *leases) string {
 	if o.late.changes == nil || !l.changedBy(o.late.changes) {
 		return ""
@@ -144,8 +150,8 @@ func (o *observations) leaseWarning(l *leases) string {
 		"but leases without keys are those from before the change", o.late.at.Time.Local().Format(timeFormat))
 }
 
-// apply updates the auth state and the leases of the base. It returns a warning if the auth state
-// is uncertain.
+// apply applies the collected changes to auth and l, which hold the users, roles and leases of the
+// base snapshot. It returns a warning if the users and roles at the restore point are uncertain.
 func (o *observations) apply(auth *etcdfile.Auth, l *leases) (warning string, err error) {
 	if a := o.auth; a != nil && cmp.Or(cmp.Compare(a.Revision, auth.Revision), o.authAt.compare(o.base)) >= 0 {
 		if *auth, err = decodeAuth(a); err != nil {

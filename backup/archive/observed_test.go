@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Older releases wrote users and roles without a date, at the end of a file.
-func TestUndatedAuthOfOlderReleases(t *testing.T) {
+// Older releases wrote users and roles at the end of a log file, without a timestamp. A restore
+// must still pick the right version.
+func TestRestoreReadsAuthRecordsWithoutTimestampFromOldReleases(t *testing.T) {
 	m, line, s := newModel(), Line{Cluster: cluster}, &storetest.Memory{}
 	m.base(t, s, line, 1, 1)
 	for i, l := range []Log{{From: 2, To: 5}, {From: 6, To: 5}, {From: 6, To: 9}} {
@@ -46,7 +47,7 @@ func TestUndatedAuthOfOlderReleases(t *testing.T) {
 	check()
 }
 
-func TestResolveRefusesWhatIsMissingOrAmbiguous(t *testing.T) {
+func TestResolveRejectsMissingOrAmbiguousRestorePoint(t *testing.T) {
 	m, s, rng := newModel(), &storetest.Memory{}, rand.New(rand.NewPCG(1, 1))
 	for range 60 {
 		m.write(rng)
@@ -76,8 +77,9 @@ func TestResolveRefusesWhatIsMissingOrAmbiguous(t *testing.T) {
 	}
 }
 
-// A change that is observed just after the wanted time may be much older.
-func TestOldLeaseChangeObservedWithinASecondIsUncertain(t *testing.T) {
+// A lease change that the backup writer observes just after the restore point may have happened
+// long before it.
+func TestLeaseChangeObservedAfterRestorePointMayPrecedeIt(t *testing.T) {
 	o := newObservations(Base{Revision: 1}, 5, time.UnixMilli(20_000))
 	o.head = &kvdpb.ArchiveHead{From: 6}
 	require.True(t, o.mayPrecede(&kvdpb.ArchiveObserved{AtMs: 20_500, First: true}))

@@ -13,18 +13,20 @@ import (
 
 const (
 	magic = "kvdlog01"
-	// partHeader is the size of a part's header: magic, kind, content length and SHA-256.
+	// partHeader is the size of the header that precedes each part of a log file: magic, kind,
+	// content length and SHA-256.
 	partHeader = len(magic) + 1 + 8 + sha256.Size
 )
 
-// The kinds of parts, which say how the content is encoded.
+// The kind byte in the header of a log file part says how the part's content is encoded.
 const (
 	plainPart byte = iota
-	// sealedPart is encrypted with age.
+	// sealedPart marks content that is encrypted with the age file encryption format.
 	sealedPart
 )
 
-// part is one part of a file. Its checksum can be verified without a key.
+// part is one checksummed section of a log file. Its checksum can be verified without a decryption
+// key.
 type part struct {
 	kind byte
 	want []byte
@@ -34,7 +36,8 @@ type part struct {
 	left    *io.LimitedReader
 }
 
-// source records a storage error, to distinguish it from corruption.
+// source wraps a reader and remembers its read error, so that a storage failure can be
+// distinguished from a corrupt file.
 type source struct {
 	r   io.Reader
 	err error
@@ -48,7 +51,8 @@ func (s *source) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// partReader reads the parts of a file. name is for errors.
+// partReader reads the parts (checksummed sections) of a log file in order. name is the file name
+// to use in errors.
 type partReader struct {
 	name   string
 	source *source
@@ -61,7 +65,8 @@ func newPartReader(content io.Reader, name string) *partReader {
 	return &partReader{name: name, source: s, r: bufio.NewReaderSize(s, 64<<10)}
 }
 
-// damaged returns a corruption error, unless the storage has failed.
+// damaged returns an error that wraps ErrDamaged. If a read from the storage has failed, it returns
+// that error instead, because the file may be intact.
 func (r *partReader) damaged(format string, args ...any) error {
 	if r.source.err != nil {
 		return fmt.Errorf("read %s: %w", r.name, r.source.err)

@@ -18,7 +18,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// pageBytes is the target size of a page of keys. The page's last key may exceed it.
+// pageBytes is the approximate size of a page that Past.Page returns. The last key may take the
+// page over this size.
 const pageBytes = 128 << 10
 
 // Past holds the state of selected keys at a revision, in key order. It is stored in temporary
@@ -29,8 +30,9 @@ type Past struct {
 	r    *bufio.Reader
 }
 
-// ReadPast reads the wanted state. It needs disk space in dir for the keys' history since the base,
-// and for the base if that is remote.
+// ReadPast reads from the backup the keys that w selects, as they were at w.Revision. It needs disk
+// space in dir for the history of those keys since the base snapshot, and for a copy of the
+// snapshot if it is remote.
 func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	p := &Past{}
 	if p.dir, err = os.MkdirTemp(dir, "kvd-past-"); err != nil {
@@ -55,7 +57,7 @@ func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	return p, err
 }
 
-// sort adds every version of the keys up to the revision to a sorter.
+// sort adds every version of the selected keys, up to w.Revision, to the sorter into.
 func (w *Wanted) sort(ctx context.Context, files plan, base *etcdfile.Reader, into *extsort.Sorter) error {
 	add := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 || !w.has(rev, kv) {
@@ -84,7 +86,7 @@ func (p *Past) fill(ctx context.Context, sorted *extsort.Sorter) error {
 	out := bufio.NewWriter(p.file)
 	var key, last []byte
 	keep := func() error {
-		if len(last) == 0 { // it was deleted
+		if len(last) == 0 { // the key's last version is a delete
 			return nil
 		}
 		_, err := out.Write(binary.AppendUvarint(nil, uint64(len(last))))

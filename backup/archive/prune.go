@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// Retention has no rule of its own: a file expires when the plans of windows.go no longer read it
-// for any point in the retention period.
+// This file decides which backup files have expired. It reuses the restore planning in windows.go:
+// a file expires when no restore to a point in the retention period would read it.
 
-// Obsolete lists the files that no restore of a time from since on reads. It never lists the newest
-// least+1 bases or their log: there is one base a day, so a clock that runs ahead does not empty
-// the backup.
+// Obsolete returns the names of the files that are not needed to restore any time at or after
+// since. It always keeps the newest least+1 base snapshots and their log files. One snapshot is
+// taken per day, so this prevents a clock that runs ahead from emptying the backup.
 func (c *Catalog) Obsolete(since time.Time, least int) []string {
 	return c.ObsoleteAvoiding(func(string) bool { return false }, since, least)
 }
 
-// ObsoleteAvoiding is Obsolete for restores that avoid corrupt files, and so may need older ones.
+// ObsoleteAvoiding is like Obsolete, but takes corrupt files into account. A restore cannot use
+// them, so it may need older files, which are then kept.
 func (c *Catalog) ObsoleteAvoiding(corrupt func(name string) bool, since time.Time, least int) (names []string) {
 	usable := c.Without(corrupt)
 	if len(usable.Bases) <= least {
@@ -33,8 +34,9 @@ func (c *Catalog) ObsoleteAvoiding(corrupt func(name string) bool, since time.Ti
 	return names
 }
 
-// firstNeeded returns the base of the earliest restorable point from since on, or that of the
-// newest point if the backup ends earlier. The catalog must have a base.
+// firstNeeded returns the base snapshot that is needed to restore the earliest restorable point at
+// or after since. If the backup ends before since, it returns the snapshot needed for the newest
+// point. The catalog must have a base snapshot.
 func (c *Catalog) firstNeeded(since time.Time) Base {
 	windows := c.Windows()
 	i := slices.IndexFunc(windows, func(w Window) bool { return !w.To.Time.Before(since) })
@@ -42,7 +44,8 @@ func (c *Catalog) firstNeeded(since time.Time) Base {
 		i = len(windows) - 1
 	}
 	w := windows[i]
-	// Every revision that was current at since is at or above that of the last base before it.
+	// Find a lower bound for the cluster's revision at the time since: the revision of the last
+	// base snapshot before that time.
 	point := Moment{w.From.Revision, later(w.From.Time, since)}
 	for _, b := range c.Bases {
 		if b.Revision > w.To.Revision || b.Revision >= w.From.Revision && b.Time.After(since) {
@@ -57,9 +60,9 @@ func (c *Catalog) firstNeeded(since time.Time) Base {
 	return p.base
 }
 
-// Superseded reports whether a timeline that is no longer written has expired. It must have ended
-// before since, and current must have stored more than least bases after that, which guards against
-// a clock that runs ahead.
+// Superseded reports whether c, a timeline that is no longer written, has expired. That requires
+// that c ended before since, and that the timeline current has stored more than least base
+// snapshots after c ended. The second condition guards against a clock that runs ahead.
 func (c *Catalog) Superseded(current *Catalog, since time.Time, least int) bool {
 	end, newer := c.Latest(), 0
 	for _, b := range current.Bases {

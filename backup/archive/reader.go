@@ -31,7 +31,8 @@ type Reader struct {
 	*partReader
 	keys    *seal.Identities
 	decoder *zstd.Decoder
-	// part is the current part, or nil between parts. frames reads its content.
+	// part is the section of the log file that is being read, or nil between parts. frames reads
+	// the part's content.
 	part    *part
 	frames  *bufio.Reader
 	head    *kvdpb.ArchiveHead
@@ -49,8 +50,9 @@ func NewReader(content io.Reader, name string, keys *seal.Identities) (*Reader, 
 	return &Reader{partReader: newPartReader(content, name), keys: keys, decoder: decoder}, nil
 }
 
-// Next returns the next frame. Each part consists of a head, blocks and an end. Next returns io.EOF
-// once the whole file has been read and verified. Frames may have fields from newer releases.
+// Next returns the next frame of the log file. Each part of the file consists of a head frame, any
+// number of block frames and an end frame. Next returns io.EOF once the whole file has been read
+// and verified. Frames may have fields from newer releases.
 func (r *Reader) Next() (*kvdpb.ArchiveFrame, error) {
 	if r.part == nil {
 		return r.begin()
@@ -146,7 +148,8 @@ func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// end validates the current part against its end frame.
+// end finishes the current part of the log file. It checks the part's revisions and number of
+// changes against the end frame, and verifies the checksum.
 func (r *Reader) end(end *kvdpb.ArchiveEnd) error {
 	if end.To < r.last || end.Changes != r.changes {
 		return r.damaged("the end of a part does not fit to its changes")

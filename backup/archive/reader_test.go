@@ -47,7 +47,7 @@ func readAll(b []byte) (blocks []*kvdpb.ArchiveBlock, end *kvdpb.ArchiveEnd, err
 	return nil, nil, err
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestLogFileWriteAndReadRoundTrip(t *testing.T) {
 	blocks, end, err := readAll(sample(t))
 	require.NoError(t, err)
 	require.EqualValues(t, 10, end.To)

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Point selects a state by time or by revision. The zero value selects the newest stored state.
+// Point selects the state to restore, by time or by revision. The zero value selects the newest
+// state in the backup.
 type Point struct {
 	Time     time.Time
 	Revision int64
@@ -18,9 +19,9 @@ type Point struct {
 // endOfTime is later than every change in a backup.
 var endOfTime = time.Unix(1<<40, 0)
 
-// Resolve finds the timeline and the revision of a point. lines are the timelines of one cluster,
-// newest first. If the point could mean more than one state, or cannot be restored, the error says
-// what to choose instead.
+// Resolve finds the timeline and the revision for the restore point p. lines holds the timelines of
+// one cluster, newest first. If p is ambiguous or cannot be restored, the error says what to choose
+// instead.
 func Resolve(ctx context.Context, from Place, lines []*Catalog, p Point) (Wanted, error) {
 	switch {
 	case len(lines) == 0:
@@ -79,7 +80,8 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 		case err == nil:
 			found, matches = w, append(matches, c)
 		case len(c.Bases) > 0 && !at.Before(c.Bases[0].Time) && !at.After(c.Latest()):
-			// The time belongs to this timeline, so another one must not silently stand in for it.
+			// This timeline covers the time but cannot restore it. Count it as a match, so that
+			// another timeline is not silently restored instead.
 			failure, matches = err, append(matches, c)
 		case failure == nil:
 			failure = err
@@ -96,8 +98,9 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 	return Wanted{}, failure
 }
 
-// revisionAt is like At, but for the first second after a base it returns at least the base's
-// revision. The cluster records the time of a revision up to a second late.
+// revisionAt returns the revision that was current at the given time, like [Catalog.At]. The
+// difference is that within one second after a base snapshot, it returns at least the snapshot's
+// revision. That is needed because the cluster records the time of a revision up to a second late.
 func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int64, error) {
 	moments, err := c.momentsAround(ctx, from, at)
 	if err != nil {
@@ -112,8 +115,8 @@ func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int
 	return revision, err
 }
 
-// DescribeLines lists timelines with their restorable windows, one per text line, each after a line
-// break.
+// DescribeLines formats the restorable time ranges of the timelines for a message. Each range is on
+// its own line, which starts with a newline character.
 func DescribeLines(lines []*Catalog) string {
 	var text strings.Builder
 	for _, c := range lines {
@@ -128,8 +131,8 @@ func DescribeLines(lines []*Catalog) string {
 	return text.String()
 }
 
-// String prints the window in local time, rounded inward to seconds so that both printed times can
-// be restored.
+// String formats the restorable time range in local time. The start is rounded up and the end is
+// rounded down to whole seconds, so that both printed times can be restored.
 func (w Window) String() string {
 	from, to := w.From.Time.Add(time.Second-1).Truncate(time.Second), w.To.Time.Truncate(time.Second)
 	if from.After(to) {
@@ -150,8 +153,9 @@ type FileError struct {
 func (e *FileError) Error() string { return e.Err.Error() }
 func (e *FileError) Unwrap() error { return e.Err }
 
-// avoidingBadFiles calls try until it succeeds, leaving out of the catalog each file that it has
-// found to be bad. It returns the errors of the files that were left out.
+// avoidingBadFiles calls try with the catalog. Each time try fails with a FileError, it removes
+// that corrupt or missing file from the catalog and calls try again. On success, it returns the
+// errors of the removed files.
 func avoidingBadFiles(c *Catalog, try func(*Catalog) error) (skipped []error, err error) {
 	for {
 		var bad *FileError
@@ -162,8 +166,9 @@ func avoidingBadFiles(c *Catalog, try func(*Catalog) error) (skipped []error, er
 			return nil, errors.Join(append(skipped, err)...)
 		}
 		rest := c.Without(func(name string) bool { return name == bad.Name })
-		// No other file stands in for a log file without revisions, and it may hold changes to
-		// users and roles.
+		// Give up if no base snapshot is left, or if the bad file is an unmerged log file without
+		// revisions. Such a file may hold changes to users and roles, and no other file can replace
+		// it.
 		if l, ok := parseLog(bad.Name, 0); ok && l.Empty() && l.Run != MergedRun || len(rest.Bases) == 0 {
 			return nil, errors.Join(append(skipped, err)...)
 		}

@@ -29,14 +29,14 @@ type Restored struct {
 	// Versions counts the rows that were written.
 	Versions int64
 	Bytes    int64
-	// Warnings has one line for each thing that the operator should know about the file; empty for
-	// none.
+	// Warnings holds warnings for the operator about the restored file, one per line. It is empty
+	// if there are none.
 	Warnings string
 }
 
-// Restore atomically writes the state at a revision, with the history since the base, as a snapshot
-// file for kvd or etcd. Next to the output, it needs twice the file's size, plus the base if that
-// is remote.
+// Restore atomically writes a snapshot file that kvd or etcd can restore. The file has the state at
+// the requested revision, and the history since the backup's base snapshot. The output directory
+// needs free space for twice the file's size, plus the base snapshot if that is remote.
 func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	dir, err := os.MkdirTemp(filepath.Dir(r.Output), ".restore-")
 	if err != nil {
@@ -120,7 +120,8 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *etcdfile.Reader
 			p.base.Time.Local().Format(timeFormat)))
 	}
 	if f.last < f.Revision && contents.CompactRevision < f.Revision && f.Revision > 1 {
-		// The revision of the file must not be below the one that was asked for.
+		// The last row is older than the requested revision. Add an empty row, so that the file's
+		// revision is the requested one.
 		row := etcdfile.AppendRevision(nil, etcdfile.Revision{Main: f.Revision, Tombstone: true})
 		if err := f.w.Row(row, nil); err != nil {
 			return err
@@ -131,7 +132,7 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *etcdfile.Reader
 	}
 	f.done.Revision, f.done.Compacted = f.Revision, max(contents.CompactRevision, 1)
 	contents.ConsistentIndex, contents.Term, contents.Alarms = uint64(f.Revision), 1, nil
-	contents.ClusterVersion = version.Cluster() // etcd does not start without one
+	contents.ClusterVersion = version.Cluster() // etcd does not start without a cluster version
 	return f.w.Finish(contents)
 }
 
@@ -147,7 +148,8 @@ func (f *restoredFile) add(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	return f.w.Row(f.row, f.value)
 }
 
-// finish writes the database and its checksum to part, syncs it, and renames it to output.
+// finish writes the database and its checksum to the temporary file at the path part, syncs that
+// file, and renames it to output. It returns the file's size.
 func finish(ctx context.Context, w *etcdfile.Writer, part, output string) (int64, error) {
 	f, err := os.OpenFile(part, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 )
 
-// TestRandomHistories stores random histories in overlapping files, as concurrent writers would,
-// and restores them by revision and by time.
-func TestRandomHistories(t *testing.T) {
+// TestRandomHistoriesAreRestoredByRevisionAndByTime stores random histories in overlapping files,
+// as concurrent writers would, and restores them by revision and by time.
+func TestRandomHistoriesAreRestoredByRevisionAndByTime(t *testing.T) {
 	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m, line := newModel(), Line{Cluster: cluster}
@@ -67,7 +67,7 @@ func TestRandomHistories(t *testing.T) {
 	}
 }
 
-// newKeys makes a pair of keys.
+// newKeys generates a key pair for encrypting and decrypting a backup.
 func newKeys(t *testing.T) (*seal.Recipients, *seal.Identities) {
 	t.Helper()
 	key, err := age.GenerateX25519Identity()
@@ -82,7 +82,7 @@ func newKeys(t *testing.T) (*seal.Recipients, *seal.Identities) {
 }
 
 // A missing or wrong private key gives a clear error. Merging files needs no key.
-func TestEncryptedBackupWithoutPrivateKey(t *testing.T) {
+func TestEncryptedBackupNeedsPrivateKeyToReadButNotToMerge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 1))
 	m, line := newModel(), Line{Cluster: cluster}
 	s := &storetest.Memory{}
@@ -91,7 +91,7 @@ func TestEncryptedBackupWithoutPrivateKey(t *testing.T) {
 	}
 	to, keys := newKeys(t)
 	_, others := newKeys(t)
-	m.log(t, s, line, 11, 20, 1) // before it was encrypted
+	m.log(t, s, line, 11, 20, 1) // written before encryption was enabled
 	m.base(t, s, line, 1, 10)
 	m.to = to
 	m.log(t, s, line, 21, 40, 1)
@@ -112,7 +112,7 @@ func TestEncryptedBackupWithoutPrivateKey(t *testing.T) {
 	require.ErrorIs(t, err, seal.ErrOtherKey)
 }
 
-func TestMissingRevisionsAreReported(t *testing.T) {
+func TestRestoreAndVerifyReportRevisionsMissingFromBackup(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	m, line := newModel(), Line{Cluster: cluster}
 	s := &storetest.Memory{}
@@ -133,7 +133,7 @@ func TestMissingRevisionsAreReported(t *testing.T) {
 	_, err = Restore(t.Context(), Restoring{Wanted: Wanted{From: Place{Store: s}, Catalog: c, Revision: 50}, Output: out})
 	require.ErrorContains(t, err, "revisions 21 to 24 are missing")
 
-	// The backup continues with a new base after the gap. The gap is still reported.
+	// The backup continues with a new base snapshot after the gap. The gap is still reported.
 	m.base(t, s, line, 28, 30)
 	c = only(t, s)
 	require.EqualValues(t, 40, c.Newest())
@@ -153,7 +153,7 @@ func TestMissingRevisionsAreReported(t *testing.T) {
 }
 
 // A log that lacks one of a revision's changes is detected, although all its checksums are valid.
-func TestLostChangeIsFound(t *testing.T) {
+func TestVerifyDetectsChangeMissingFromLogFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 1))
 	m, line := newModel(), Line{Cluster: cluster}
 	s := &storetest.Memory{}
@@ -179,7 +179,7 @@ func TestFindRevisionByTime(t *testing.T) {
 		wrong string
 	}{
 		{at: 0, want: 10}, {at: 50, want: 10}, {at: 51, want: 20},
-		{at: 52, want: 30}, // the last time of a window
+		{at: 52, want: 30}, // the last time before the gap
 		{at: 100, wrong: "between revision 30 at 2026-12-01 14:00:52 UTC and revision 40 at 2026-12-01 14:05:00 UTC"}, // a gap
 		{at: 300, wrong: "and also between"}, // the clock was set back
 		{at: -5, wrong: "begins at 2026-12-01 14:00:00 UTC"},
@@ -197,7 +197,7 @@ func TestFindRevisionByTime(t *testing.T) {
 }
 
 // Merging the files of an hour into one file does not change what can be restored.
-func TestMergedFiles(t *testing.T) {
+func TestMergingLogFilesKeepsRevisionsRestorable(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 1))
 	m, line := newModel(), Line{Cluster: cluster}
 	s := &storetest.Memory{}
@@ -239,7 +239,8 @@ func TestMergedFiles(t *testing.T) {
 
 func day(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
 
-// dailyCatalog has a base for each day, and a log that leads from each base to the next day.
+// dailyCatalog returns a catalog with one base snapshot per day, and one log file with each day's
+// changes.
 func dailyCatalog(days int) *Catalog {
 	c := &Catalog{}
 	for n := 1; n <= days; n++ {
@@ -250,7 +251,7 @@ func dailyCatalog(days int) *Catalog {
 }
 
 // Pruning keeps the files that the retention period needs, even if the clock is wrong.
-func TestPruningKeepsRetentionPeriod(t *testing.T) {
+func TestPruningKeepsFilesNeededForRetentionPeriod(t *testing.T) {
 	c := dailyCatalog(10)
 	require.Empty(t, c.Obsolete(day(1), 3))
 	names := c.Obsolete(day(4).Add(time.Hour), 3)
@@ -260,8 +261,8 @@ func TestPruningKeepsRetentionPeriod(t *testing.T) {
 	require.Empty(t, c.Obsolete(day(4).AddDate(10, 0, 0), 10))
 }
 
-// Retention keeps what restores need when they have to avoid a corrupt file, and no base that only
-// leads to a gap.
+// Pruning keeps the older files that a restore needs in order to avoid a corrupt file. It does not
+// keep a base snapshot whose following log file is corrupt.
 func TestPruningKeepsFallbacksForCorruptFiles(t *testing.T) {
 	c := dailyCatalog(6)
 	since := day(3).Add(time.Hour)
@@ -275,8 +276,9 @@ func TestPruningKeepsFallbacksForCorruptFiles(t *testing.T) {
 	require.False(t, old.Superseded(c, since.AddDate(10, 0, 0), 3), "only three days have really passed")
 }
 
-// Members that start a backup at the same time leave several windows, but no gap to report.
-func TestConcurrentStartIsNoGap(t *testing.T) {
+// If several members start a backup at the same time, the backup has several restorable ranges. The
+// revisions between them must not be reported as a gap.
+func TestBackupStartedByTwoMembersAtOnceReportsNoGap(t *testing.T) {
 	at := time.Unix(1000, 0)
 	c := &Catalog{
 		Bases: []Base{{Revision: 136, Time: at, Run: 1}, {Revision: 142, Time: at.Add(time.Second), Run: 2}},

@@ -11,23 +11,24 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Moment says which revision was current at a time.
+// Moment pairs a revision with a time at which that revision was the cluster's current one.
 type Moment struct {
 	Revision int64
 	Time     time.Time
 }
 
 const (
-	// maxClockSkew is the tolerated backward step in time, because members' clocks differ.
+	// maxClockSkew is how far the recorded time may go backward from one revision to the next and
+	// still be treated as clock skew between members.
 	maxClockSkew = 2 * time.Second
 	// timeFormat is the format of times in error messages.
 	timeFormat = "2006-01-02 15:04:05 MST"
 )
 
-// UnclearError means that a time does not identify a single revision.
+// UnclearError means that the backup cannot determine which revision was current at the time At.
 type UnclearError struct {
 	At time.Time
-	// Between holds the start and end of each interval that contains At.
+	// Between lists the intervals that contain At, as consecutive pairs of start and end.
 	Between []Moment
 }
 
@@ -42,7 +43,8 @@ func (e *UnclearError) Error() string {
 		e.At.Format(timeFormat), strings.Join(places, ", and also between "))
 }
 
-// At finds the revision that was current at a time, to about a second.
+// At returns the revision that was current at the given time. The result is accurate to about a
+// second.
 func (c *Catalog) At(ctx context.Context, from Place, at time.Time) (int64, error) {
 	moments, err := c.momentsAround(ctx, from, at)
 	if err != nil {
@@ -54,7 +56,8 @@ func (c *Catalog) At(ctx context.Context, from Place, at time.Time) (int64, erro
 // complete reports whether the log has every revision in (after, to].
 func (c *Catalog) complete(after, to int64) bool { return c.Reach(after+1) >= to }
 
-// momentsAround returns the moments in all file names, and those inside the files around a time.
+// momentsAround returns (revision, time) pairs for looking up the time at. It takes one pair from
+// each file name, and more precise pairs from the content of the log files near that time.
 func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) ([]Moment, error) {
 	var moments []Moment
 	for _, b := range c.Bases {

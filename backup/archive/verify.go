@@ -17,23 +17,25 @@ import (
 
 // Verified is the result of Verify.
 type Verified struct {
-	// From and To are the revisions that can be restored without a gap, up to the newest one.
+	// From and To bound the newest range of revisions that can be restored without a gap.
 	From, To int64
 	// Gaps are the revision ranges that are missing from the backup.
 	Gaps []GapError
-	// Files and Changes count what was read. Hashes counts the recorded cluster hashes and the
-	// bases that matched the replayed state.
+	// Files and Changes count the files and the key changes that were read. Hashes counts the
+	// successful comparisons of the replayed state with a hash that the cluster reported or with a
+	// base snapshot.
 	Files, Changes, Hashes int
 	// Keys is the number of keys at revision To, and Sum is their hash as HashKV reports it.
 	Keys int
 	Sum  uint32
 }
 
-// Verify reads a timeline as restores would, and replays it without a store. It checks that every
-// file is intact, that every change follows from the previous one, and that the state matches each
-// base and each hash that the cluster reported. Gaps are returned in the result, not as an error.
-// After a bad file, it checks the remaining files and resumes the replay at the next base. dir is
-// for copies of remote or encrypted bases.
+// Verify checks a timeline by reading it as a restore would and replaying its changes in memory. It
+// checks that every file is intact, that every change is consistent with the key's previous
+// version, and that the replayed state matches each base snapshot and each hash that the cluster
+// reported. Gaps are returned in the result, not as an error. After a corrupt or missing file,
+// Verify checks the remaining files and resumes the replay at the next base snapshot. dir holds
+// temporary copies of remote or encrypted snapshots.
 func Verify(ctx context.Context, from Place, c *Catalog, dir string) (Verified, error) {
 	v := &verifier{ctx: ctx, from: from, c: c, dir: dir, sums: map[int64]uint32{}, read: map[Log]bool{}}
 	if len(c.Bases) == 0 {
@@ -42,7 +44,7 @@ func Verify(ctx context.Context, from Place, c *Catalog, dir string) (Verified, 
 	v.found.Gaps = c.Gaps()
 	for i, b := range c.Bases {
 		if v.found.To < b.Revision {
-			v.state = nil // the log does not lead to this base
+			v.state = nil // the log has a gap before this base snapshot
 		}
 		if !v.tolerate(v.base(b)) {
 			return v.found, errors.Join(v.failures...)
@@ -72,7 +74,8 @@ type verifier struct {
 	dir  string
 	// state is the replayed state. It is nil after a gap or a bad file.
 	state *state
-	// sums holds the state's hash, by revision, at each base and at the end of each log part.
+	// sums maps revisions to the hash of the replayed state. It has an entry for each base snapshot
+	// and for the end of each part of a log file.
 	sums  map[int64]uint32
 	read  map[Log]bool
 	found Verified
@@ -83,7 +86,9 @@ type verifier struct {
 // maxFailures is how many problems Verify reports for one timeline.
 const maxFailures = 100
 
-// tolerate records an error, and reports whether the other files are still worth reading.
+// tolerate records err as a verification failure, and reports whether to continue with the other
+// files. Verification stops after too many failures, a storage outage, a missing decryption key, or
+// cancellation.
 func (v *verifier) tolerate(err error) bool {
 	if err == nil {
 		return true
@@ -107,13 +112,14 @@ func (v *verifier) readRemaining() {
 	}
 }
 
-// base compares a base with the replayed state. If there is no such state, the replay starts here.
+// base checks the base snapshot b, and compares it with the state replayed so far, if there is one.
+// The replay then continues from b.
 func (v *verifier) base(b Base) error {
 	r, err := openBase(v.ctx, v.from, v.c.Line, b, v.dir)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = r.Close() }() // it was only read
+	defer func() { _ = r.Close() }() // ignore the error: the file was only read
 	v.found.Files++
 	if _, err := r.Contents(v.ctx); err != nil {
 		return fmt.Errorf("%s: %w", b.Name(), err)

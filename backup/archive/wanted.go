@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// Wanted selects a past state in one timeline. Resolve returns one.
+// Wanted identifies the past state to restore: a timeline, a revision and optionally a key prefix.
+// [Resolve] returns a Wanted.
 type Wanted struct {
 	From     Place
 	Catalog  *Catalog
@@ -22,9 +23,9 @@ type Wanted struct {
 	Prefix []byte
 }
 
-// read calls fn with a plan for the wanted state and its opened base. If a file turns out to be
-// bad, read calls fn again with a plan that avoids the file. It returns the errors of the files
-// that were avoided.
+// read chooses the files that are needed to restore w, opens the base snapshot, and passes both to
+// fn. If a file turns out to be corrupt or missing, read calls fn again with a choice that avoids
+// the file. It returns the errors of the files that were avoided.
 func (w *Wanted) read(ctx context.Context, dir string, fn func(plan, *etcdfile.Reader) error) ([]error, error) {
 	return avoidingBadFiles(w.Catalog, func(c *Catalog) (err error) {
 		p, err := c.plan(w.Revision, w.At)
@@ -50,8 +51,8 @@ func (w *Wanted) read(ctx context.Context, dir string, fn func(plan, *etcdfile.R
 	})
 }
 
-// has reports whether a row belongs to the wanted state. A row without a key only marks a revision,
-// and always belongs.
+// has reports whether a row belongs in the restored state, by its revision and key prefix. A row
+// without a key only marks a revision, so it matches any prefix.
 func (w *Wanted) has(rev etcdfile.Revision, kv *etcdfile.KeyValue) bool {
 	return rev.Main <= w.Revision && (len(kv.Key) == 0 || bytes.HasPrefix(kv.Key, w.Prefix))
 }

@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// This file decides, from the names of the stored files alone, what can be restored and which files
-// a restore reads. Status, alerts, verify, restore, retention and the writer all use it.
+// This file decides what can be restored and which files a restore reads, using only the names of
+// the stored files. Status, alerts, verification, restore, retention and the backup writer all use
+// it.
 
 // Window is a period in which every point in time can be restored.
 type Window struct{ From, To Moment }
 
-// Windows returns the restorable periods, oldest first. Each starts at a base and ends where the
-// log ends or has a gap.
+// Windows returns the restorable time ranges, oldest first. Each range starts at a base snapshot,
+// and ends where the log ends or has a gap.
 func (c *Catalog) Windows() (windows []Window) {
 	for _, b := range c.Bases {
 		if n := len(windows); n > 0 && b.Revision <= windows[n-1].To.Revision {
@@ -40,9 +41,9 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// Gaps returns the revisions whose changes cannot be restored although the log continues after
-// them, oldest first. A gap extends to the next base, or to the last stored revision. A base that
-// is merely ahead of the log is not a gap.
+// Gaps returns the ranges of revisions that cannot be restored although the log continues after
+// them, oldest first. A gap extends to the next base snapshot, or else to the last stored revision.
+// A snapshot that is merely newer than the end of the log does not create a gap.
 func (c *Catalog) Gaps() (gaps []GapError) {
 	logged := int64(0)
 	for _, l := range c.Logs {
@@ -65,11 +66,13 @@ func (c *Catalog) Gaps() (gaps []GapError) {
 	return gaps
 }
 
-// startRace is how far apart members can start a new backup without seeing each other's files.
+// startRace is the period within which two members can both start a new backup without seeing each
+// other's files.
 const startRace = 5 * time.Second
 
-// startedTogether reports whether two consecutive windows are from members that started the backup
-// at the same time. The first gave way to the second, so nothing was lost between them.
+// startedTogether reports whether two consecutive restorable ranges were written by members that
+// started the backup at the same time. In that case the first member stopped in favor of the
+// second, so the revisions between the ranges are not reported as a gap.
 func (c *Catalog) startedTogether(earlier, later Window) bool {
 	baseOf := func(w Window) Base {
 		return c.Bases[slices.IndexFunc(c.Bases, func(b Base) bool { return b.Revision == w.From.Revision })]
@@ -86,7 +89,7 @@ func (c *Catalog) Without(drop func(name string) bool) *Catalog {
 	}
 }
 
-// With returns a copy of the catalog with more files.
+// With returns a copy of the catalog that also contains the given log files and base snapshots.
 func (c *Catalog) With(logs []Log, bases []Base) *Catalog {
 	out := &Catalog{Line: c.Line, Logs: slices.Concat(c.Logs, logs), Bases: slices.Concat(c.Bases, bases)}
 	out.sort()
@@ -94,19 +97,19 @@ func (c *Catalog) With(logs []Log, bases []Base) *Catalog {
 	return out
 }
 
-// plan names the files that one restore reads.
+// plan lists the files that one restore reads: a base snapshot, and the log files to apply to it.
 type plan struct {
 	base Base
 	logs []Log
-	// late is set if the base was taken after the requested point, and so has later users, roles
-	// and leases.
+	// late is set if the base snapshot was taken after the restore point. The restored users, roles
+	// and leases are then newer than that point.
 	late bool
 }
 
 var errNoBase = errors.New("the backup has no snapshot yet, so nothing can be restored")
 
-// plan chooses the files for the state at a revision. at is a time at which that revision was
-// current, or zero for the time when it was written.
+// plan chooses the files that are needed to restore a revision. at is a time at which that revision
+// was current. A zero at means the time when the revision was written.
 func (c *Catalog) plan(revision int64, at time.Time) (plan, error) {
 	if len(c.Bases) == 0 {
 		return plan{}, errNoBase
@@ -119,10 +122,11 @@ func (c *Catalog) plan(revision int64, at time.Time) (plan, error) {
 		if _, gap = c.Chain(b.Revision+1, revision); gap == nil {
 			return plan{base: b, logs: c.logsFor(b, revision, at)}, nil
 		}
-		break // an older base needs the same files
+		break // an older base snapshot would need the same missing log files
 	}
 	if i := slices.IndexFunc(c.Bases, func(b Base) bool { return b.Revision >= revision }); i >= 0 && at.IsZero() {
-		// The history in a later base may reach back far enough; only its content can tell.
+		// Try a later base snapshot, whose history may still include the revision. The file name
+		// does not show that, so the caller checks the content.
 		return plan{base: c.Bases[i], late: true}, nil
 	}
 	if first := c.Bases[0]; gap == nil {
@@ -131,8 +135,9 @@ func (c *Catalog) plan(revision int64, at time.Time) (plan, error) {
 	return plan{}, gap
 }
 
-// logsFor returns the log files that hold the changes from a base up to a point, including changes
-// without a revision.
+// logsFor returns the log files that hold the changes from the base snapshot b up to the given
+// revision and time. That includes changes that have no revision, such as those to users and
+// leases.
 func (c *Catalog) logsFor(b Base, revision int64, at time.Time) (logs []Log) {
 	reached := at.IsZero()
 	for _, l := range c.inOrder() {
@@ -148,7 +153,7 @@ func (c *Catalog) logsFor(b Base, revision int64, at time.Time) (logs []Log) {
 	return logs
 }
 
-// precedes reports whether a base already has everything that the log file has.
+// precedes reports whether the base snapshot b already contains all changes in log file l.
 func (l Log) precedes(b Base) bool {
 	return l.To < b.Revision || l.To == b.Revision && l.Time.Before(b.Time)
 }

@@ -37,7 +37,8 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Writer builds a log file with a single part in memory.
+// Writer builds a log file of the continuous backup in memory. The file has a single part (see the
+// package documentation for the format).
 type Writer struct {
 	file bytes.Buffer
 	// content receives the frames. It is either file or an encrypting writer on top of file.
@@ -52,7 +53,8 @@ type Writer struct {
 	stateMs, previousStateMs int64
 }
 
-// NewWriter starts a file that is encrypted for to, or unencrypted if to is nil.
+// NewWriter starts a log file. The file is encrypted with the public keys in to, or unencrypted if
+// to is nil.
 func NewWriter(head *kvdpb.ArchiveHead, to *seal.Recipients) (*Writer, error) {
 	encoder, err := sharedEncoder()
 	if err != nil {
@@ -98,7 +100,7 @@ func (w *Writer) Change(c *kvdpb.ArchiveChange) error {
 	return w.more(len(c.Key) + len(c.Value) + momentBytes)
 }
 
-// Moment adds which revision was current at a time.
+// Moment adds a record that says which revision was current at a given time.
 func (w *Writer) Moment(m *kvdpb.ArchiveMoment) error {
 	w.block.Moments = append(w.block.Moments, m)
 	return w.more(momentBytes)
@@ -116,7 +118,8 @@ func (w *Writer) State(leases *kvdpb.ArchiveLeases, auth *kvdpb.ArchiveAuth, has
 	return w.flush()
 }
 
-// Observed adds a dated change to leases, or to users and roles.
+// Observed adds a change to leases, or to users and roles. at holds the revision and time at which
+// the change was observed.
 func (w *Writer) Observed(at *kvdpb.ArchiveObserved, leases *kvdpb.ArchiveLeases, auth *kvdpb.ArchiveAuth) error {
 	if err := w.flush(); err != nil {
 		return err
@@ -134,7 +137,9 @@ func (w *Writer) Config(config *kvdpb.ArchiveConfig) error {
 	return w.flush()
 }
 
-// Link sets the fields of kvdpb.ArchiveEnd that reveal a missing state file.
+// Link sets two timestamps that let a restore detect a missing state file, which is a log file
+// without revisions that changes users, roles or leases. stateMs is the time in this file's name,
+// if this is a state file. previousStateMs is the same for the previous file. See kvdpb.ArchiveEnd.
 func (w *Writer) Link(stateMs, previousStateMs int64) {
 	w.stateMs, w.previousStateMs = stateMs, previousStateMs
 }
