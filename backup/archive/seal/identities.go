@@ -25,7 +25,7 @@ var (
 	ErrOtherKey = errors.New("it is encrypted to other keys than those given with --identity")
 )
 
-// Identities are private keys.
+// Identities holds the private keys that decrypt a backup.
 type Identities struct{ all []age.Identity }
 
 // ReadIdentities reads age or SSH private key files. It returns nil if paths is empty. It calls ask
@@ -107,7 +107,8 @@ func parseSSH(text []byte, ask func() ([]byte, error)) (age.Identity, error) {
 	return agessh.NewEncryptedSSHIdentity(locked.PublicKey, text, ask)
 }
 
-// Reader decrypts a file.
+// Reader returns a reader that decrypts r. It returns ErrNoKey if i is nil, and ErrOtherKey if none
+// of the keys fits.
 func (i *Identities) Reader(r io.Reader) (io.Reader, error) {
 	if i == nil {
 		return nil, ErrNoKey

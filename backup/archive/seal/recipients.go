@@ -13,8 +13,8 @@ import (
 const (
 	// maxKeys is the maximum number of public keys for one backup.
 	maxKeys = 20
-	// chunkBytes is age's chunk size, and chunkOverhead the overhead that encryption adds to a
-	// chunk.
+	// chunkBytes is the chunk size of the age encryption format, and chunkOverhead is the number of
+	// bytes that encryption adds to each chunk.
 	chunkBytes, chunkOverhead = 64 << 10, 16
 )
 
@@ -75,7 +75,8 @@ func parseKeys(keys []string) (*Recipients, error) {
 	if len(r.all) > maxKeys {
 		return nil, fmt.Errorf("%d public keys were given; the limit is %d", len(r.all), maxKeys)
 	}
-	// age cannot combine some key types. A trial encryption detects that.
+	// The age library cannot encrypt for some combinations of key types. Size runs a trial
+	// encryption, which detects them.
 	if _, err := r.Size(0); err != nil {
 		return nil, fmt.Errorf("these public keys cannot be combined: %w", err)
 	}
@@ -119,7 +120,8 @@ func (r *Recipients) Len() int {
 	return len(r.all)
 }
 
-// Writer encrypts what is written to it. It has to be closed.
+// Writer returns a writer that encrypts its input and writes the result to w. The caller must close
+// it.
 func (r *Recipients) Writer(w io.Writer) (io.WriteCloser, error) { return age.Encrypt(w, r.all...) }
 
 // Size returns the encrypted size of a plaintext of the given size.
@@ -129,7 +131,7 @@ func (r *Recipients) Size(plain int64) (int64, error) {
 	if err == nil {
 		err = w.Close()
 	}
-	// An empty file has one chunk, too.
+	// Even an empty plaintext is encrypted as one chunk.
 	chunks := max((plain+chunkBytes-1)/chunkBytes, 1)
 	return int64(empty) + plain + (chunks-1)*chunkOverhead, err
 }

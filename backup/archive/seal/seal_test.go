@@ -45,8 +45,9 @@ func inUTF16(text string) string {
 	return string(out)
 }
 
-// TestKeyFileEncodings reads files of keys that went through editors, shells and mail.
-func TestKeyFileEncodings(t *testing.T) {
+// TestPrivateKeyFileIsReadInAnyTextEncoding checks that key files stay readable after editors,
+// shells or mail programs have changed their encoding or line endings.
+func TestPrivateKeyFileIsReadInAnyTextEncoding(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	public, secret := key.Recipient().String(), key.String()
@@ -103,7 +104,7 @@ func TestKeyFileEncodings(t *testing.T) {
 	}
 }
 
-func TestWrongRecipients(t *testing.T) {
+func TestParseRecipientsRejectsInvalidPublicKeys(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	hybrid, err := age.GenerateHybridIdentity()
@@ -130,7 +131,7 @@ func TestWrongRecipients(t *testing.T) {
 	}
 }
 
-func TestReadingWithoutTheKey(t *testing.T) {
+func TestDecryptionFailsWithMissingOrWrongPrivateKey(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	other, err := age.GenerateX25519Identity()
@@ -145,7 +146,7 @@ func TestReadingWithoutTheKey(t *testing.T) {
 }
 
 // Size must be exact, because an upload declares the file's size before encrypting it.
-func TestEncryptedSizeIsExact(t *testing.T) {
+func TestPredictedEncryptedSizeMatchesActualSize(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	to, err := ParseRecipients(key.Recipient().String())
