@@ -17,11 +17,13 @@ import (
 )
 
 const (
-	// minPartBytes is how much of a file is held in memory and sent at once, unless that would take
-	// more than maxParts.
+	// minPartBytes is the part size of a multipart upload, and so how much of a file is held in
+	// memory at once. Larger parts are used if the file would otherwise need more than maxParts
+	// parts.
 	minPartBytes = 16 << 20
 	maxParts     = 10000
-	// callTimeout bounds one call. An upload gets a second more for each slowBytes.
+	// callTimeout limits one S3 request. An upload gets one extra second for every slowBytes bytes
+	// that it sends.
 	callTimeout = time.Minute
 	slowBytes   = 256 << 10
 )
@@ -30,7 +32,7 @@ const (
 type bucket struct {
 	core *minio.Core
 	name string
-	// prefix starts every key. It is empty or ends with a slash.
+	// prefix is prepended to every object key. It is empty or ends with a slash.
 	prefix string
 	// sse requests server-side encryption; nil for the bucket's default.
 	sse       encrypt.ServerSide
@@ -48,7 +50,8 @@ func (b *bucket) explain(what string, err error) error {
 	return fmt.Errorf("bucket %s: %s: %w", b.name, what, err)
 }
 
-// call retries a call that sends size bytes, with a timeout for each attempt.
+// call runs the S3 request fn, with retries. Each attempt has a timeout that grows with size, the
+// number of bytes to send.
 func (b *bucket) call(ctx context.Context, attempts, size int, fn func(context.Context) error) error {
 	return b.timing.retry(ctx, attempts, func() error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout+time.Duration(size/slowBytes)*time.Second)
@@ -57,7 +60,8 @@ func (b *bucket) call(ctx context.Context, attempts, size int, fn func(context.C
 	})
 }
 
-// upload is call for a request with a body. It also ends an attempt that sends nothing for a while.
+// upload is like call, but for a request with a body. It also cancels an attempt that stalls, that
+// is, sends no bytes for timing.stall.
 func (b *bucket) upload(ctx context.Context, attempts int, content []byte, fn func(context.Context, io.Reader) error) error {
 	return b.call(ctx, attempts, len(content), func(ctx context.Context) error {
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -91,8 +95,9 @@ func md5Of(content []byte) string {
 // partSize returns the size of the parts in which a file is uploaded.
 func (b *bucket) partSize(size int64) int64 { return max(b.partBytes, (size+maxParts-1)/maxParts) }
 
-// Put implements Store. Content is sent with its MD5, which every server supports. Some reject
-// newer checksums, and the files have their own.
+// Put implements Store. It sends the content with an MD5 checksum, which every S3 server supports.
+// Some servers reject newer checksum types, and the backup files contain their own checksums
+// anyway.
 func (b *bucket) Put(ctx context.Context, name string, content io.Reader, size int64) error {
 	if err := checkName(name); err != nil {
 		return err
@@ -112,8 +117,8 @@ func (b *bucket) Put(ctx context.Context, name string, content io.Reader, size i
 	}))
 }
 
-// putInParts retries each part on its own. The library's PutObject would hold the whole file in
-// memory for Google Cloud Storage.
+// putInParts stores a file with a multipart upload, and retries each part separately. minio's
+// PutObject is not used because, for Google Cloud Storage, it would hold the whole file in memory.
 func (b *bucket) putInParts(ctx context.Context, key string, content io.Reader, size int64, buffer []byte, options minio.PutObjectOptions) (err error) {
 	var upload string
 	if err := b.call(ctx, fewAttempts, 0, func(ctx context.Context) (err error) {
@@ -175,8 +180,8 @@ func (b *bucket) List(ctx context.Context, prefix string, fn func(File) error) e
 	return b.explain("list objects", b.list(ctx, prefix, manyAttempts, 0, fn))
 }
 
-// list resumes after the last key if a page fails. page is the number of keys in a page, or 0 for
-// the server's default.
+// list calls fn for each object under prefix. If fetching a page fails, it retries from the last
+// key that it has listed. page is the number of keys per page, or 0 for the server's default.
 func (b *bucket) list(ctx context.Context, prefix string, attempts, page int, fn func(File) error) error {
 	last := ""
 	return b.timing.retry(ctx, attempts, func() error {
@@ -223,8 +228,8 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 	return err
 }
 
-// Clean implements Store. The server keeps the parts of an unfinished upload until they are
-// removed.
+// Clean implements Store. It aborts old multipart uploads, because the server keeps their parts
+// until then.
 func (b *bucket) Clean(ctx context.Context, before time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel() // which ends the listing

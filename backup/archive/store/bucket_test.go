@@ -21,17 +21,20 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/target"
 )
 
-// mockS3 is an S3 server and an STS server on loopback. It allows only the prefix "store/", as a
-// usual policy does.
+// mockS3 is a mock S3 and STS server on the loopback interface. Like a typical access policy, it
+// allows access only under the prefix "store/".
 type mockS3 struct {
 	*httptest.Server
 	mu      sync.Mutex
 	objects map[string][]byte
 	parts   [][]byte
-	// faults apply to the next requests, one each: "503", "cut", "stall", or "" for none. The
-	// completion of an upload can be "lost" after it succeeded, or the upload "gone".
+	// faults lists the faults to inject into the next requests, one per request: "503", "cut"
+	// (truncated body), "stall", or "" for none. For the request that completes a multipart upload,
+	// "lost" completes the upload but returns an error, and "gone" reports that the upload does not
+	// exist.
 	faults []string
-	// headers are those of the last request that started an object.
+	// headers holds the headers of the last request that stored an object or started a multipart
+	// upload.
 	headers http.Header
 }
 
@@ -205,7 +208,7 @@ func TestServerSideEncryptionAndWebIdentity(t *testing.T) {
 	require.ErrorIs(t, err, errNoCredentials, "web identity is never chosen implicitly")
 }
 
-// connectionOf only computes; nothing here is contacted.
+// This test makes no network requests, because connectionOf only computes the settings.
 func TestEndpointAndRegion(t *testing.T) {
 	cleanEnvironment(t)
 	check := func(where target.Target, want string) {

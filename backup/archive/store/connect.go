@@ -21,19 +21,21 @@ import (
 )
 
 const (
-	// amazon is the endpoint if neither the target nor the environment names one.
+	// amazon is the default S3 endpoint, used if neither the backup URL nor the environment names
+	// one.
 	amazon = "https://s3.amazonaws.com"
-	// anyRegion is sent to servers of other vendors if no region is named.
+	// anyRegion is the region that is sent to non-AWS servers if none is configured.
 	anyRegion = "us-east-1"
 )
 
 var errNoCredentials = errors.New("there are no credentials for the bucket here: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY " +
 	"or AWS_SHARED_CREDENTIALS_FILE, or add credentials=web-identity to the URL")
 
-// connection is how a bucket is reached. The target's options take precedence over the environment.
+// connection holds the settings for reaching a bucket. Options in the backup URL take precedence
+// over environment variables.
 type connection struct {
 	endpoint *url.URL
-	// region is empty if Amazon is to be asked for it.
+	// region is empty if the bucket's region must be looked up from AWS.
 	region string
 	lookup minio.BucketLookupType
 }
@@ -60,7 +62,8 @@ func connectionOf(t target.Target) (connection, error) {
 	return c, nil
 }
 
-// newTransport trusts the certificates in AWS_CA_BUNDLE, if that is set, instead of the system's.
+// newTransport returns the HTTP transport for S3. If AWS_CA_BUNDLE is set, the transport trusts the
+// certificates in that file instead of the system's.
 func newTransport() (*http.Transport, error) {
 	transport, err := minio.DefaultTransport(true)
 	path := os.Getenv("AWS_CA_BUNDLE")
@@ -78,8 +81,9 @@ func newTransport() (*http.Transport, error) {
 	return transport, nil
 }
 
-// credentialsFor reads the environment and the credentials file. It contacts STS only if the target
-// asks for web identity, and never contacts a metadata service.
+// credentialsFor returns the S3 credentials from the environment or the AWS credentials file. It
+// contacts AWS STS only if the backup URL asks for web identity, and never contacts a metadata
+// service.
 func credentialsFor(ctx context.Context, t target.Target, transport http.RoundTripper, timing timing) (*credentials.Credentials, error) {
 	if t.Credentials != target.WebIdentity {
 		creds := credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}})
@@ -111,8 +115,9 @@ func credentialsFor(ctx context.Context, t target.Target, transport http.RoundTr
 	return creds, nil
 }
 
-// stsEndpoint depends on the environment alone, so that a backup URL cannot direct the member's
-// token elsewhere.
+// stsEndpoint returns the URL of the AWS Security Token Service. It depends only on the
+// environment, so that a backup URL cannot redirect the member's web identity token to another
+// server.
 func stsEndpoint() string {
 	regional := "https://sts.amazonaws.com"
 	if region := environmentRegion(); strings.HasPrefix(region, "cn-") {
@@ -160,9 +165,11 @@ func openBucketWith(ctx context.Context, t target.Target, timing timing, transpo
 		if err != nil {
 			return err
 		}
-		// VPC endpoints do not serve the dual-stack names that the library prefers.
+		// Use dual-stack host names only if the endpoint has one. minio prefers them, but VPC
+		// endpoints do not serve them.
 		b.core.SetS3EnableDualstack(strings.Contains(c.endpoint.Host, ".dualstack."))
-		// A listing works under a policy that is limited to the prefix; HeadBucket does not.
+		// Test access by listing one object. Unlike HeadBucket, that works under an access policy
+		// that is limited to the prefix.
 		return b.list(ctx, "", fewAttempts, 1, func(File) error { return errEnough })
 	}
 	err = open()

@@ -16,10 +16,10 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// directory keeps files below a directory.
+// directory is a Store that keeps its files under a directory of the file system.
 type directory struct{ root string }
 
-// partPrefix is what the names of files begin with until they are whole.
+// partPrefix is the name prefix of a temporary file that is still being written.
 const partPrefix = ".part-"
 
 func openDirectory(root string) (Store, error) {
@@ -78,7 +78,8 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader, siz
 	return errors.Join(f.Close(), durable.SyncDir(dir))
 }
 
-// makeDir makes a directory below the root, which must be there.
+// makeDir creates dir and its missing parents below the root directory. It fails if the root itself
+// does not exist.
 func (d *directory) makeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -115,7 +116,8 @@ func (d *directory) List(ctx context.Context, prefix string, fn func(File) error
 	})
 }
 
-// maxDepth bounds the walk, which follows symbolic links and could otherwise loop.
+// maxDepth limits the depth of a directory walk, which follows symbolic links and could otherwise
+// loop.
 const maxDepth = 4
 
 // walk calls fn with each regular file whose name begins with prefix. It continues after unreadable
@@ -177,7 +179,8 @@ func (d *directory) Remove(_ context.Context, name string) error {
 	if err := os.Remove(path); err != nil {
 		return passed(err)
 	}
-	// Symbolic links stay. os.Remove fails unless the directory is empty.
+	// Remove the parent directories that are now empty, but not symbolic links. os.Remove fails on
+	// a directory that is not empty.
 	for dir := filepath.Dir(filepath.FromSlash(name)); dir != "."; dir = filepath.Dir(dir) {
 		path := filepath.Join(d.root, dir)
 		if info, err := os.Lstat(path); err != nil || !info.IsDir() || os.Remove(path) != nil {
@@ -201,11 +204,12 @@ func (d *directory) Clean(ctx context.Context, before time.Time) error {
 	return err
 }
 
-// ownDirectory matches the names in the directories of a timeline. Clean leaves all other
-// directories alone.
+// ownDirectory matches the paths of files in a timeline's log and base directories. Clean does not
+// touch files anywhere else.
 var ownDirectory = regexp.MustCompile(`^[0-9a-f]+-[0-9]+/(log|base)/[^/]+$`)
 
-// passed leaves out that a file was removed meanwhile.
+// passed returns nil if err says that a file does not exist, for example because it was removed
+// concurrently. It returns other errors unchanged.
 func passed(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -213,7 +217,7 @@ func passed(err error) error {
 	return err
 }
 
-// reading is a reader that ends with a context.
+// reading is a reader that fails once its context is done.
 type reading struct {
 	ctx context.Context
 	r   io.Reader

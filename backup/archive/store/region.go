@@ -16,8 +16,9 @@ var (
 	signedRegion = regexp.MustCompile(`/\d{8}/([a-z]{2}(?:-[a-z]+)+-\d+)/s3/aws4_request`)
 )
 
-// regionTransport sends requests to the Amazon region that they are signed for. minio-go replaces
-// an Amazon endpoint with one from a table, and has no option to prevent that.
+// regionTransport redirects each request to the AWS region that it is signed for. It is needed
+// because minio-go replaces an AWS endpoint with one from its own table, uses us-east-1 for regions
+// that the table lacks, and has no option to prevent that.
 type regionTransport struct {
 	http.RoundTripper
 	creds *credentials.Credentials
@@ -41,6 +42,6 @@ func (t regionTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		req.Host += ".cn"
 	}
 	req.URL.Host = req.Host
-	// The signature covers the host.
+	// Sign the request again, because the signature covers the host.
 	return t.RoundTripper.RoundTrip(signer.SignV4(*req, keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken, region[1]))
 }

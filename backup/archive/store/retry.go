@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// fewAttempts take about 4 seconds. They are for calls whose caller must learn of a failure
-	// soon, and retries itself. manyAttempts take about a minute. They are for transfers that would
-	// otherwise start over.
+	// fewAttempts and manyAttempts are the retry limits for S3 requests. fewAttempts take about 4
+	// seconds, and suit callers that must learn of a failure soon and retry by themselves.
+	// manyAttempts take about a minute, and suit transfers that would otherwise have to start over.
 	fewAttempts  = 5
 	manyAttempts = 12
 )
 
-// timing holds the pauses and timeouts of calls to a bucket.
+// timing holds the retry backoff and the stall timeout for S3 requests.
 type timing struct {
 	firstPause, maxPause time.Duration
-	// stall is how long a transfer or a listing may make no progress.
+	// stall is how long a transfer or a listing may make no progress before it is canceled.
 	stall time.Duration
 }
 
@@ -40,21 +40,23 @@ type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
 
-// progressed marks the error of an attempt that made progress, so the attempts start over.
+// progressed wraps the error of an attempt that made some progress. It resets the attempt count and
+// the backoff.
 type progressed struct{ error }
 
 func (p progressed) Unwrap() error { return p.error }
 
-// exhausted marks an error that outlasted the attempts, but may still pass.
+// exhausted wraps a transient error that persisted through all attempts. A later call may still
+// succeed.
 type exhausted struct{ error }
 
 func (e exhausted) Unwrap() error { return e.error }
 
-// Transient marks the error for damage.IsOutage.
+// Transient makes damage.IsOutage classify the error as a temporary outage.
 func (exhausted) Transient() bool { return true }
 
-// retry calls fn until it succeeds, fails for a reason that will not pass, or has used up its
-// attempts.
+// retry calls fn until it succeeds, fails with a permanent error, or has used up the given number
+// of attempts.
 func (t timing) retry(ctx context.Context, attempts int, fn func() error) error {
 	for delay, left := backoff.New(t.firstPause, t.maxPause), attempts; ; {
 		err := fn()
@@ -74,7 +76,7 @@ func (t timing) retry(ctx context.Context, attempts int, fn func() error) error 
 	}
 }
 
-// transientSTS are the errors that STS asks its clients to retry.
+// transientSTS lists the error codes of the AWS Security Token Service that clients should retry.
 var transientSTS = []string{"IDPCommunicationError", "InvalidIdentityToken", "Throttling", "ServiceUnavailable", "InternalFailure"}
 
 func transient(err error) bool {
@@ -94,12 +96,14 @@ func transient(err error) bool {
 		response.Code == "RequestTimeout" || response.Code == "SlowDown" || response.Code == "InternalError"
 }
 
-// download reads an object. If the connection breaks or stalls, it resumes where it was.
+// download reads an S3 object. If the connection breaks or stalls, it reconnects and resumes at the
+// same offset.
 type download struct {
 	ctx    context.Context
 	bucket *bucket
 	key    string
-	// etag ensures that a resumed download continues the same content.
+	// etag is the object's ETag from the first response. A resumed download checks it to detect
+	// that the object has changed.
 	etag         string
 	offset, size int64
 	// body is nil between connections. cancel ends the connection.
@@ -107,7 +111,8 @@ type download struct {
 	cancel context.CancelFunc
 }
 
-// watched calls fn, and ends the connection if fn takes too long.
+// watched calls fn. If fn takes longer than the stall timeout, watched cancels the connection and
+// returns errStalled.
 func (d *download) watched(fn func() error) error {
 	timer := time.AfterFunc(d.bucket.timing.stall, d.cancel)
 	err := fn()

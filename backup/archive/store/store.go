@@ -14,29 +14,31 @@ import (
 
 // Store holds files by name. Names are relative paths with slashes.
 type Store interface {
-	// Put stores a file of size bytes, which is read from content. A file of that name is replaced.
+	// Put stores a file of size bytes, which it reads from content. It replaces an existing file
+	// with the same name.
 	Put(ctx context.Context, name string, content io.Reader, size int64) error
-	// Get reads a file. The error is ErrMissing if there is none.
+	// Get opens a file for reading. It returns ErrMissing if the file does not exist.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List calls fn with each file whose name begins with prefix, in any order.
 	List(ctx context.Context, prefix string, fn func(File) error) error
-	// Remove removes a file. It is no error if there is none.
+	// Remove removes a file. It succeeds if the file does not exist.
 	Remove(ctx context.Context, name string) error
-	// Clean removes the leftovers of unfinished uploads that began before a time. List does not
-	// show them, but they use space.
+	// Clean removes the leftovers of unfinished uploads that began before the given time. List does
+	// not show these leftovers, but they use space.
 	Clean(ctx context.Context, before time.Time) error
 }
 
-// File is what List tells.
+// File describes a stored file, as reported by List.
 type File struct {
 	Name string
 	Size int64
 }
 
-// ErrMissing means that there is no file of a name.
+// ErrMissing means that the requested file does not exist.
 var ErrMissing = fs.ErrNotExist
 
-// UnreadableError is returned by List after it has listed everything except some directories.
+// UnreadableError is returned by List if some directories could not be read. All other files have
+// been listed.
 type UnreadableError struct {
 	Directories []string
 	// Err is the error of the first directory.
@@ -46,8 +48,8 @@ type UnreadableError struct {
 func (e *UnreadableError) Error() string { return e.Err.Error() }
 func (e *UnreadableError) Unwrap() error { return e.Err }
 
-// Open opens the store of a target. It looks at the place only as far as needed to say what is
-// wrong with it.
+// Open returns the Store for a backup target. It makes only a minimal check that the directory or
+// bucket is accessible, so that it can report what is wrong.
 func Open(ctx context.Context, t target.Target) (Store, error) {
 	if t.Directory != "" {
 		return openDirectory(t.Directory)
@@ -59,7 +61,7 @@ func Open(ctx context.Context, t target.Target) (Store, error) {
 	return b, nil
 }
 
-// checkName refuses names that would leave the target.
+// checkName rejects invalid file names, such as those that point outside the backup target.
 func checkName(name string) error {
 	if name == "" || path.IsAbs(name) || path.Clean(name) != name || name == ".." || strings.HasPrefix(name, "../") {
 		return fmt.Errorf("%q is not a valid name for a backup file", name)

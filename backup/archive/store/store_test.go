@@ -27,7 +27,7 @@ func TestDirectory(t *testing.T) {
 	require.NoError(t, err)
 	storetest.Check(t, s)
 
-	// A member was killed in the middle of a file.
+	// Simulate a member that was killed while it was writing a file.
 	part := filepath.Join(root, "a-1", "log", ".part-123")
 	require.NoError(t, os.WriteFile(part, []byte("half"), 0o600))
 	require.NoError(t, s.Clean(t.Context(), time.Now().Add(-time.Hour)))
@@ -35,13 +35,14 @@ func TestDirectory(t *testing.T) {
 	require.NoError(t, s.Clean(t.Context(), time.Now().Add(time.Hour)))
 	require.NoFileExists(t, part)
 
-	// A disk that went away must not have its backup written below its mount point.
+	// If the volume is unmounted, Put must fail instead of recreating the backup directory on the
+	// underlying disk.
 	require.NoError(t, os.RemoveAll(root))
 	require.ErrorContains(t, s.Put(t.Context(), "a-1/log/1", bytes.NewReader(nil), 0), "no longer exists")
 	require.NoDirExists(t, root)
 	require.Error(t, s.List(t.Context(), "", func(store.File) error { return nil }))
 
-	// Any other error is reported as it is.
+	// Other file system errors are returned unchanged.
 	require.NoError(t, os.Symlink(root, root))
 	require.ErrorContains(t, s.Put(t.Context(), "a-1/log/1", bytes.NewReader(nil), 0), "too many levels of symbolic links")
 }
