@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 )
 
-// Check is what every store has to do. It begins empty.
+// Check runs the conformance test that every Store implementation must pass. s must be empty.
 func Check(t *testing.T, s store.Store) {
 	put := func(name, content string) {
 		t.Helper()

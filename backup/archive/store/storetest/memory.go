@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 )
 
-// Memory is a store without a disk. The zero value is empty.
+// Memory is an in-memory store.Store. The zero value is an empty store.
 type Memory struct {
 	mu struct {
 		sync.Mutex
@@ -21,7 +21,8 @@ type Memory struct {
 	}
 }
 
-// Fail has everything fail with an error from now on; nil ends that.
+// Fail simulates an outage: later calls of Put, Get, List and Remove return err. Pass nil to end
+// the outage.
 func (m *Memory) Fail(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
