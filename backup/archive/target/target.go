@@ -12,18 +12,21 @@ import (
 	"unicode"
 )
 
-// Target is where a backup lies: a directory, or a prefix in a bucket.
+// Target is the location of a backup: a directory, or a prefix in an S3 bucket.
 type Target struct {
-	// Directory is absolute, and empty for a bucket.
+	// Directory is an absolute path. It is empty if the target is a bucket.
 	Directory string
 
 	Bucket string
-	// Prefix is where the names in the bucket begin, without slashes at its ends.
+	// Prefix is the common prefix of the backup's object names in the bucket, without leading or
+	// trailing slashes.
 	Prefix string
-	// Endpoint is the URL of the server; empty for Amazon's.
+	// Endpoint is the URL of the S3 server. If it is empty, the environment's endpoint or AWS is
+	// used.
 	Endpoint string
 	Region   string
-	// Addressing is "path", "virtual", or empty for what the endpoint is known to prefer.
+	// Addressing is the S3 addressing style: "path", "virtual", or empty to choose one based on the
+	// endpoint.
 	Addressing string
 	// SSE requests server-side encryption: SSES3, SSEKMS, or empty for the bucket's default. KMSKey
 	// is the key for SSEKMS.
@@ -32,14 +35,15 @@ type Target struct {
 	Credentials string
 }
 
-// Values of the options sse and credentials.
+// These are the allowed values of the S3 URL options sse and credentials.
 const (
 	SSES3       = "AES256"
 	SSEKMS      = "aws:kms"
 	WebIdentity = "web-identity"
 )
 
-// option is a query parameter of an S3 URL. values lists what it may be; nil for anything.
+// option is a query parameter of an S3 URL. values lists the allowed values, or is nil if any value
+// is allowed.
 type option struct {
 	field  *string
 	values []string
@@ -52,10 +56,10 @@ func (t *Target) options() map[string]option {
 	}
 }
 
-// maxLength bounds a URL.
+// maxLength is the maximum length of a backup URL, in bytes.
 const maxLength = 1024
 
-// Schemes are those that are understood.
+// Schemes describes the supported forms of a backup URL, for use in messages.
 const Schemes = "file:///directory or s3://bucket/prefix"
 
 var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
@@ -71,7 +75,7 @@ func Parse(text string) (Target, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil {
-		// The error of the library repeats the text, which may hold a password.
+		// Do not include url.Parse's error. It quotes the URL, which may contain a password.
 		return Target{}, fmt.Errorf("the backup URL cannot be parsed: it has to be %s", Schemes)
 	}
 	if u.User != nil {
@@ -136,7 +140,7 @@ func bucket(u *url.URL) (Target, error) {
 	return t, nil
 }
 
-// String is the URL.
+// String returns the target as a URL that Parse accepts.
 func (t Target) String() string {
 	if t.Directory != "" {
 		return (&url.URL{Scheme: "file", Path: t.Directory}).String()
