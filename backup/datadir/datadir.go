@@ -18,12 +18,12 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Format is the version of the directory's layout that this kvd writes as long as the directory is
-// marked with no level.
+// Format is the layout version that kvd writes to a data directory as long as the directory has no
+// cluster compatibility level above 0.
 const Format = 1
 
-// levelFormat is that of a directory that is marked with a level. The first release, which knows of
-// no levels, refuses it.
+// levelFormat is the layout version of a data directory that records a cluster compatibility level.
+// The first kvd release, which does not know about levels, rejects this version.
 const levelFormat = 2
 
 const (
@@ -31,27 +31,31 @@ const (
 	stampName = "kvd.json"
 )
 
-// Stamp is the identity of a directory. It is written once, but for the level.
+// Stamp is the content of a data directory's identity file (kvd.json). It says which member of
+// which cluster the directory belongs to. For a given member, only Level and Left change after it
+// is written.
 type Stamp struct {
 	// Format is the version of the layout.
 	Format int `json:"format"`
 	// ClusterID and MemberID are etcd's 64-bit ids, in hexadecimal.
 	ClusterID ID `json:"cluster_id"`
 	MemberID  ID `json:"member_id"`
-	// Name is the member's name at its first start, for people.
+	// Name is the member's name at its first start. It is meant for human readers.
 	Name string `json:"name"`
-	// Replica and Peers are set for a member that joined a running cluster: its
-	// replica in the placement group, and where the others were at that time.
+	// Replica and Peers are set if the member joined a running cluster. Replica is the ID of its
+	// replica in the placement group. Peers lists the other members and their URLs at the time of
+	// joining.
 	Replica uint64 `json:"placement_replica,omitempty"`
 	Peers   []Peer `json:"peers,omitempty"`
-	// Level is the highest level of a cluster whose data the directory may hold. It never falls.
+	// Level is the highest cluster compatibility level whose data formats the directory may
+	// contain. It never decreases.
 	Level version.Level `json:"level,omitempty"`
 	// Left means that the member has left its cluster gracefully, so other members have all its
 	// data.
 	Left bool `json:"left,omitempty"`
 }
 
-// Peer is another member as it was when this one joined.
+// Peer holds the ID and peer URLs that another member had when this member joined the cluster.
 type Peer struct {
 	MemberID ID       `json:"member_id"`
 	PeerURLs []string `json:"peer_urls"`
@@ -77,15 +81,15 @@ func (id *ID) UnmarshalText(text []byte) error {
 type Dir struct {
 	path string
 	lock *os.File
-	// others is what Others returns.
+	// others lists the files that were already in a new data directory and do not belong to kvd.
 	others []string
 	stamp  atomic.Pointer[Stamp]
-	// raising makes one change of the stamp at a time.
+	// raising serializes the writes of the identity file (the stamp).
 	raising sync.Mutex
 }
 
-// Open creates the directory if need be, locks it and reads its stamp. It fails
-// if another process holds it, or if it holds the data of another store.
+// Open creates the data directory if necessary, locks it and reads its identity file. It fails if
+// another process has locked the directory, or if the directory holds another database's data.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
@@ -151,7 +155,7 @@ func (d *Dir) readStamp() error {
 // Stamp returns the identity of the directory, or nil if it is new.
 func (d *Dir) Stamp() *Stamp { return d.stamp.Load() }
 
-// Level is the level that the directory is marked with.
+// Level returns the cluster compatibility level that is recorded in the directory's identity file.
 func (d *Dir) Level() version.Level {
 	if s := d.stamp.Load(); s != nil {
 		return s.Level
@@ -159,8 +163,9 @@ func (d *Dir) Level() version.Level {
 	return version.Level0
 }
 
-// Raise marks the directory with a level, durably, unless it is marked with that or a higher one. A
-// kvd that does not know the level refuses the directory from then on.
+// Raise durably records a cluster compatibility level in the directory's identity file, unless that
+// level or a higher one is already recorded. From then on, a kvd release that does not support the
+// level refuses to open the directory.
 func (d *Dir) Raise(level version.Level) error {
 	if level <= d.Level() {
 		return nil
@@ -179,7 +184,8 @@ func (d *Dir) Raise(level version.Level) error {
 	return d.write(s)
 }
 
-// WriteStamp gives a new directory, or one that a member has left, its identity, durably.
+// WriteStamp durably writes the directory's identity file. The directory must be new, or its
+// previous member must have left the cluster.
 func (d *Dir) WriteStamp(s Stamp) error {
 	d.raising.Lock()
 	defer d.raising.Unlock()
@@ -189,7 +195,7 @@ func (d *Dir) WriteStamp(s Stamp) error {
 	return d.write(s)
 }
 
-// write replaces the stamp. The caller holds raising.
+// write replaces the identity file with s. The caller must hold d.raising.
 func (d *Dir) write(s Stamp) error {
 	if s.Format = Format; s.Level > version.Level0 {
 		s.Format = levelFormat
@@ -205,21 +211,22 @@ func (d *Dir) write(s Stamp) error {
 	return nil
 }
 
-// Join returns the path of something in the directory.
+// Join returns the path of a file or subdirectory in the data directory.
 func (d *Dir) Join(elem ...string) string {
 	return filepath.Join(append([]string{d.path}, elem...)...)
 }
 
-// Close gives up the lock.
+// Close releases the directory's lock.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// NewIncarnation returns the number of this run of the process: never zero, and
-// never the same for two runs.
+// NewIncarnation returns a random ID for this run of the process. The ID is never zero, and differs
+// between runs.
 func NewIncarnation() (uint64, error) {
 	var b [8]byte
 	if _, err := rand.Read(b[:]); err != nil {
 		return 0, fmt.Errorf("generate an incarnation ID: %w", err)
 	}
-	// 63 random bits, so that the number is never zero and fits every encoding.
+	// Clear the top bit so that the number fits every encoding, and set the lowest bit so that it
+	// is never zero.
 	return binary.BigEndian.Uint64(b[:])>>1 | 1, nil
 }

@@ -27,8 +27,8 @@ func TestStampSurvives(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-// The first release reads a directory until that is marked with a level, and refuses it from then
-// on: it takes no format above 1.
+// Recording a compatibility level raises the directory's format to 2. The first kvd release, which
+// accepts only format 1, then refuses to open the directory.
 func TestLevelIsMarkedOnceAndForAll(t *testing.T) {
 	path := t.TempDir()
 	d, err := Open(path)
@@ -133,7 +133,8 @@ func TestOrdinaryThingsStay(t *testing.T) {
 	}
 }
 
-// TestRestoreClearsOnlyItsOwn: what came into the directory since a restore was interrupted stays.
+// A new restore removes only the data of the interrupted restore. Unrelated files that were added
+// to the directory since then are kept.
 func TestRestoreClearsOnlyItsOwn(t *testing.T) {
 	path := t.TempDir()
 	d, err := BeginRestore(path)

@@ -9,24 +9,29 @@ import (
 )
 
 const (
-	// certificatesName is where made certificates lie, as in etcd.
+	// certificatesName is the subdirectory for automatically generated TLS certificates. etcd uses
+	// the same name.
 	certificatesName = "fixtures"
-	// BallastName is the file that package space shrinks when the disk is full.
+	// BallastName is the name of the file that reserves disk space. Package space shrinks it when
+	// the disk is full.
 	BallastName = "ballast"
-	// HeatName is package heat's, which does without it if need be.
+	// HeatName is the name of the file that saves the hot key statistics (package heat) across
+	// restarts. The file may be missing.
 	HeatName = "heat"
-	// SlowName is package api's, for slow requests, and may be missing as well.
+	// SlowName is the name of the file that saves the slowest requests (package api/usage) across
+	// restarts. The file may be missing.
 	SlowName = "requests"
-	// TenantsName has a directory for each seat of a tenant.
+	// TenantsName is the subdirectory that holds one directory for each tenant member on this host.
 	TenantsName = "tenants"
-	// etcdName is where etcd keeps all its data.
+	// etcdName is the subdirectory in which etcd keeps all its data.
 	etcdName = "member"
 )
 
-// own are the names in a directory that hold a member's data. kvd writes and deletes below them.
+// own lists the files and subdirectories of a data directory that hold the member's data. kvd
+// writes and deletes files under these names.
 var own = []string{"backup", "birth.pb", "placement", "raft", "runs.json", "shards"}
 
-// Owns reports whether a name in the directory is kvd's.
+// Owns reports whether a file or subdirectory with this name in a data directory belongs to kvd.
 func Owns(name string) bool {
 	switch name = strings.TrimSuffix(name, ".tmp"); name {
 	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, TenantsName:
@@ -35,8 +40,8 @@ func Owns(name string) bool {
 	return slices.Contains(own, name)
 }
 
-// stores are names that other databases give to what lies at the top of their directories, in small
-// letters.
+// stores lists lowercase file name patterns that are typical of the data directories of other
+// databases.
 var stores = []struct{ pattern, store string }{
 	{etcdName, "etcd"},
 	{"pg_version", "PostgreSQL"}, {"ibdata*", "MySQL"}, {"wiredtiger*", "MongoDB"}, {"version-2", "ZooKeeper"}, {"serf", "Consul"},
@@ -45,7 +50,8 @@ var stores = []struct{ pattern, store string }{
 	{"*.db", "a database"}, {"*.mdb", "a database"}, {"*.sqlite*", "a database"},
 }
 
-// storeOf tells whose data a name stands for. Hidden ones are of no database.
+// storeOf returns the database that a file with this name probably belongs to. Hidden files never
+// match.
 func storeOf(name string) (store string, found bool) {
 	if strings.HasPrefix(name, ".") {
 		return "", false
@@ -58,13 +64,14 @@ func storeOf(name string) (store string, found bool) {
 	return "", false
 }
 
-// checkContents rejects a new directory that holds another database's data or a member's data
-// without a stamp, and any directory that holds an etcd member. It returns the names of other
-// files, which kvd leaves alone, such as lost+found, a log file or the contents of a home
-// directory.
+// checkContents checks that kvd may use the directory. It rejects any directory that holds an etcd
+// member's data. A directory without an identity file is also rejected if it holds data of a kvd
+// member or of another database. checkContents returns the names of unrelated files, which kvd
+// leaves alone, such as lost+found, a log file or the contents of a home directory.
 func checkContents(path string) (others []string, err error) {
 	if _, err := os.Lstat(filepath.Join(path, stampName)); err == nil {
-		// With both in one directory, an operator would eventually start the outdated one.
+		// Reject a directory that has both kvd's and etcd's data. Otherwise an operator would
+		// eventually start the server whose data is outdated.
 		if _, err := os.Lstat(filepath.Join(path, etcdName)); err == nil {
 			return nil, fmt.Errorf("data directory %q contains data of both a kvd member and an etcd member (%q): "+
 				"move one of them to a separate directory", path, etcdName)
@@ -98,5 +105,6 @@ func checkContents(path string) (others []string, err error) {
 	return others, nil
 }
 
-// Others are the names of what lay in a new directory already and is not kvd's.
+// Others returns the names of the files that were already in a new data directory and do not belong
+// to kvd.
 func (d *Dir) Others() []string { return d.others }

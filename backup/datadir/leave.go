@@ -7,7 +7,8 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// Leave notes, durably, that the member has left its cluster and that others have all its data.
+// Leave durably records that the member has left its cluster, and that other members have all its
+// data.
 func (d *Dir) Leave() error {
 	d.raising.Lock()
 	defer d.raising.Unlock()
@@ -20,8 +21,9 @@ func (d *Dir) Leave() error {
 	return d.write(s)
 }
 
-// Renew removes the data of a member that has left. The stamp stays until the next member writes
-// its own, so that this member joins a cluster and never bootstraps one.
+// Renew removes the data of a member that has left its cluster, so that the directory can be
+// reused. The identity file stays until the next member overwrites it. That makes the next member
+// join a cluster instead of bootstrapping a new one.
 func (d *Dir) Renew() error {
 	if s := d.stamp.Load(); s == nil || !s.Left {
 		return errors.New("the member of this data directory has not left its cluster")

@@ -6,8 +6,9 @@ import (
 	"os"
 )
 
-// Look returns the stamp of a directory, or nil if it has none or does not exist. It returns the
-// same errors as Open, except for a directory in use. It changes nothing and takes no lock.
+// Look reads a data directory's identity file without locking or changing the directory. It returns
+// nil if the directory or the file does not exist. It returns the same errors as Open, except that
+// it succeeds on a directory in use.
 func Look(path string) (*Stamp, error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -11,14 +11,13 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// restoringName marks a directory that a restore has begun to fill: everything in
-// it is the restore's, until there is a stamp.
+// restoringName is the name of the marker file that shows that a restore has begun to fill the
+// directory. Until the identity file is written, all data in the directory belongs to that restore.
 const restoringName = "RESTORING"
 
-// BeginRestore makes and locks a directory that is to be filled from a snapshot.
-// It must not exist, or be empty, or hold nothing but an interrupted restore,
-// which is cleared away. EndRestore completes it: until then kvd refuses to
-// start on it.
+// BeginRestore creates and locks a data directory for a restore from a snapshot. The directory must
+// be missing or empty, or hold only an interrupted restore, whose data is then removed. kvd refuses
+// to start on the directory until EndRestore is called.
 func BeginRestore(path string) (*Dir, error) {
 	if err := refuseUsed(path); err != nil {
 		return nil, err
@@ -41,8 +40,8 @@ func BeginRestore(path string) (*Dir, error) {
 	return d, nil
 }
 
-// EndRestore gives the directory its identity, durably: from here on it is a
-// member's.
+// EndRestore completes a restore: it durably writes the identity file and removes the restore
+// marker. A member can then start on the directory.
 func (d *Dir) EndRestore(s Stamp) error {
 	if err := d.WriteStamp(s); err != nil {
 		return err
@@ -80,7 +79,8 @@ func refuseUsed(path string) error {
 	return nil
 }
 
-// clear marks the directory and removes what an interrupted restore left.
+// clear writes the restore marker file, and removes the data that an interrupted restore left
+// behind.
 func (d *Dir) clear() error {
 	if err := durable.WriteFile(d.Join(restoringName), nil); err != nil {
 		return err
