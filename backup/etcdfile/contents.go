@@ -46,7 +46,8 @@ type Auth struct {
 // maxTTL is the largest TTL that etcd grants, in seconds.
 const maxTTL = 9_000_000_000
 
-// maxAuth bounds users and roles, which are kept in memory, in bytes.
+// maxAuth limits the total size of a snapshot's users and roles in bytes, because they are held in
+// memory.
 const maxAuth = 256 << 20
 
 // Contents reads everything but keys, leases and members.
@@ -182,7 +183,7 @@ func (r *Reader) Leases(ctx context.Context, fn func(Lease) error) error {
 // memberKey returns a member's key in etcd's member buckets.
 func memberKey(id uint64) []byte { return []byte(strconv.FormatUint(id, 16)) }
 
-// confState is raftpb.ConfState as etcd keeps it.
+// confState returns the members as a JSON-encoded raftpb.ConfState, which is how etcd stores it.
 func confState(members []Member) ([]byte, error) {
 	state := struct {
 		Voters   []uint64 `json:"voters,omitempty"`

@@ -21,6 +21,7 @@
 // encoded mvccpb.KeyValue, which for a deletion contains only the key. The other buckets hold the
 // rest of etcd's state; see schema.go.
 //
-// A deletion of the empty key, which no client can use, only carries a revision. It makes the
-// file's revision match the store's when the store has assigned revisions that no write used.
+// A row that deletes the empty key, which no client can use, only marks a revision. Such a row
+// makes the file's revision match the store's when the store has assigned revisions that no write
+// used.
 package etcdfile

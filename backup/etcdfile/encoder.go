@@ -29,7 +29,8 @@ func newEncoder(to io.Writer) *encoder {
 	return e
 }
 
-// lease adds a lease. Leases come in the order of their IDs as unsigned numbers.
+// lease adds a lease. Leases must be added in ascending order of their IDs, compared as unsigned
+// numbers.
 func (e *encoder) lease(l Lease) error {
 	return e.leases.put(binary.BigEndian.AppendUint64(nil, uint64(l.ID)), appendLease(nil, &l))
 }

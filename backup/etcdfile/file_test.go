@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// sample is the contents of writeSample's files.
+// sample returns the metadata that writeSample puts in its files.
 func sample() *Contents {
 	return &Contents{
 		CompactRevision: 7, ConsistentIndex: 99, Term: 3, ClusterVersion: "3.7.0",
@@ -117,7 +117,7 @@ func TestReaderAgreesWithBolt(t *testing.T) {
 	}
 }
 
-func TestContentsRoundTrip(t *testing.T) {
+func TestSnapshotMetadataAndLeasesRoundTrip(t *testing.T) {
 	r := openSample(t, writeSample(t, 10, false))
 	got, err := r.Contents(t.Context())
 	require.NoError(t, err)
@@ -146,7 +146,7 @@ func TestWriterRejectsOutOfOrderRows(t *testing.T) {
 	require.NoError(t, w.Close())
 }
 
-func TestChecksum(t *testing.T) {
+func TestVerifySumRejectsMissingOrWrongChecksum(t *testing.T) {
 	require.ErrorIs(t, openSample(t, writeSample(t, 10, true)).VerifySum(t.Context()), ErrCorrupt)
 	path := writeSample(t, 10, false)
 	b, err := os.ReadFile(path)
@@ -187,7 +187,7 @@ func TestInvalidFilesAreRejected(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestPageThatPointsToItself(t *testing.T) {
+func TestBranchPagePointingToItselfIsReportedAsCorrupt(t *testing.T) {
 	path := writeSample(t, 3000, true)
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -213,9 +213,9 @@ func TestNewerStorageVersionIsRefused(t *testing.T) {
 	require.ErrorIs(t, checkVersion("x"), ErrCorrupt)
 }
 
-// TestDamagedFiles corrupts random bytes of a file that has no checksum. The reader must neither
-// panic nor hang.
-func TestDamagedFiles(t *testing.T) {
+// TestReaderDoesNotPanicOrHangOnCorruptFiles corrupts random bytes of a file that has no checksum.
+// The reader must neither panic nor hang.
+func TestReaderDoesNotPanicOrHangOnCorruptFiles(t *testing.T) {
 	whole, err := os.ReadFile(writeSample(t, 400, true))
 	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "f")

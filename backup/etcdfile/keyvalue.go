@@ -6,8 +6,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// KeyValue is one version of a key: an mvccpb.KeyValue whose bytes alias what it was parsed from.
-// It is encoded by hand for speed, because a file has many rows.
+// KeyValue is one version of a key, like mvccpb.KeyValue. Its byte slices point into the buffer
+// that it was parsed from. It is encoded and decoded by hand for speed, because a file has many
+// rows.
 type KeyValue struct {
 	Key, Value                  []byte
 	Create, Mod, Version, Lease int64

@@ -14,16 +14,17 @@ const noPage = ^uint64(0)
 
 const flagMeta = 0x04
 
-// FirstPage returns the first page of every database that a Writer writes. It states the page size,
-// which old readers look for only there. Its root is deliberately invalid, so that readers fail if
-// the second meta page is corrupt, instead of seeing an empty store.
+// FirstPage returns the first bbolt meta page, which is the same in every database that a Writer
+// writes. It records the page size, because old readers look for that only in the first page. Its
+// root page ID is deliberately invalid, so that readers fail if the second meta page is corrupt,
+// instead of seeing an empty store.
 func FirstPage() []byte { return metaPage(0, layout{root: 1, pages: firstTreePage}) }
 
 // metaPages returns the first two pages of a database.
 func (l layout) metaPages() []byte { return append(FirstPage(), metaPage(1, l)...) }
 
-// metaPage encodes meta page 0 or 1. The page number is also its transaction number, so the next
-// transaction overwrites page 0 and leaves the page that leads to the rows alone.
+// metaPage encodes bbolt meta page 0 or 1. The page number is also used as the transaction ID.
+// bbolt's next transaction therefore overwrites page 0 and keeps page 1, which points to the rows.
 func metaPage(id uint64, l layout) []byte {
 	page := make([]byte, pageSize)
 	binary.LittleEndian.PutUint64(page, id)

@@ -9,7 +9,7 @@ import (
 )
 
 // The first page is constant, so it can be sent to a client before the file exists.
-func TestFirstPageIsConstant(t *testing.T) {
+func TestFirstPageIsTheSameInEverySnapshot(t *testing.T) {
 	for _, n := range []int{0, 1, 500, 3000} {
 		b, err := os.ReadFile(writeSample(t, n, false))
 		require.NoError(t, err)
@@ -19,7 +19,7 @@ func TestFirstPageIsConstant(t *testing.T) {
 
 // bbolt's next transaction must not overwrite the second meta page, which is the only one that
 // points to the rows until that transaction commits.
-func TestNextTransactionPreservesSecondMetaPage(t *testing.T) {
+func TestNextBoltTransactionPreservesSecondMetaPage(t *testing.T) {
 	for _, n := range []int{1, 500, 3000} {
 		path := writeSample(t, n, true)
 		before, err := os.ReadFile(path)
@@ -38,7 +38,7 @@ func TestNextTransactionPreservesSecondMetaPage(t *testing.T) {
 }
 
 // A file whose second meta page is corrupt must never look like an empty store.
-func TestDamagedSecondPage(t *testing.T) {
+func TestOpenRejectsCorruptSecondMetaPage(t *testing.T) {
 	path := writeSample(t, 50, true)
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)

@@ -144,14 +144,15 @@ func (p *pages) findMeta() ([]byte, error) {
 	return nil, corruptf("no valid meta page")
 }
 
-// page is one page with its overflow.
+// page is one bbolt page, including its overflow pages.
 type page struct {
 	b     []byte
 	leaf  bool
 	count int
 }
 
-// read reads a page that was not read before. It uses the buffer if that is large enough.
+// read reads the page with the given ID, into buffer if that is large enough. It reports corruption
+// if the current walk has already visited the page.
 func (p *pages) read(id uint64, buffer []byte) (page, error) {
 	if id < 2 || id >= p.count {
 		return page{}, corruptf("page %d of %d", id, p.count)
@@ -224,7 +225,8 @@ func (q page) row(i int) (key, value []byte, bucket bool, err error) {
 	if key, err = q.slice(at, pos, ksize); err != nil {
 		return nil, nil, false, err
 	}
-	// A position is relative to its element; the value follows the key.
+	// pos is relative to the element's header, and the value follows the key. Check that they start
+	// within the page.
 	if uint64(pos)+uint64(ksize) > uint64(len(q.b)) {
 		return nil, nil, false, corruptf("row outside of its page")
 	}
@@ -232,7 +234,8 @@ func (q page) row(i int) (key, value []byte, bucket bool, err error) {
 	return key, value, flags&flagBucket != 0, err
 }
 
-// slice returns n bytes at a position relative to an element at offset at.
+// slice returns the n bytes at offset at+pos of the page, or an error if they are out of bounds. at
+// is the offset of an element's header.
 func (q page) slice(at int, pos, n uint32) ([]byte, error) {
 	from := uint64(at) + uint64(pos)
 	to := from + uint64(n)

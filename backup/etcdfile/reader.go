@@ -31,8 +31,8 @@ type namedBucket struct {
 }
 
 const (
-	// sectorLen divides the size of every database. As in etcd, the remainder of the file size
-	// shows whether a checksum is appended.
+	// sectorLen is a divisor of every database's size. As in etcd, a file whose size modulo
+	// sectorLen equals the length of a SHA-256 has a checksum appended.
 	sectorLen = 512
 	// maxBuckets limits the number of buckets in a file. etcd has ten.
 	maxBuckets = 64

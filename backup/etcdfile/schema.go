@@ -25,7 +25,7 @@ var buckets = []string{
 	BucketAuth, BucketAuthUsers, BucketAuthRoles,
 }
 
-// Keys of the small buckets.
+// These are the keys that etcd uses in the meta, cluster and auth buckets.
 const (
 	metaScheduledCompact = "scheduledCompactRev"
 	metaFinishedCompact  = "finishedCompactRev"

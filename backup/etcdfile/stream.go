@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// Source lists what a Stream contains. Each method may be called several times, and must list the
-// same items every time.
+// Source provides the rows and leases of a Stream. Each method may be called several times, and
+// must list the same items every time.
 type Source interface {
 	// Rows lists the versions of keys in revision order, as Writer.Row takes them.
 	Rows(ctx context.Context, add func(rev, kv []byte) error) error
@@ -18,15 +18,16 @@ type Source interface {
 	Leases(ctx context.Context, add func(Lease) error) error
 }
 
-// Stream is a snapshot's database that is encoded while it is sent, and never stored. Its bytes are
-// those that a Writer produces from the same rows.
+// Stream encodes a snapshot's bbolt database on the fly while it is sent, without storing it. It
+// produces the same bytes as a Writer does from the same rows.
 type Stream struct {
 	source   Source
 	contents *Contents
 	layout   layout
 }
 
-// NewStream computes the database's size and root page, which its first pages must state.
+// NewStream returns a Stream for the source. It makes a first pass over the row sizes to compute
+// the database's size and root page, because the meta pages at the start of the file record them.
 func NewStream(ctx context.Context, source Source, contents *Contents) (*Stream, error) {
 	s, e := &Stream{source: source, contents: contents}, newEncoder(nil)
 	err := source.RowSizes(ctx, func(rev []byte, size int) error {

@@ -16,7 +16,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 )
 
-// testSource has one row for each size, and leases with the IDs from 1 on.
+// testSource is a Source with one row for each value size in sizes, and with leases whose IDs count
+// up from 1.
 type testSource struct {
 	sizes  []int
 	leases int
@@ -76,9 +77,9 @@ func checkBolt(t *testing.T, db *bolt.DB) {
 	}))
 }
 
-// TestStreamAgreesWithBolt streams rows of mixed sizes, compares the bytes with a Writer's, and
-// looks up every row with bbolt.
-func TestStreamAgreesWithBolt(t *testing.T) {
+// TestStreamedSnapshotMatchesWriterAndIsReadableByBolt streams rows of mixed sizes, compares the
+// bytes with a Writer's, and looks up every row with bbolt.
+func TestStreamedSnapshotMatchesWriterAndIsReadableByBolt(t *testing.T) {
 	for seed := range int64(8) {
 		random := rand.New(rand.NewSource(seed))
 		source := &testSource{leases: random.Intn(400)}
@@ -112,10 +113,11 @@ func TestStreamAgreesWithBolt(t *testing.T) {
 	}
 }
 
-// TestBoltDeletesFromEveryShape covers trees of up to five levels, with every fill of the last
-// node on each level. Long keys make the trees deep. bbolt panics on a branch with one child when
-// it deletes below it, as etcd's compaction does.
-func TestBoltDeletesFromEveryShape(t *testing.T) {
+// TestBoltCanDeleteFromWrittenTreesOfEveryShape checks that bbolt can delete rows from the B+trees
+// that this package writes, as etcd's compaction does. bbolt panics if it deletes below a branch
+// that has only one child. The test covers trees of up to five levels, with every possible number
+// of elements in the last node of each level. Long keys make the trees deep.
+func TestBoltCanDeleteFromWrittenTreesOfEveryShape(t *testing.T) {
 	for count := range 70 {
 		c := &Contents{}
 		for i := range count {
@@ -137,7 +139,7 @@ func TestBoltDeletesFromEveryShape(t *testing.T) {
 	}
 }
 
-func TestStreamRejectsChangedSource(t *testing.T) {
+func TestStreamFailsIfRowsChangeAfterSizeIsComputed(t *testing.T) {
 	source := &testSource{sizes: []int{10}}
 	s, err := NewStream(t.Context(), source, sample())
 	require.NoError(t, err)

@@ -11,11 +11,12 @@ import (
 const (
 	// pageSize is the page size of etcd's files on the machines that it supports.
 	pageSize = 4096
-	// firstTreePage follows the two meta pages.
+	// firstTreePage is the ID of the first B+tree page, which follows the two meta pages.
 	firstTreePage = 2
 	// maxKeyLen is the longest key that bbolt accepts.
 	maxKeyLen = 32 << 10
-	// minElements is how many elements a node holds before it may be closed, as in bbolt.
+	// minElements is the minimum number of elements in a B+tree node before a new node may be
+	// started, as in bbolt.
 	minElements = 2
 	// elementLen is the size of an element's header, which is the same in leaves and branches.
 	elementLen = leafElementLen
@@ -147,7 +148,8 @@ func (t *tree) close(n *node, kind uint16, parent int) error {
 	}
 	b, e := t.branches[parent], element{keyLen: n.elements[0].keyLen, child: id}
 	if len(b.elements) > minElements && !b.fits(e) {
-		// The branch's last child moves to the next branch, which thus starts with two.
+		// Move the full branch's last child to the next branch, so that the next branch starts with
+		// two children.
 		moved := b.elements[len(b.elements)-1]
 		movedKey := bytes.Clone(b.data[len(b.data)-moved.keyLen:])
 		b.elements, b.data = b.elements[:len(b.elements)-1], b.data[:len(b.data)-moved.keyLen]

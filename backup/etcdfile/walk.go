@@ -36,7 +36,7 @@ type walker struct {
 	fn    visit
 	last  []byte
 	began bool
-	// buffers has the memory of the current page at each depth.
+	// buffers holds one reusable page buffer for each level of the tree.
 	buffers [maxDepth][]byte
 }
 

@@ -16,8 +16,8 @@ const writeBuffer = 256 << 10
 
 var errUnfinished = errors.New("the snapshot file is not finished")
 
-// Writer writes a snapshot's database to a temporary file, which it does not sync. It suits rows
-// that can be read only once; see also Stream.
+// Writer writes a snapshot's bbolt database to a temporary file, which it does not sync. Use a
+// Writer if the rows can be read only once. Otherwise a Stream avoids the file.
 type Writer struct {
 	file    *os.File
 	buffer  *bufio.Writer
