@@ -15,11 +15,13 @@ import (
 const (
 	// checkEvery is the number of rows between two checks of the context.
 	checkEvery = 256
-	// maxRow limits the lengths that a corrupt index can claim.
+	// maxRow is the maximum key or value length that is accepted from the file. It guards against a
+	// corrupt length.
 	maxRow = 1 << 30
 )
 
-// merge calls fn once for each row in order, with the reader that is positioned at it.
+// merge merges all sorted runs. It calls fn for each row in key order, passing the run reader that
+// is positioned at that row.
 func (s *Sorter) merge(ctx context.Context, fn func(*runReader) error) error {
 	if err := s.spillAll(); err != nil {
 		return err
@@ -60,7 +62,8 @@ type section struct {
 	left   int64
 }
 
-// section gives a part of the file a share of the merge's memory in proportion to its length.
+// section returns a buffered reader for the bytes [from, to) of the file. Its buffer gets a share
+// of Options.MergeBytes in proportion to the section's length.
 func (s *Sorter) section(from, to int64) section {
 	share := float64(to-from) / float64(s.runs[len(s.runs)-1].end) * float64(s.opts.MergeBytes)
 	size := min(max(int64(share), minBuffer), maxBuffer, to-from)
@@ -83,7 +86,8 @@ func (s *section) read(buffer []byte, n int) ([]byte, error) {
 	return buffer, nil
 }
 
-// readError does not wrap io.EOF, which a caller could take for the regular end of the rows.
+// readError wraps an error from reading a run. It replaces io.EOF with io.ErrUnexpectedEOF, so that
+// a caller cannot mistake it for the normal end of the rows.
 func readError(err error) error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
@@ -91,7 +95,7 @@ func readError(err error) error {
 	return fmt.Errorf("extsort: read run: %w", err)
 }
 
-// runReader reads one run.
+// runReader reads one sorted run of rows from the sorter's file.
 type runReader struct {
 	index, values section
 	// number is the position of the run in the file.
@@ -124,7 +128,7 @@ func (r *runReader) readValue(buffer []byte) ([]byte, error) {
 	return r.values.read(buffer, r.valueLen)
 }
 
-// runHeap has the run with the smallest row on top.
+// runHeap is a min-heap of run readers, ordered by the key of each reader's current row.
 type runHeap []*runReader
 
 func (h runHeap) Len() int { return len(h) }

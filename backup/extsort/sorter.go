@@ -17,7 +17,7 @@ import (
 type Options struct {
 	// Dir is the directory for the sorted runs. It must exist, and must not be shared.
 	Dir string
-	// Bytes bounds the rows in memory. 0 means DefaultBytes.
+	// Bytes limits the memory for buffered rows. 0 means DefaultBytes.
 	Bytes int
 	// MergeBytes is shared among the read buffers of a merge. 0 means DefaultMergeBytes.
 	MergeBytes int
@@ -40,12 +40,14 @@ const (
 // Sorter takes rows in any order and returns them sorted by key. It is not safe for concurrent use.
 type Sorter struct {
 	opts Options
-	// Add fills one buffer while a goroutine writes the other one as a run.
+	// Add appends rows to filling, while a background goroutine writes spilling to the file as a
+	// sorted run.
 	filling, spilling buffer
-	// spilled receives the result of that goroutine, and is nil if none is running. Until then, the
-	// goroutine owns spilling, file and runs.
+	// spilled receives the result of the background goroutine that writes a run, and is nil if no
+	// such goroutine is running. Until the result is received, that goroutine owns spilling, file
+	// and runs.
 	spilled chan error
-	// err is the first error of a spill.
+	// err is the first error from writing a sorted run to the file.
 	err error
 	// file holds the runs. It is nil until the first one is written.
 	file *os.File
@@ -58,7 +60,8 @@ type buffer struct {
 	arena []byte
 }
 
-// row is one row in the arena. Its number keeps the sort stable.
+// row locates one row in a buffer's arena, by its offset and the lengths of its key and value.
+// number is the insertion order, which keeps the sort stable.
 type row struct{ at, key, value, number int }
 
 func (b *buffer) key(r row) []byte { return b.arena[r.at : r.at+r.key] }
@@ -84,7 +87,8 @@ func (s *Sorter) Add(key, value []byte) error {
 		}
 	}
 	if b.arena == nil || len(b.arena) == 0 && cap(b.arena) > 2*limit {
-		// Growing step by step would take twice the memory.
+		// Allocate the full size at once, because growing the slice with append would take twice
+		// the memory.
 		b.arena = make([]byte, 0, limit)
 	}
 	b.rows = append(b.rows, row{at: len(b.arena), key: len(key), value: len(value), number: len(b.rows)})
@@ -92,7 +96,8 @@ func (s *Sorter) Add(key, value []byte) error {
 	return nil
 }
 
-// startSpill waits for the previous run, and starts writing the added rows as the next one.
+// startSpill waits until the previous sorted run is written. It then swaps the buffers, and starts
+// writing the buffered rows as the next run in the background.
 func (s *Sorter) startSpill() error {
 	if err := s.waitForSpill(); err != nil || len(s.filling.rows) == 0 {
 		return err

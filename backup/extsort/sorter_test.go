@@ -54,7 +54,7 @@ func TestSortMatchesInMemorySort(t *testing.T) {
 	})
 }
 
-func TestSortStopsWithItsContext(t *testing.T) {
+func TestSortStopsWhenContextIsCanceled(t *testing.T) {
 	s := New(Options{Dir: t.TempDir()})
 	require.NoError(t, s.Add([]byte("a"), nil))
 	ctx, cancel := context.WithCancel(context.Background())
@@ -63,8 +63,8 @@ func TestSortStopsWithItsContext(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// A row that is larger than the buffer is one run.
-func TestSortLargeRow(t *testing.T) {
+// A row that is larger than the sorter's buffer is written as a sorted run of its own.
+func TestSortHandlesRowLargerThanBuffer(t *testing.T) {
 	s := New(Options{Dir: t.TempDir(), Bytes: 64})
 	large := bytes.Repeat([]byte("x"), 1<<20)
 	require.NoError(t, s.Add([]byte("b"), large))
@@ -78,7 +78,7 @@ func TestSortLargeRow(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-func TestTruncatedFileIsAnError(t *testing.T) {
+func TestSortFailsIfTemporaryFileIsTruncated(t *testing.T) {
 	s := New(Options{Dir: t.TempDir(), Bytes: 100})
 	for i := range 6 {
 		require.NoError(t, s.Add([]byte{byte(i)}, []byte("value")))
@@ -92,9 +92,9 @@ func TestTruncatedFileIsAnError(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// A run is written in the background. Its error must reach the caller, and no later call may
-// succeed.
-func TestFailedSpillIsReported(t *testing.T) {
+// Sorted runs are written to disk in the background. A write error must reach the caller, and no
+// later call may succeed.
+func TestFailedBackgroundWriteIsReturnedByAddAndSort(t *testing.T) {
 	s := New(Options{Dir: t.TempDir() + "/missing", Bytes: 100})
 	require.NoError(t, s.Add([]byte("a"), nil))
 	require.NoError(t, s.Add([]byte("b"), nil))
