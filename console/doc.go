@@ -28,5 +28,5 @@
 //
 // # What it must never do
 //
-// It must never store cluster data, or allow anything that the JSON gateway would reject.
+// The console must never store cluster data, or allow anything that the JSON gateway would reject.
 package console

@@ -17,33 +17,37 @@ import (
 //go:embed dist
 var dist embed.FS
 
-// CodeHeader carries the code that the pages ask for where a server refuses without one. No page of
-// another origin may send it.
+// CodeHeader is the HTTP header in which the console sends the access code that `kvctl console`
+// requires. The console asks the user for the code if the server rejects a request without one.
+// Pages from other origins may not send this header.
 const CodeHeader = "Kvd-Console-Code"
 
-// PageHeader comes with every call of the pages. Browsers let no page of another origin send it,
-// unless the server permits that.
+// PageHeader is an HTTP header that the console sends with every API request. It shows that the
+// request is same-origin, because browsers do not let a page from another origin send it unless the
+// server permits that.
 const PageHeader = "Kvd-Console"
 
-// policy lets the pages load and call what comes from the same origin, and nothing else.
+// policy is the Content-Security-Policy. It lets the console load resources from, and send requests
+// to, its own origin only.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 // minGzip is the size in bytes from which a file is sent compressed.
 const minGzip = 1 << 10
 
-// asset is a file of the pages, as it is sent.
+// asset is one static file of the console, ready to be sent.
 type asset struct {
 	kind, tag string
 	plain     []byte
-	// packed is the same with gzip; nil where that gains nothing.
+	// packed is the gzip-compressed content. It is nil for files smaller than minGzip.
 	packed []byte
 }
 
-// assets are compressed when somebody first opens the console.
+// assets returns the console's static files by name. They are loaded and compressed on the first
+// request.
 var assets = sync.OnceValue(func() map[string]*asset {
 	all := make(map[string]*asset)
-	// What is embedded can be read.
+	// Reading embedded files cannot fail.
 	entries, _ := fs.ReadDir(dist, "dist")
 	for _, entry := range entries {
 		content, _ := fs.ReadFile(dist, "dist/"+entry.Name())
@@ -70,8 +74,8 @@ func newAsset(name string, content []byte) *asset {
 	return a
 }
 
-// Handler serves the pages below /console/. They call the JSON gateway at /v3/ beside it, whatever
-// prefix a reverse proxy puts before both.
+// Handler serves the console's static files under /console/. The console calls the JSON gateway at
+// the sibling path /v3/, so it works behind any path prefix that a reverse proxy adds to both.
 func Handler() http.Handler { return http.HandlerFunc(serve) }
 
 func serve(w http.ResponseWriter, r *http.Request) {
@@ -88,7 +92,7 @@ func serve(w http.ResponseWriter, r *http.Request) {
 	}
 	name, below := strings.CutPrefix(r.URL.Path, "/console/")
 	if !below {
-		// It is relative, because a proxy may have taken a prefix away.
+		// Redirect to a relative URL, because a reverse proxy may have stripped a path prefix.
 		head.Set("Location", "console/")
 		w.WriteHeader(http.StatusFound)
 		return
@@ -110,7 +114,8 @@ func (a *asset) serve(w http.ResponseWriter, r *http.Request) {
 		content, tag = a.packed, tag+"-gzip"
 	}
 	head.Set("ETag", `"`+tag+`"`)
-	// A member of another release has other files under the same names.
+	// Make browsers revalidate cached files, because another kvd release serves different content
+	// under the same names.
 	head.Set("Cache-Control", "no-cache")
 	if strings.Contains(r.Header.Get("If-None-Match"), `"`+tag+`"`) {
 		head.Del("Content-Encoding")

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// get asks for a page with headers, as pairs.
+// get sends a request to the console's handler. headers holds alternating names and values.
 func get(t *testing.T, method, path string, headers ...string) *http.Response {
 	t.Helper()
 	r := httptest.NewRequest(method, path, nil)
