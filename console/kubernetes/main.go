@@ -16,17 +16,19 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 )
 
-// schema is what the console reads. Objects leads from apiVersion and kind to the number of a type;
-// a type has its fields by their numbers.
+// schema is the generated JSON file that the console reads. Objects maps "apiVersion kind" to an
+// index into Types. Each entry of Types maps protobuf field numbers to field descriptions.
 type schema struct {
 	Objects map[string]int     `json:"objects"`
 	Types   []map[string]field `json:"types"`
 }
 
-// field is [name in JSON, kind, type of a message], the last one only where there is one.
+// field describes a protobuf field as the array [JSON name, kind, index into schema.Types]. The
+// index is present only for fields that are encoded as messages.
 type field []any
 
-// special are types whose JSON is not made of their fields; the console knows them by these names.
+// special lists the Kubernetes types that have a custom JSON encoding, with the kind name by which
+// the console recognizes each.
 var special = map[reflect.Type]string{
 	reflect.TypeFor[meta.Time](): "time", reflect.TypeFor[meta.MicroTime](): "time", reflect.TypeFor[meta.Duration](): "duration",
 	reflect.TypeFor[resource.Quantity](): "quantity", reflect.TypeFor[intstr.IntOrString](): "either",
@@ -51,14 +53,15 @@ func write(path string) error {
 	var names []string
 	found := make(map[string]reflect.Type)
 	for kind, t := range types {
-		// Options and lists are never stored, nor are the hub's internal versions.
+		// Skip the types that the API server never stores: options and lists, which have no
+		// ObjectMeta, and internal API versions.
 		if _, stored := t.FieldByName("ObjectMeta"); !stored || kind.Version == runtime.APIVersionInternal {
 			continue
 		}
 		name := kind.GroupVersion().String() + " " + kind.Kind
 		names, found[name] = append(names, name), t
 	}
-	// The same order each time gives the same numbers.
+	// Sort the names, so that every run assigns the same indexes to the types.
 	slices.Sort(names)
 	for _, name := range names {
 		number, err := w.message(found[name])
@@ -74,7 +77,8 @@ func write(path string) error {
 	return os.WriteFile(path, append(text, '\n'), 0o644)
 }
 
-// message numbers a type, and describes it if it is met for the first time.
+// message returns the index of the struct type t in w.Types. On the first call for a type, it adds
+// the descriptions of the type's fields.
 func (w *writer) message(t reflect.Type) (int, error) {
 	if number, ok := w.known[t]; ok {
 		return number, nil
@@ -107,9 +111,9 @@ func (w *writer) message(t reflect.Type) (int, error) {
 	return number, nil
 }
 
-// field describes a value. Its kind is a word; "*" before it is any number of them, and "{}" a map
-// from strings. "?" behind it says that JSON leaves out what is empty, though protobuf has it. An
-// embedded message has no name.
+// field describes a struct field of type t. The kind is a word such as "string", with the prefix
+// "*" for a list or "{}" for a map with string keys. The caller adds the suffix "?" if JSON omits
+// empty values that protobuf includes. An embedded message has an empty name.
 func (w *writer) field(name string, t reflect.Type) (field, error) {
 	prefix := ""
 	if t.Kind() == reflect.Pointer {
@@ -138,7 +142,8 @@ func (w *writer) field(name string, t reflect.Type) (field, error) {
 		return field{name, prefix + "double"}, nil
 	case reflect.Slice:
 		if prefix != "" && t.Elem().Kind() != reflect.Uint8 {
-			// A list inside of a map or list is a message with the list as its only field.
+			// Protobuf encodes a list inside a map or another list as a message whose only field is
+			// the list.
 			inner, err := w.field("items", t)
 			if err != nil {
 				return nil, err
