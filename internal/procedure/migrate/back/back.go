@@ -20,19 +20,20 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 )
 
-// Scratch is the key that is written for revisions that kvd skipped.
+// Scratch is a filler key. It is written to the etcd once for each revision number that kvd
+// skipped, which keeps the revisions of both clusters equal.
 const Scratch = "\x00kvd/skipped"
 
 // Config configures the replication from kvd to an etcd.
 type Config struct {
-	// From is the kvd cluster, and must cover all keys. Open it with Retained, so that replication
-	// survives compactions.
+	// From reads the kvd cluster, and must cover all keys. Open it with source.Config.Retained set,
+	// so that replication survives compactions.
 	From *source.Source
 	// To is connected to the etcd. If authentication is enabled, its user needs the root role.
 	To *clientv3.Client
 	// MaxTxnOps is the etcd's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
-	// OnProgress, if set, is called after each step.
+	// OnProgress, if set, is called after each group of revisions has been sent to the etcd.
 	OnProgress func(Progress)
 	Logger     *zap.Logger
 }
@@ -42,7 +43,8 @@ type Progress struct {
 	// Reached is the etcd's revision, and Current is kvd's.
 	Reached int64 `json:"reached"`
 	Current int64 `json:"current"`
-	// Skipped counts the revisions that kvd skipped, and for which this run has written Scratch.
+	// Skipped counts the revision numbers that kvd skipped, and that this run filled by writing the
+	// key Scratch to the etcd.
 	Skipped int64 `json:"skipped"`
 }
 
@@ -64,19 +66,21 @@ type replicator struct {
 	Config
 	retrier retry.Retrier
 	leases  *replay.Leases
-	// there reads the etcd.
+	// there reads from the destination etcd.
 	there *source.Source
-	// reached is the etcd's revision, and skipped counts the filler revisions. send owns both.
+	// reached is the etcd's revision. skipped counts the filler writes for revisions that kvd
+	// skipped. The goroutine that runs send owns both fields.
 	reached int64
 	skipped int64
-	// planned is the last revision that was queued for send, and current is kvd's revision.
+	// planned is the last revision that was added to the send queue. current is kvd's current
+	// revision.
 	planned int64
 	current atomic.Int64
 	queue   *sendQueue
 }
 
-// errAhead means that the etcd has more than was sent: an earlier run's requests arrived late, or
-// another client writes there.
+// errAhead means that the etcd's revision is higher than the last one that this run sent. Either an
+// earlier run's requests arrived late, or another client writes to the etcd.
 var errAhead = errors.New("the etcd is ahead of the expected revision")
 
 // Run replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
@@ -180,7 +184,7 @@ func (c *replicator) compareLast(ctx context.Context, there *source.Source) erro
 	return nil
 }
 
-// errEnough ends the comparison of samples.
+// errEnough is returned by a callback to stop reading once the sample for a comparison is complete.
 var errEnough = errors.New("enough")
 
 // compare checks that the first page of keys is equal in both clusters at the etcd's revision.
@@ -211,7 +215,8 @@ func (c *replicator) compare(ctx context.Context, there *source.Source) error {
 	return nil
 }
 
-// take queues a batch of changes.
+// take converts a batch of kvd's changes to steps, one per revision, and queues them to be sent to
+// the etcd.
 func (c *replicator) take(ctx context.Context, batch *source.Batch) error {
 	var kvs []*mvccpb.KeyValue
 	for _, revision := range batch.Revisions {
@@ -238,7 +243,8 @@ func (c *replicator) take(ctx context.Context, batch *source.Batch) error {
 			return err
 		}
 	}
-	// Fill trailing revisions that kvd skipped too, because a rollback needs them.
+	// Also write fillers for the revisions that kvd skipped after its last change, because a
+	// rollback needs the etcd to reach the same revision.
 	if err := c.fill(ctx, batch.Reached); err != nil {
 		return err
 	}
@@ -251,7 +257,8 @@ func (c *replicator) plan(ctx context.Context, next *step) error {
 	return c.queue.put(ctx, next)
 }
 
-// fill queues a write of the scratch key for each skipped revision up to to.
+// fill queues one write of the filler key Scratch for each revision that kvd skipped, up to and
+// including revision to.
 func (c *replicator) fill(ctx context.Context, to int64) error {
 	for c.planned < to {
 		if err := c.plan(ctx, scratch(c.planned+1)); err != nil {
@@ -261,8 +268,8 @@ func (c *replicator) fill(ctx context.Context, to int64) error {
 	return nil
 }
 
-// many is the number of events from which deletions are merged into ranges, to fit the request size
-// limit.
+// many is the number of events in one revision at which single-key deletes start to be merged into
+// range deletes, to stay within etcd's request size limit.
 const many = 1000
 
 // ops converts a revision's events to operations. In a large revision, consecutive deletions become
@@ -294,8 +301,8 @@ func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdse
 	return ops, nil
 }
 
-// deletions returns operations that delete sorted keys. It uses ranges that cover neither other
-// keys of the etcd nor the keys in puts.
+// deletions converts delete events, sorted by key, to as few range deletes as it can find. A range
+// must not cover any other key in the etcd, or any key in puts.
 func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) == 1 {
 		return replay.Ops(events, nil), nil

@@ -8,10 +8,13 @@ import (
 )
 
 const (
-	// maxSteps and bundleBytes limit a bundle, because each of its requests carries all of it.
+	// maxSteps and bundleBytes limit the number of revisions and the bytes in a bundle, which is a
+	// group of revisions sent to the etcd together. The limits are low because every request for a
+	// bundle carries all of its revisions.
 	maxSteps    = 16
 	bundleBytes = 64 << 10
-	// joinedEvents limits the events of a revision that shares its bundle.
+	// joinedEvents is the maximum number of events that a revision may have to be bundled with
+	// other revisions.
 	joinedEvents = 16
 )
 
@@ -20,39 +23,45 @@ type step struct {
 	number int64
 	events []*mvccpb.Event
 	bytes  int
-	// skipped marks a revision that kvd has skipped.
+	// skipped is set if kvd skipped this revision number, in which case the step only writes the
+	// filler key Scratch.
 	skipped bool
 }
 
-// joins reports whether a step may share a bundle, given the limit on transaction operations.
+// joins reports whether the revision has few enough events to be bundled with others. maxOps is the
+// etcd's limit on operations per transaction.
 func (s *step) joins(maxOps int) bool { return len(s.events) <= min(joinedEvents, maxOps/4) }
 
-// bundle is a sequence of steps that is sent repeatedly as one transaction. Each request executes
-// the first step that the etcd does not have yet. So many requests may be in flight at once, and
-// they may be reordered or repeated.
+// bundle is a sequence of consecutive revisions (steps) that are encoded in one transaction. The
+// transaction is sent once per step, and each time its compares select the first step that the etcd
+// has not applied yet. Many of these requests may therefore be in flight at once, and they may be
+// reordered or repeated.
 type bundle struct {
 	steps []*step
-	// touches lists the changes of each key, in order. It is nil for a single step.
+	// touches maps each key to the steps that change it, in order. It is nil if the bundle has a
+	// single step.
 	touches map[string][]touch
 	root    *fork
 }
 
-// touch is a change of a key by a step, counted from 1.
+// touch records that a step (one revision of a bundle) changes a key. Steps are numbered from 1.
 type touch struct {
 	step             int
 	deletes, creates bool
 }
 
-// fork is a node of a decision tree whose compare tests whether the etcd has certain steps. A leaf
-// has no compare, and has is the number of steps.
+// fork is a node of the decision tree that determines how many of a bundle's revisions the etcd has
+// applied. An inner node evaluates the compare in ask and continues with yes or no. A leaf has no
+// compare, and its field has holds the number of applied revisions.
 type fork struct {
 	ask     *etcdserverpb.Compare
 	yes, no *fork
 	has     int
 }
 
-// newBundle bundles the longest prefix of steps whose states compares can distinguish. If a key is
-// only created and deleted again, the etcd looks as before.
+// newBundle bundles the longest prefix of steps for which compares can determine how many steps the
+// etcd has applied. That is not always possible: if one step creates a key and the next deletes it,
+// the etcd's keys look the same as before both.
 func newBundle(steps []*step) *bundle {
 	b := &bundle{steps: steps}
 	if len(steps) > 1 {
@@ -78,13 +87,14 @@ func newBundle(steps []*step) *bundle {
 	return b
 }
 
-// tell builds the decision tree for the number of steps between least and most, or returns nil if
-// there is none.
+// tell builds a decision tree that determines how many steps the etcd has applied, given that the
+// number is between least and most. It returns nil if compares cannot distinguish these cases.
 func (b *bundle) tell(least, most int) *fork {
 	if least == most {
 		return &fork{has: least}
 	}
-	// Any compare works, but one in the middle keeps the tree shallow.
+	// The tree can split at any step that a compare can detect. Try the middle first, to keep the
+	// tree shallow.
 	middle := (least + most + 1) / 2
 	for away := 0; away <= most-least; away++ {
 		for _, at := range [2]int{middle - away, middle + away} {
@@ -103,8 +113,9 @@ func (b *bundle) tell(least, most int) *fork {
 	return nil
 }
 
-// asks returns a compare that holds exactly if the etcd has at least at steps, given that it has
-// between least and most.
+// asks returns a compare that is true if and only if the etcd has applied step number at, given
+// that the number of applied steps is between least and most. It returns nil if there is no such
+// compare.
 func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 	s := b.steps[at-1]
 	for _, e := range s.events[:min(len(s.events), joinedEvents)] {
@@ -115,7 +126,8 @@ func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 			case t.step > at:
 				clear = clear && t.deletes == deletes
 			case deletes:
-				// Absence proves this deletion only if the key exists at all earlier steps.
+				// A missing key proves that this delete was applied only if the key exists after
+				// each of the earlier steps.
 				clear = clear && !t.deletes && !t.creates
 			}
 		}
@@ -165,7 +177,8 @@ func (f *fork) ops(ops [][]*etcdserverpb.RequestOp) []*etcdserverpb.RequestOp {
 	return ops[f.has]
 }
 
-// had returns how many steps the etcd already had when it executed a request.
+// had derives from a transaction's response how many of the bundle's revisions the etcd had already
+// applied before that transaction.
 func (b *bundle) had(resp *etcdserverpb.TxnResponse) int {
 	for at := b.root; ; resp = resp.Responses[0].GetResponseTxn() {
 		if resp.Succeeded {
@@ -179,7 +192,8 @@ func (b *bundle) had(resp *etcdserverpb.TxnResponse) int {
 	}
 }
 
-// scratch returns the step for a revision that kvd skipped.
+// scratch returns a step that writes the filler key Scratch, to use up a revision number that kvd
+// skipped.
 func scratch(number int64) *step {
 	kv := &mvccpb.KeyValue{Key: []byte(Scratch), Value: fmt.Append(nil, number), ModRevision: number}
 	return &step{number: number, events: []*mvccpb.Event{{Type: mvccpb.Event_PUT, Kv: kv}}, bytes: len(Scratch) + 64, skipped: true}

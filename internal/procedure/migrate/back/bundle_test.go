@@ -98,8 +98,9 @@ func story(random *rand.Rand, keys, length int) (steps []*step, history []string
 	return steps, history
 }
 
-// Bundles reproduce random histories, even if some requests are repeated.
-func TestBundlesReproduceHistory(t *testing.T) {
+// Sending each bundle's transaction to a fake etcd must reproduce a random history exactly, even if
+// some requests are repeated.
+func TestBundledRevisionsApplyOnceDespiteRepeatedRequests(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		steps, history := story(random, 2+random.IntN(8), 200)
@@ -122,8 +123,9 @@ func TestBundlesReproduceHistory(t *testing.T) {
 	}
 }
 
-// A bundle ends before the first step that no compare can detect.
-func TestBundleSizes(t *testing.T) {
+// A bundle ends before the first revision for which no compare can tell whether the etcd has
+// applied it.
+func TestBundleEndsBeforeRevisionThatNoCompareCanDetect(t *testing.T) {
 	put := func(number int64, key string) *step {
 		return &step{number: number, events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: number, CreateRevision: number}}}}
 	}

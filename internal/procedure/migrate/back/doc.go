@@ -4,9 +4,10 @@
 //
 // # How it works
 //
-// etcd numbers its transactions, and no other client may write to it. Its own revision therefore
-// records the progress, and a later run on any machine resumes from there. Because the history is
-// the same, so are create and mod revisions, versions, leases and lease IDs.
+// Each transaction advances the etcd's revision by one, and no other client may write to the etcd.
+// The etcd's revision therefore records the progress, and a later run on any machine resumes from
+// there. Both clusters have the same history, so they also have the same create and mod revisions,
+// versions, leases and lease IDs.
 //
 // Sending transactions one at a time would wait for a sync of etcd's log each time. etcd does not
 // guarantee to execute requests in the order they were sent, so concurrent requests cannot simply
@@ -15,18 +16,20 @@
 // determine which revision is next. That revision is applied, whichever request arrives first. A
 // request whose response was lost is sent again, and has no effect if the bundle is complete.
 //
-// A bundle ends before any revision that no key could show as applied: the deletion of a key that
-// the same bundle created, if it leaves no other trace.
+// A bundle ends before any revision for which no compare can tell whether it was applied. That
+// happens if the revision only deletes a key that the same bundle created, and no other key shows
+// the difference.
 //
-// For each revision that kvd skipped, a scratch key is written. This keeps the revision numbers
-// equal, and the scratch key remains in etcd.
+// For each revision number that kvd skipped, a filler key ([Scratch]) is written. This keeps the
+// revision numbers equal. The filler key remains in etcd.
 //
 // # Requirements
 //
 // The etcd must have kvd's history up to some revision. It is either the migration's source, whose
 // fence this package lifts, or an etcd restored from a kvd snapshot. No other client may write to
 // it. Proxies avoid it automatically until Turn. Keep other clients away with network rules or
-// authentication. Run detects a foreign write by its revision number, and stops with an error.
+// authentication. Run detects another client's write by an unexpected revision number, and stops
+// with an error.
 //
 // # Limitations
 //
@@ -35,7 +38,7 @@
 //     and a new one must be restored from a kvd snapshot.
 //   - Users and roles are not replicated back.
 //   - Lease TTLs restart at the cutover.
-//   - kvd's fence is not as exact as etcd's, so the pause in Turn lasts as long as a request can
-//     take.
+//   - kvd's fence does not block writes that are already in flight, so Turn pauses writes for as
+//     long as a request can take.
 //   - A transaction is replicated atomically, so one that exceeds etcd's size limit is an error.
 package back

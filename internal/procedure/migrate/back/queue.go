@@ -17,7 +17,8 @@ const (
 type sendQueue struct {
 	steps    chan *step
 	capacity *semaphore.Weighted
-	// first was already received from steps, and begins the next bundle.
+	// first is a revision that was already received from steps but did not fit in the previous
+	// bundle. The next call of take returns it first.
 	first *step
 }
 
@@ -43,8 +44,9 @@ func (q *sendQueue) put(ctx context.Context, s *step) error {
 	}
 }
 
-// take waits for steps and returns those for one bundle, possibly none: up to most, or a single
-// step that cannot share a bundle.
+// take waits for the queue, and removes the revisions to send together in the next bundle. It
+// returns either up to most small revisions, or a single revision that is too large to be bundled.
+// The result may be empty.
 func (q *sendQueue) take(ctx context.Context, most, maxOps int) (some []*step, err error) {
 	next, bytes := q.first, 0
 	q.first = nil

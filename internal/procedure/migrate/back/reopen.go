@@ -13,11 +13,12 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 )
 
-// reopen lifts the fence of the former source and keeps its leases alive.
+// reopen makes the etcd that was the migration's source writable again by lifting its fence, and
+// keeps its leases alive.
 //
-// Behind the fence, leases expire but are not deleted, and cannot be renewed. Once the fence is
-// lifted, etcd would delete them immediately, using revisions that kvd has assigned to other
-// writes. A new leader resets all lease TTLs, so the leader is changed first.
+// While the etcd is fenced, leases that expire are not deleted, and can no longer be renewed. Once
+// the fence is lifted, etcd would delete them immediately, using revisions that kvd has assigned to
+// other writes. A new leader resets all lease TTLs, so the leader is changed first.
 func (c *replicator) reopen(ctx context.Context) error {
 	if err := fence.Reserve(ctx, c.To); err != nil {
 		return err

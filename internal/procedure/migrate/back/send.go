@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
 )
 
-// send sends the queued steps until ctx ends.
+// send writes the queued revisions to the etcd, until ctx ends or an error occurs.
 func (c *replicator) send(ctx context.Context) error {
 	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
 	for {
@@ -38,7 +38,8 @@ func (c *replicator) send(ctx context.Context) error {
 	}
 }
 
-// commit applies a bundle to the etcd, where each step becomes one revision.
+// commit applies a bundle of kvd revisions to the etcd, by sending the bundle's transaction
+// concurrently once per revision. Each kvd revision becomes one etcd revision.
 func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 	for i, s := range b.steps {
@@ -73,7 +74,8 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	return nil
 }
 
-// request sends one of a bundle's requests, with retries, and checks the resulting revision.
+// request sends a bundle's transaction to the etcd once, with retries, and checks that the etcd's
+// resulting revision is the expected one.
 func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number

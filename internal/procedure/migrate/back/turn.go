@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// quietPeriod is how long kvd's revision must stay unchanged after the fence. Members time out
-// client requests sooner.
+// quietPeriod is how long kvd's revision must stay unchanged after writes are fenced, before the
+// cutover continues. It exceeds the members' request timeout, so no write is still in flight
+// afterward.
 const quietPeriod = 8 * time.Second
 
 // errTurned stops the replication when the etcd is ready to take over.
@@ -93,7 +94,8 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	if err := <-ended; !errors.Is(err, errTurned) {
 		return 0, err
 	}
-	// From here on clients may write to the etcd, so kvd stays fenced even if Release fails.
+	// From here on, clients may write to the etcd. kvd must therefore keep rejecting writes (stay
+	// fenced), even if fence.Release fails.
 	closed = true
 	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 	defer end()
