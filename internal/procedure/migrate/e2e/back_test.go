@@ -20,8 +20,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// kvd's members are killed one at a time, so that it skips revisions. The etcd and the replication
-// are interrupted too. Both clusters must end up with the same history.
+// Replication from kvd back to an etcd must give both clusters the same history despite faults.
+// kvd's members are killed one at a time, which makes kvd skip revisions. The etcd and the
+// replication are interrupted too.
 func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -107,7 +108,8 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 		return err == nil && ttl.TTL < 0
 	})
 
-	// A foreign write is noticed, at once or at the next start.
+	// A write by another client to the etcd must be reported as divergence, at the latest when
+	// replication restarts.
 	kill()
 	_, err = copied.Put(ctx, "foreign", "1")
 	require.NoError(t, err)
@@ -119,8 +121,9 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	require.ErrorAs(t, back.Run(bounded, back.Config{From: src, To: copied}), &diverged)
 }
 
-// Replication resumes from the history that kvd retains, until that is discarded too.
-func TestRollbackReplicationAfterCompaction(t *testing.T) {
+// After a compaction, replication to the etcd resumes from the history that kvd retains below the
+// compaction revision. It fails once a physical compaction discards that history too.
+func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.kvd})

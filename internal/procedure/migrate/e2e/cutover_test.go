@@ -22,12 +22,13 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// intercepted connects a client whose calls go through around. For a stream, call only opens it.
+// intercepted returns a client whose gRPC calls are wrapped by the function around. For a streaming
+// call, around wraps only the opening of the stream.
 func intercepted(t *testing.T, c *cluster.Cluster, around func(method string, call func() error) error) *clientv3.Client {
 	return interceptedAs(t, clientv3.Config{Endpoints: c.Endpoints()}, around)
 }
 
-// interceptedAs is like intercepted, with the endpoints and the user of a configuration.
+// interceptedAs is like intercepted, but takes the endpoints and the user from config.
 func interceptedAs(t *testing.T, config clientv3.Config, around func(method string, call func() error) error) *clientv3.Client {
 	config.Logger, config.DialOptions = zap.NewNop(), []grpc.DialOption{
 		grpc.WithChainUnaryInterceptor(func(
@@ -51,10 +52,12 @@ func interceptedAs(t *testing.T, config clientv3.Config, around func(method stri
 	return client
 }
 
-// TestCutoverKilledAtEachCall kills a cutover after the first call of its pause, the next cutover
-// after the second call, and so on. The last call takes effect, but its response is lost. Every
-// other attempt is aborted and followed by more writes.
-func TestCutoverKilledAtEachCall(t *testing.T) {
+// TestKilledCutoverNeverLeavesBothClustersWritable checks that the source and the standby never
+// both accept writes. It kills the first cutover attempt after the first gRPC call of the write
+// pause, the second attempt after the second call, and so on. The last call of an attempt takes
+// effect, but its response is lost. Every second attempt is then aborted and followed by more
+// writes.
+func TestKilledCutoverNeverLeavesBothClustersWritable(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
@@ -72,14 +75,14 @@ func TestCutoverKilledAtEachCall(t *testing.T) {
 	var paused atomic.Bool
 	var callsLeft atomic.Int64
 	var exit atomic.Pointer[context.CancelFunc]
-	errKilled := status.Error(codes.PermissionDenied, "killed") // not retried
+	errKilled := status.Error(codes.PermissionDenied, "killed") // the replicator does not retry this code
 	kill := func(method string, call func() error) error {
 		switch {
 		case !paused.Load():
 			return call()
 		case callsLeft.Load() <= 0:
 			return errKilled
-		case strings.HasSuffix(method, "/Status"), strings.HasSuffix(method, "/Tell"): // polls, whose number varies
+		case strings.HasSuffix(method, "/Status"), strings.HasSuffix(method, "/Tell"): // do not count status polls, whose number varies
 			return call()
 		}
 		if err := call(); callsLeft.Add(-1) > 0 {
@@ -122,9 +125,10 @@ func TestCutoverKilledAtEachCall(t *testing.T) {
 	require.Len(t, must(to.Leases(ctx)).Leases, len(must(from.Leases(ctx)).Leases))
 }
 
-// TestPauseDoesNotQueryEveryLease also checks that the standby gets the leases that changed while
-// no replicator ran, or just before the pause.
-func TestPauseDoesNotQueryEveryLease(t *testing.T) {
+// TestCutoverDoesNotQueryEveryLeaseWhileWritesArePaused checks that a cutover queries only a few
+// leases while writes are paused. The standby must still get the leases that changed while
+// replication was stopped, or just before the pause.
+func TestCutoverDoesNotQueryEveryLeaseWhileWritesArePaused(t *testing.T) {
 	t.Parallel()
 	const leases = 300
 	ctx := testContext(t)

@@ -129,8 +129,9 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 	require.Equal(t, []uint64{status.Leader}, corrupt.Members)
 }
 
-// Raise does not fence a cluster whose writes it cannot block.
-func TestRaiseRejectsKvd(t *testing.T) {
+// Raise must reject a kvd source, because kvd's alarm does not block writes that are already in
+// flight.
+func TestRaisingEtcdFenceOnKvdSourceIsRejected(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.kvd})

@@ -27,8 +27,9 @@ func gauge(ctx context.Context, t *testing.T, c *cluster.Cluster, name string) f
 	return family.Metric[0].GetGauge().GetValue()
 }
 
-// TestSourceRolledBack restarts the source from an older copy of its data directory.
-func TestSourceRolledBack(t *testing.T) {
+// TestStandbyReportsDivergenceIfSourceLosesWrites restarts the source from an older copy of its
+// data directory.
+func TestStandbyReportsDivergenceIfSourceLosesWrites(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
@@ -67,16 +68,18 @@ func TestSourceRolledBack(t *testing.T) {
 	other := newMover(ctx, t, fresh, fresh).run("status")
 	require.Contains(t, other, "not to the source", "the revision of another cluster proves nothing")
 
-	// The source uses the lost revisions again and passes the standby.
+	// Write to the source until it has reused the lost revision numbers and is ahead of the
+	// standby. The divergence must still be detected.
 	put("other", 10)
 	var difference *standby.Difference
 	require.ErrorAs(t, open(t, from, to).Run(ctx), &difference)
 	require.Equal(t, lost, reached(ctx, to))
 }
 
-// TestSourceRolledBackAndCompacted is like a restore with --bump-revision and --mark-compacted: the
-// source is ahead of the standby, and has no history to compare.
-func TestSourceRolledBackAndCompacted(t *testing.T) {
+// TestStandbyReportsDivergenceIfCompactedSourceLostWrites simulates a source that was restored with
+// --bump-revision and --mark-compacted. The source has lost writes, but its revision is ahead of
+// the standby's and it has no history to compare.
+func TestStandbyReportsDivergenceIfCompactedSourceLostWrites(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
@@ -103,7 +106,7 @@ func TestSourceRolledBackAndCompacted(t *testing.T) {
 	put("busy", "v")
 	put("deleted", "v")
 	followTo(put("k", "kept"))
-	// Changes and a compaction while no replicator runs are no divergence.
+	// Writes and a compaction while replication is stopped must not be reported as divergence.
 	must(from.Delete(ctx, "deleted"))
 	followTo(compactAhead(3))
 
@@ -117,7 +120,7 @@ func TestSourceRolledBackAndCompacted(t *testing.T) {
 	require.NoError(t, os.RemoveAll(member.DataDir))
 	require.NoError(t, os.CopyFS(member.DataDir, os.DirFS(image)))
 	require.NoError(t, member.Restart(ctx))
-	compactAhead(250) // more than the comparison of recent changes covers
+	compactAhead(250) // more revisions than the check of recent changes looks back
 
 	running := carry(ctx, t, from, to)
 	waitFor(ctx, t, "the replicator stops or copies", func() bool { return len(running.ended) > 0 || reached(ctx, to) > lost })
@@ -128,7 +131,7 @@ func TestSourceRolledBackAndCompacted(t *testing.T) {
 	require.Equal(t, kvdpb.Problem_STANDBY_DIVERGED, clusterStatus(ctx, to).Problems[0].Kind)
 }
 
-func TestIncompleteCopyIsReported(t *testing.T) {
+func TestStandbyReportsIncompleteInitialCopy(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
@@ -154,7 +157,7 @@ func TestIncompleteCopyIsReported(t *testing.T) {
 	require.Equal(t, kvdpb.Problem_STANDBY_BEHIND, clusterStatus(ctx, to).Problems[0].Kind)
 }
 
-func TestCheckFindsQuotaAndLargeValues(t *testing.T) {
+func TestMigrateCheckReportsLowQuotaAndOversizedValues(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Args: []string{"--backend-batch-limit=1"}})

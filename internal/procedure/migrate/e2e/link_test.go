@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// link is a TCP proxy in front of a server. It can be cut.
+// link is a TCP proxy in front of a server. Tests use it to simulate a network outage.
 type link struct {
 	// URL is where clients connect to.
 	URL    string
@@ -92,7 +92,7 @@ func (l *link) Cut() {
 	}
 }
 
-// Mend lets connections through.
+// Mend ends the outage that Cut started, so that new connections succeed again.
 func (l *link) Mend() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

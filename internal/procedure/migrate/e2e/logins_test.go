@@ -15,9 +15,10 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestResumeLogsInRarely: new users invalidate the replicator's token at the standby. Each
-// concurrent request would then log in, and each login costs the standby a password hash.
-func TestResumeLogsInRarely(t *testing.T) {
+// Replicating a new user invalidates the replicator's auth token at the standby. The replicator
+// must not log in again for each concurrent request, because each login costs the standby a
+// password hash.
+func TestReplicatorAvoidsRepeatedLoginsAfterUsersChange(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})

@@ -21,7 +21,7 @@ import (
 // patience is the timeout of a whole test.
 const patience = 2 * time.Minute
 
-// kill9 ends a process as a crash does.
+// kill9 is the signal that simulates a crash of a process.
 const kill9 = syscall.SIGKILL
 
 // binaries are the programs under test.
@@ -88,7 +88,7 @@ func start(ctx context.Context, t testing.TB, o cluster.Options) *cluster.Cluste
 	return c
 }
 
-// connect makes a stock client of some endpoints.
+// connect returns a standard etcd client for the endpoints, which is closed when the test ends.
 func connect(t testing.TB, endpoints ...string) *clientv3.Client {
 	t.Helper()
 	client, err := clientv3.New(clientv3.Config{

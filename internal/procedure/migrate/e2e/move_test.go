@@ -103,7 +103,7 @@ func as(t *testing.T, c *cluster.Cluster, user string) *clientv3.Client {
 }
 
 // kvctl migrates an etcd with users. Each command is killed or aborted once.
-func TestMigrationCommandsResume(t *testing.T) {
+func TestMigrateCommandsResumeAfterKillOrAbort(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
@@ -133,7 +133,8 @@ func TestMigrationCommandsResume(t *testing.T) {
 	m.until(`"following"`, "start")
 	require.Equal(t, "following", m.status().Phase)
 
-	// Changes and compactions while no replicator runs are caught up by the next one.
+	// Change and compact the source while replication is stopped. The next run of kvctl migrate
+	// start must catch up.
 	_, err = from.UserAdd(ctx, "alice", "wonder")
 	require.NoError(t, err)
 	_, err = from.UserGrantRole(ctx, "alice", "reader")
@@ -206,7 +207,7 @@ func TestMigrationCommandsResume(t *testing.T) {
 func last[T any](_ T, err error) error { return err }
 
 // A kvd source is migrated like an etcd, and expires no leases while it is fenced.
-func TestMigrationFromKvd(t *testing.T) {
+func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.kvd})
@@ -271,8 +272,8 @@ func TestMigrationFromKvd(t *testing.T) {
 }
 
 // Clients behind a proxy keep working during a migration. They get no errors, keep their locks, and
-// see the history of a single store.
-func TestMigrationBehindProxy(t *testing.T) {
+// see a history that is consistent with a single cluster.
+func TestClientsBehindProxySeeNoErrorsDuringMigration(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})

@@ -115,7 +115,8 @@ func TestPrefixCopySurvivesKills(t *testing.T) {
 	}
 	require.Len(t, got, len(want)+501)
 
-	// After a compaction while no copy ran, only the keys that differ are written.
+	// If the source is compacted while the copy is stopped, the next run writes only the keys that
+	// differ.
 	kill()
 	for i := range 100 {
 		_, err = client.Delete(ctx, fmt.Sprintf("app/old/%03d", i))

@@ -33,9 +33,9 @@ func protect(ctx context.Context, t *testing.T, c *cluster.Cluster) *clientv3.Cl
 	return root
 }
 
-// Authentication is enabled in both clusters while a proxy runs. Its certificate names no user, so
-// it must log in to keep checking them.
-func TestProxyLogsIn(t *testing.T) {
+// Authentication is enabled in both clusters while the proxy runs. The proxy's certificate names no
+// user, so the proxy must log in to keep polling the clusters for the cutover.
+func TestProxyLogsInWhenAuthIsEnabledWhileItRuns(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	certs, err := cluster.NewCerts(t.TempDir())

@@ -88,16 +88,16 @@ type traffic struct {
 	pace     time.Duration
 	answered atomic.Int64
 	failed   sync.Map
-	// lost is when a member was last killed, and excused counts the writes that failed because of
-	// that.
+	// lost is the time when a member was last killed. excused counts the writes that failed because
+	// a member was killed.
 	lost    atomic.Int64
 	excused atomic.Int64
 	wg      sync.WaitGroup
 	stop    chan struct{}
 }
 
-// note records an unexpected error. A write may fail when its member is killed, with or without a
-// proxy.
+// note records err as a test failure, unless it is an Unavailable error of a write shortly after a
+// member was killed. Such writes may fail with or without a proxy.
 func (tr *traffic) note(what string, req history.Request, err error) {
 	switch {
 	case err == nil:
@@ -145,7 +145,7 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 }
 
 // Clients work through proxies during a migration from etcd to kvd and back. They get no errors,
-// and see the history of a single store.
+// and see a history that is consistent with a single cluster.
 func TestProxyHidesCutoverAndRollback(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -204,8 +204,9 @@ func TestProxyHidesCutoverAndRollback(t *testing.T) {
 	t.Logf("the pause lasted %v", time.Since(began).Round(time.Millisecond))
 	working("clients go on at the new side", 300)
 
-	// Roll back to the etcd, whose leases have expired behind the fence. The replication is killed
-	// once. A proxy that starts meanwhile must not choose the etcd yet.
+	// Roll back to the etcd, whose leases expired while it was fenced. The replication back to the
+	// etcd is killed once. A proxy that starts during that replication must not route to the etcd
+	// yet.
 	feeding, err := cluster.StartProcess(cluster.ProcessOptions{
 		Path: binaries.kvctl, Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--to", strings.Join(old.Endpoints(), ",")},
 	})
@@ -276,7 +277,7 @@ func TestProxyHidesCutoverAndRollback(t *testing.T) {
 
 // The proxy works with TLS on both sides and with authentication, and resumes a watch whose member
 // is killed.
-func TestProxyWithTLSAndAuth(t *testing.T) {
+func TestProxyWithTLSAndAuthKeepsServingWhenMembersAreKilled(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	certs, err := cluster.NewCerts(t.TempDir())
@@ -299,7 +300,7 @@ func TestProxyWithTLSAndAuth(t *testing.T) {
 	})
 
 	both := secure.Clone()
-	both.NextProtos = []string{"h2", "http/1.1"} // as some clients behind reverse proxies offer
+	both.NextProtos = []string{"h2", "http/1.1"} // some clients behind reverse proxies offer both protocols
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: both, Username: "root", Password: "secret", Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer client.Close()
@@ -349,7 +350,8 @@ func (r *recorded) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, _
 	return op.Response.Delete, err
 }
 
-// lock is a mutex under a lease of its own, whose requests are recorded.
+// lock returns a distributed mutex and its session, which has its own lease. The mutex's requests
+// are recorded in the history.
 func (tr *traffic) lock(ctx context.Context, t *testing.T, id int, url string) (*concurrency.Session, *concurrency.Mutex) {
 	t.Helper()
 	client := connect(t, url)

@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// writer sends puts, transactions and deletions until it is stopped. A failed one may have been
-// applied.
+// writer sends puts, transactions and deletes in the background until stop is called. stop returns
+// the number of successful writes. A write that failed may still have been applied.
 func writer(ctx context.Context, client *clientv3.Client, name string) (stop func() int) {
 	writing, cancel := context.WithCancel(ctx)
 	done := make(chan int)
@@ -109,7 +109,7 @@ func follow(ctx context.Context, src *source.Source, after int64) *follower {
 
 // A Source reads a cluster under write load while a member is killed and links fail. Its results
 // must match those of a stock client.
-func TestSourceReadsUnderFaults(t *testing.T) {
+func TestSourceReaderGetsAllKeysAndEventsDespiteFaults(t *testing.T) {
 	t.Parallel()
 	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
 		t.Run(name, func(t *testing.T) {
@@ -210,7 +210,7 @@ func requireSameEvents(t *testing.T, want, got []*mvccpb.Event) {
 }
 
 // A Source reads leases, users and roles, and follows their changes.
-func TestSourceReadsLeasesAndUsers(t *testing.T) {
+func TestSourceReaderReadsLeasesAndFollowsUserChanges(t *testing.T) {
 	t.Parallel()
 	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
 		t.Run(name, func(t *testing.T) {

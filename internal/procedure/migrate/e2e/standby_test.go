@@ -79,7 +79,7 @@ func requireSameKeys(ctx context.Context, t *testing.T, from, to *clientv3.Clien
 	require.Equal(t, shown[0], shown[1], "revision %d", revision)
 }
 
-func TestStandby(t *testing.T) {
+func TestStandbyKeepsUpWithSourceAndTakesOverDespiteFaults(t *testing.T) {
 	t.Parallel()
 	t.Run("keeps up", keepsUp)
 	t.Run("takes the source's place", takesPlace)
@@ -128,8 +128,8 @@ func takesPlace(t *testing.T) {
 	waitFor(ctx, t, "the standby follows while the source lacks a member", func() bool { return reached(ctx, to) > before+20 })
 	require.NoError(t, old.Members[0].Start())
 
-	// The replicator stops, and the next revisions are compacted before another one starts. Keys
-	// that were deleted meanwhile have left no trace.
+	// Stop the replicator, and compact the source's next revisions before starting a new
+	// replicator. The source then has no delete events for the keys that were deleted in between.
 	first.end()
 	_, err = from.Put(ctx, "forgotten", "v")
 	require.NoError(t, err)
@@ -195,7 +195,8 @@ func takesPlace(t *testing.T) {
 	require.Len(t, leases.Leases, 1)
 }
 
-// awaitStandbys waits until a new cluster has risen to the level that standbys need.
+// awaitStandbys waits until a new cluster has reached the compatibility level that it needs to
+// become a standby.
 func awaitStandbys(ctx context.Context, t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	waitFor(ctx, t, "the cluster's level rises", func() bool {

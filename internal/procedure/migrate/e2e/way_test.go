@@ -20,9 +20,10 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-var seed = flag.Uint64("seed", 1, "seed for the faults and the client requests of TestWholeWay")
+var seed = flag.Uint64("seed", 1, "seed for the faults and the client requests of TestMigrationAndRollbackSurviveFaults")
 
-// way is a migration from etcd to kvd and back, with clients that stay connected.
+// way is the test fixture for a migration from etcd to kvd and back, with clients that stay
+// connected.
 type way struct {
 	ctx    context.Context
 	t      *testing.T
@@ -30,12 +31,12 @@ type way struct {
 	tr     *traffic
 	old    *cluster.Cluster
 	fresh  *cluster.Cluster
-	// links connect the tools to the etcd members.
+	// links are the TCP proxies through which kvctl reaches the etcd members.
 	links []*link
 	urls  []string
 }
 
-// lose kills a member, runs meanwhile, and restarts the member.
+// lose kills a random member of c, calls the function meanwhile, and restarts the member.
 func (w *way) lose(c *cluster.Cluster, meanwhile func()) {
 	w.t.Helper()
 	m := c.Members[w.random.IntN(len(c.Members))]
@@ -47,7 +48,8 @@ func (w *way) lose(c *cluster.Cluster, meanwhile func()) {
 	require.NoError(w.t, m.WaitReady(w.ctx))
 }
 
-// cut cuts one of the links while meanwhile runs.
+// cut breaks the network link to a random etcd member, calls the function meanwhile, and restores
+// the link.
 func (w *way) cut(meanwhile func()) {
 	l := w.links[w.random.IntN(len(w.links))]
 	l.Cut()
@@ -55,14 +57,14 @@ func (w *way) cut(meanwhile func()) {
 	l.Mend()
 }
 
-// work waits until the clients have received that many more responses.
+// work waits until the clients have received the given number of additional responses.
 func (w *way) work(answers int64) {
 	w.t.Helper()
 	goal := w.tr.answered.Load() + answers
 	waitFor(w.ctx, w.t, "clients are answered", func() bool { return w.tr.answered.Load() >= goal })
 }
 
-// turned returns when the proxies send requests to a side.
+// turned waits until all proxies forward requests to the given cluster, "from" or "to".
 func (w *way) turned(side string) {
 	w.t.Helper()
 	for _, url := range w.urls {
@@ -70,7 +72,7 @@ func (w *way) turned(side string) {
 	}
 }
 
-// tool runs a command until it is killed.
+// tool starts a command in the background, and returns a function that kills it.
 func (w *way) tool(command *exec.Cmd) (kill func()) {
 	w.t.Helper()
 	var out strings.Builder
@@ -81,7 +83,7 @@ func (w *way) tool(command *exec.Cmd) (kill func()) {
 		defer close(ended)
 		_ = command.Wait()
 	}()
-	w.t.Cleanup(func() { // the end of the test's context has killed it
+	w.t.Cleanup(func() { // canceling the test's context has killed the command
 		if <-ended; w.t.Failed() {
 			w.t.Logf("%s: %v: %s", command.Args, command.ProcessState, &out)
 		}
@@ -121,7 +123,7 @@ func (w *way) lease(id int64, url string) {
 				case <-time.After(300 * time.Millisecond):
 				}
 				if !granted {
-					continue // the outcome is unknown
+					continue // the grant failed, so the lease may not exist
 				}
 				about("put", func(ctx context.Context) error {
 					_, err := w.tr.recorder.Do(ctx, kv, int(id), url, history.Request{Put: &pb.PutRequest{
@@ -138,7 +140,8 @@ func (w *way) lease(id int64, url string) {
 	})
 }
 
-// elect starts a client's campaign. All candidates but the first have to wait.
+// elect starts a client's campaign in an etcd election. The returned channel receives the result,
+// which for all candidates but the first comes only after the leader resigns.
 func (w *way) elect(id int, url string) (*concurrency.Election, <-chan error) {
 	session, _ := w.tr.lock(w.ctx, w.t, id, url)
 	election := concurrency.NewElection(session, "election")
@@ -147,16 +150,17 @@ func (w *way) elect(id int, url string) (*concurrency.Election, <-chan error) {
 	return election, elected
 }
 
-// A stock etcd is migrated to kvd and back while members and tools crash, links fail and history is
-// compacted. Clients keep working through proxies, and see the history of a single store.
-func TestWholeWay(t *testing.T) {
+// A stock etcd is migrated to kvd and back while members and kvctl processes crash, network links
+// fail and history is compacted. Clients keep working through proxies, and see a history that is
+// consistent with a single cluster.
+func TestMigrationAndRollbackSurviveFaults(t *testing.T) {
 	t.Parallel()
 	wholeWay(t, "")
 }
 
-// The destination is a tenant. The proxies reach it at its own port, and the tools through the host
-// cluster.
-func TestWholeWayOfTenant(t *testing.T) {
+// The migration's destination is a tenant. The proxies reach the tenant at its own port, and kvctl
+// reaches it through the host cluster.
+func TestMigrationAndRollbackSurviveFaultsWithTenantDestination(t *testing.T) {
 	t.Parallel()
 	wholeWay(t, "team")
 }
