@@ -16,11 +16,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Notice is the minimum time between Raise and a cutover. Proxies may keep reading from the source
-// for that long without checking.
+// Notice is the minimum time between fencing the source (Raise) and opening the new cluster. For
+// that long, a proxy may keep sending reads to the source without checking for the fence again.
 const Notice = time.Second
 
-// Held describes a fenced source.
+// Held describes a source cluster whose writes are blocked by the fence.
 type Held struct {
 	// Revision is the source's last revision.
 	Revision int64
@@ -31,7 +31,8 @@ type Held struct {
 // ErrKvd means that the source is kvd, which must be fenced with Hold instead of Raise.
 var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
 
-// CorruptError means that members of the source already have a CORRUPT alarm that is not a fence.
+// CorruptError means that members of the source already have a real CORRUPT alarm, as opposed to
+// the alarm that a migration raises to block writes.
 type CorruptError struct{ Members []uint64 }
 
 func (e *CorruptError) Error() string {
@@ -56,7 +57,8 @@ func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	return f.last(ctx)
 }
 
-// raise activates the alarm, unless the source has one of its own.
+// raise activates the CORRUPT alarm that blocks writes. It returns a CorruptError if the source
+// already has a real CORRUPT alarm.
 func (f *fence) raise(ctx context.Context) error {
 	var others []uint64
 	alarms, err := f.alarms(ctx)
@@ -95,7 +97,8 @@ func Lift(ctx context.Context, client *clientv3.Client) error {
 	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Fence)
 }
 
-// Stands reports whether a fence is active, no matter which process raised it.
+// Stands reports whether the cluster's writes are blocked by a migration's fence alarm, no matter
+// which process raised the alarm.
 func Stands(ctx context.Context, client *clientv3.Client) (bool, error) {
 	alarms, err := (&fence{client: client}).alarms(ctx)
 	for _, alarm := range alarms {
@@ -145,10 +148,11 @@ func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_Ala
 	})
 }
 
-// scratch is a key that nothing is ever written to.
+// scratch is the key that probe requests use. It is never actually written.
 var scratch = []byte("\x00kvd/fence")
 
-// prove checks that a write is rejected, in case the server ignores the alarm.
+// prove sends a probe write and checks that the source rejects it. This detects a server that
+// ignores the fence alarm.
 func (f *fence) prove(ctx context.Context) error {
 	return f.retrier().Do(ctx, "testing the fence", func(ctx context.Context) error {
 		_, err := Writable(ctx, f.client)

@@ -10,11 +10,12 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// Settling is how long requests may still be in flight on a fenced kvd. Its members time them out
-// sooner.
+// Settling is how long Hold waits after fencing a kvd source, so that writes in flight can finish.
+// It is longer than the members' request timeout.
 const Settling = 8 * time.Second
 
-// Hold is like Raise, but also accepts a kvd source, for which it waits for Settling.
+// Hold blocks the source's writes like Raise, but also accepts a kvd source. For kvd, it
+// additionally waits for the duration Settling, so that writes in flight finish.
 func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	held, err := Raise(ctx, client)
 	if !errors.Is(err, ErrKvd) {
@@ -27,7 +28,8 @@ func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	if !pause.For(ctx, Settling) {
 		return nil, context.Cause(ctx)
 	}
-	// An earlier test could reach a member that has not applied the alarm yet.
+	// Test the fence only after the wait. An earlier probe write could reach a member that has not
+	// applied the alarm yet.
 	if err := f.prove(ctx); err != nil {
 		return nil, err
 	}

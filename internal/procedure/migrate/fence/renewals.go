@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// CanStopRenewals reports whether StopRenewals works on a cluster. It does not on etcd and on older
-// releases of kvd.
+// CanStopRenewals reports whether the cluster supports StopRenewals, that is, rejecting lease
+// keep-alives. etcd and older kvd releases do not.
 func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, err error) {
 	err = (&fence{}).retrier().Do(ctx, "reading the capabilities", func(ctx context.Context) error {
 		now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
@@ -26,14 +26,16 @@ func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, er
 	return can, err
 }
 
-// AllowRenewals reverses StopRenewals, and leaves the fence active.
+// AllowRenewals undoes StopRenewals, so that the cluster accepts lease keep-alives again. Writes
+// stay blocked.
 func AllowRenewals(ctx context.Context, client *clientv3.Client) error {
 	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Cutover)
 }
 
-// StopRenewals makes a fenced kvd cluster reject keep-alives until Lift, as well as writes through
-// a member that has missed the fence. It fails if the cluster is no longer at the given revision.
-// Call it right before another cluster takes over, so that leases survive the rest of the pause.
+// StopRenewals makes a fenced kvd cluster reject lease keep-alives until Lift is called. It also
+// blocks writes through a member that has missed the fence alarm. It fails if the cluster is no
+// longer at the given revision. Call it right before another cluster takes over, so that clients
+// can renew their leases for as much of the write pause as possible.
 func StopRenewals(ctx context.Context, client *clientv3.Client, revision int64) error {
 	f := fence{client: client}
 	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover); err != nil {

@@ -9,11 +9,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// reserved is the role that marks a cluster as writable but not ready for clients. Adding a role
-// works with or without auth, and uses no revision.
+// reserved is the name of a role that serves as a marker: while the role exists, the cluster
+// accepts writes but is not ready for clients. A role is used because adding one works with or
+// without authentication, and consumes no revision.
 const reserved = "kvd-reserved"
 
-// Reserve keeps proxies from switching to a cluster while a tool brings it up to date.
+// Reserve marks a cluster as not ready for clients, so that proxies do not switch to it while a
+// migration is still bringing it up to date.
 func Reserve(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
 	return f.retrier().Do(ctx, "reserving the cluster", func(ctx context.Context) error {
@@ -37,7 +39,8 @@ func Release(ctx context.Context, client *clientv3.Client) error {
 	})
 }
 
-// Reserved checks once whether a cluster is reserved.
+// Reserved reports whether Reserve has marked the cluster as not ready for clients. It does not
+// retry.
 func Reserved(ctx context.Context, client *clientv3.Client) (bool, error) {
 	resp, err := client.RoleList(ctx)
 	if err != nil {
