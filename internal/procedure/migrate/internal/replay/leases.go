@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// pollInterval is how often the source is checked for ended leases.
+	// pollInterval is how often the source is polled for new, expired and revoked leases.
 	pollInterval = time.Second
-	// orphan is the TTL of a lease that ended at the source before it was seen here. It is revoked
-	// as soon as its keys are deleted.
+	// orphan is the TTL for the copy of a lease that had already expired or been revoked at the
+	// source when it was first needed. The copy is revoked as soon as its keys are deleted.
 	orphan = time.Hour
-	// grants is how many leases are granted at once.
+	// grants limits the number of concurrent LeaseGrant requests.
 	grants = 16
 )
 
@@ -40,8 +40,8 @@ type Leases struct {
 		sync.Mutex
 		// held maps each lease that is kept alive to the function that stops its keep-alives.
 		held map[int64]context.CancelFunc
-		// ended maps each lease that ended at the source to a revision by which its keys were
-		// deleted.
+		// ended maps each lease that expired or was revoked at the source to a source revision at
+		// which all its keys had been deleted.
 		ended map[int64]int64
 	}
 }
@@ -53,7 +53,8 @@ func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p 
 	return l
 }
 
-// Ensure grants the leases of keys before the keys are written.
+// Ensure grants, in the destination, the leases that the given keys are attached to. Call it before
+// writing the keys.
 func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
 	var unknown []int64
 	l.mu.Lock()
@@ -81,7 +82,7 @@ func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
 	return l.hold(ctx, living)
 }
 
-// Adopt keeps leases alive that the destination has already.
+// Adopt starts sending keep-alives for leases that already exist in the destination.
 func (l *Leases) Adopt(ids ...int64) error {
 	for _, id := range ids {
 		if err := l.keep(id); err != nil {
@@ -134,7 +135,8 @@ func (l *Leases) keep(id int64) error {
 	return nil
 }
 
-// Follow copies the source's new leases and records its ended ones, until ctx ends.
+// Follow polls the source's leases until ctx ends. It grants new leases in the destination, and
+// records expired or revoked ones so that Reached can revoke them.
 func (l *Leases) Follow(ctx context.Context) error {
 	for range tick.Every(ctx, pollInterval) {
 		if err := l.lookOnce(ctx); err != nil {
@@ -145,7 +147,8 @@ func (l *Leases) Follow(ctx context.Context) error {
 }
 
 func (l *Leases) lookOnce(ctx context.Context) error {
-	// A lease has ended if it was held before the source's list was read, and is not in that list.
+	// Copy the set of mirrored leases before listing the source's leases. A lease that is in this
+	// copy but not in the list has expired or been revoked.
 	l.mu.Lock()
 	held := make(map[int64]bool, len(l.mu.held))
 	for id := range l.mu.held {
@@ -185,8 +188,8 @@ func (l *Leases) lookOnce(ctx context.Context) error {
 	return nil
 }
 
-// Reached revokes the ended leases whose keys were deleted by a revision. Call it when the
-// destination has all changes up to that revision.
+// Reached revokes, in the destination, the leases that have ended at the source and whose keys were
+// deleted at or before revision. Call it when the destination has all changes up to that revision.
 func (l *Leases) Reached(ctx context.Context, revision int64) error {
 	var over []int64
 	l.mu.Lock()

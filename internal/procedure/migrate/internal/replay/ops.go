@@ -64,8 +64,8 @@ func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.Req
 	return nil, fmt.Errorf("%d operations do not fit into one transaction: the server allows %d", len(ops), budget)
 }
 
-// nest builds a tree of transactions whose root has at most width children, and whose other nodes
-// have at most each.
+// nest builds a tree of nested transactions. The root has at most width children, and the parameter
+// each limits the children of all other nodes.
 func nest(ops []*etcdserverpb.RequestOp, width, each int) []*etcdserverpb.RequestOp {
 	if len(ops) <= width {
 		return ops

@@ -32,7 +32,7 @@ func flat(ops []*etcdserverpb.RequestOp) (keys []string) {
 	return keys
 }
 
-func TestNest(t *testing.T) {
+func TestNestedTxnKeepsOrderAndStaysWithinOperationLimit(t *testing.T) {
 	for _, budget := range []int{16, 128} {
 		for _, size := range []int{1, 15, 16, 17, 60, 127, 128, 129, 500, 4096, 5000, 30_000, 70_000} {
 			if budget == 16 && size > 129 {
