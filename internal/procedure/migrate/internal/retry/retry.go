@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// Attempt bounds one request, after which another member may be asked.
+// Attempt is the timeout for one attempt of a request. The next attempt may go to another member.
 const Attempt = 30 * time.Second
 
 // Backoff returns the delays between the attempts of one request.

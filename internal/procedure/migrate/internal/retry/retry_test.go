@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestPermanentErrors(t *testing.T) {
+func TestErrorsAreClassifiedAsPermanentOrRetryable(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want bool
