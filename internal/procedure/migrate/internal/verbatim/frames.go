@@ -10,7 +10,8 @@ import (
 // Frame is an encoded message.
 type Frame struct{ Bytes []byte }
 
-// Frames is a codec that leaves frames as they are, and writes and reads all other messages.
+// Frames is a gRPC codec that passes the bytes of a Frame through unchanged. It encodes and decodes
+// all other messages as protobuf.
 type Frames struct{}
 
 // Name implements encoding.CodecV2.
