@@ -14,9 +14,10 @@ type pending struct {
 	ops   []*etcdserverpb.RequestOp
 	bytes int
 	keys  map[string]bool
-	// after is the last processed key of the source, during the initial copy.
+	// after is the last source key that has been processed. It is used during the initial copy.
 	after []byte
-	// revision is the last complete revision in ops, while changes are followed.
+	// revision is the last source revision whose changes are all in ops. It is used after the
+	// initial copy, while changes are replicated.
 	revision int64
 }
 
@@ -25,8 +26,9 @@ func (p *pending) fits(op *etcdserverpb.RequestOp, most int) bool {
 	return len(p.ops) == 0 || len(p.ops) < most && p.bytes+sizeOf(op) <= txnBytes
 }
 
-// takesAll reports whether a revision's operations can be added. They must fit, and a transaction
-// may write each key only once.
+// takesAll reports whether all operations of a source revision can be added to the pending
+// transaction. They must fit within its limits, and must not write a key that the transaction
+// already writes.
 func (p *pending) takesAll(ops []*etcdserverpb.RequestOp, most int) bool {
 	size := p.bytes
 	for _, op := range ops {

@@ -24,15 +24,17 @@ type place struct {
 	Source string `json:"source"` // the cluster id
 	Prefix []byte `json:"prefix"`
 	To     []byte `json:"to"`
-	// Revision is the source's last revision that is completely copied. While Copying is set, it is
-	// the revision whose keys are being copied, and After is the last copied key.
+	// Revision is the last source revision that has been copied completely. While Copying is set,
+	// it is instead the revision at which the initial copy reads the keys, and After is the last
+	// key copied so far.
 	Revision int64  `json:"revision"`
 	Copying  bool   `json:"copying,omitempty"`
 	After    []byte `json:"after,omitempty"`
-	// Part counts the copied events of the next revision, if that is written in several
-	// transactions.
+	// Part is the number of events of the next source revision that have already been copied. It is
+	// nonzero only while a large revision is written in several transactions.
 	Part int `json:"part,omitempty"`
-	// Run is a random ID of each run, by which a run detects another one.
+	// Run is the random ID of the process that last wrote the checkpoint. It lets a process detect
+	// that another one has taken over the copy.
 	Run string `json:"run"`
 }
 
@@ -88,7 +90,8 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 			c.modified, c.place = resp.Header.Revision, next
 			return nil
 		}
-		// Either an earlier attempt applied and its response was lost, or another run has written.
+		// The checkpoint has changed. Either an earlier attempt of this transaction succeeded and
+		// its response was lost, or another process has taken over the copy.
 		if found := resp.Responses[0].GetResponseRange().Kvs; len(found) == 1 && string(found[0].Value) == string(value) && found[0].ModRevision > c.modified {
 			c.modified, c.place = found[0].ModRevision, next
 			return nil
@@ -97,11 +100,12 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 	})
 }
 
-// errLeaseEnded makes the retrier resend a transaction after withoutEnded has changed it.
+// errLeaseEnded makes the retrier resend a transaction after withoutEnded has removed the expired
+// leases from its puts.
 var errLeaseEnded = errors.New("a lease has expired in the meantime")
 
-// withoutEnded detaches puts from leases that have ended at the destination. If a lease has also
-// ended at the source, a later revision deletes its keys.
+// withoutEnded removes the lease ID from each put whose lease no longer exists in the destination.
+// If the lease has also ended at the source, a later source revision deletes the key.
 func (c *copier) withoutEnded(ctx context.Context, ops []*etcdserverpb.RequestOp) error {
 	for _, op := range ops {
 		if inner := op.GetRequestTxn(); inner != nil {

@@ -25,7 +25,8 @@ type Config struct {
 	// Prefix selects the source's keys, and ToPrefix replaces it in the destination. An empty
 	// Prefix selects all keys.
 	Prefix, ToPrefix string
-	// Once ends the copy when it has reached the revision that the source had at the beginning.
+	// Once makes Run return when the destination has caught up to the revision that the source had
+	// when Run started.
 	Once bool
 	// Finish is like Once, but also deletes the checkpoint, so that the copy cannot be resumed.
 	Finish bool
@@ -38,7 +39,8 @@ type Config struct {
 
 // Progress is the progress of a copy.
 type Progress struct {
-	// Copying is set during the initial copy, which has processed Done of Keys keys.
+	// Copying is true during the initial copy. Keys is then the total number of keys to copy, and
+	// Done is the number processed so far.
 	Copying    bool  `json:"copying"`
 	Done, Keys int64 `json:",omitempty"`
 	// Reached is the source's last revision that is completely copied, and Current is its current
@@ -67,7 +69,8 @@ const (
 	txnBytes = 1 << 20
 	// joinedOps limits the operations of a transaction that combines several keys or revisions.
 	joinedOps = 100
-	// maxOps is how many operations of one revision go into one transaction.
+	// maxOps is the maximum number of operations per transaction when a large source revision is
+	// split.
 	maxOps = 4000
 )
 
@@ -86,11 +89,12 @@ type copier struct {
 	goal     int64
 	progress Progress
 	pending  pending
-	// seen counts the received events of the current revision.
+	// seen counts the events received so far for the source revision that is being copied.
 	seen int
 }
 
-// errDone stops a copy with Once or Finish when it has reached its goal.
+// errDone stops a copy with Config.Once or Config.Finish set, when it has reached the revision that
+// the source had at the start.
 var errDone = errors.New("all is copied")
 
 // Run copies until ctx ends, a permanent error occurs, or a copy with Once or Finish is complete.
@@ -160,8 +164,9 @@ func (c *copier) begin(ctx context.Context) (err error) {
 	return c.commit(ctx, nil, next)
 }
 
-// lookForEnded compares both sides again if a lease that is alive at the source has expired at the
-// destination and taken its keys along. That happens while no copy is running.
+// lookForEnded restarts the comparison of all keys if a lease exists at the source but not in the
+// destination. Such a lease may have expired in the destination while the copy was stopped, which
+// deletes its keys there.
 func (c *copier) lookForEnded(ctx context.Context) error {
 	if c.same || c.place.Copying {
 		return nil
@@ -249,7 +254,7 @@ func (c *copier) copyKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The source does not have the destination's remaining keys.
+	// Delete the destination's remaining keys, because the source does not have them.
 	for {
 		old, err := there.peek(ctx)
 		if err != nil {
@@ -273,7 +278,8 @@ func (c *copier) copyKeys(ctx context.Context) error {
 	return nil
 }
 
-// merge writes the differences between a page of the source and the destination.
+// merge compares a page of source keys with the destination's keys, and writes the puts and deletes
+// that make the destination match.
 func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyValue) error {
 	for _, kv := range page {
 		if bytes.HasPrefix(kv.Key, []byte(hidden)) {
@@ -314,8 +320,9 @@ func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyVal
 	return nil
 }
 
-// add appends an operation to the pending transaction, which it first commits if it is full. after
-// is the last processed key of the source once the operation is applied.
+// add appends an operation to the pending transaction. If that transaction is full, add commits it
+// first and starts a new one. after is the source key at which the copy can resume once op is
+// applied.
 func (c *copier) add(ctx context.Context, after, key []byte, op *etcdserverpb.RequestOp) error {
 	if !c.pending.fits(op, c.joined()) {
 		next := c.place
@@ -427,7 +434,8 @@ func (c *copier) flush(ctx context.Context) error {
 	return c.commit(ctx, c.pending.take(), next)
 }
 
-// joined returns the limit on operations in a combined transaction.
+// joined returns the maximum number of operations in a transaction that combines several keys or
+// revisions. It leaves room for the checkpoint update.
 func (c *copier) joined() int { return max(1, min(joinedOps, c.MaxTxnOps-1)) }
 
 func (c *copier) tell() {
