@@ -12,11 +12,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxNames limits the names in one item of LeftBehind.
+// maxNames limits how many tenants, settings or rate limits one message of LeftBehind lists by
+// name.
 const maxNames = 10
 
-// LeftBehind describes what a source has in addition to keys, leases and users, each with a remedy.
-// The list is empty for etcd.
+// LeftBehind returns messages about the parts of a source that a migration does not copy, such as
+// tenants, settings and rate limits. Each message says what to do about it. The list is empty for
+// an etcd source.
 func LeftBehind(ctx context.Context, client *clientv3.Client) ([]string, error) {
 	conn := client.ActiveConnection()
 	admin := kvdpb.NewShardAdminClient(conn)

@@ -40,10 +40,12 @@ type Source struct {
 	Alarms          []string `json:"alarms"`
 	Closed          bool     `json:"closed"`
 	WritesPerSecond float64  `json:"writes_per_second"`
-	// RenewsLeases means that the source cannot be kept from renewing leases after the cutover.
+	// RenewsLeases is true if the source keeps accepting lease keep-alives after the cutover,
+	// because it has no way to reject them.
 	RenewsLeases bool `json:"renews_leases"`
-	// LargerRequests means that the source accepts requests that the destination rejects.
-	// Oversized is then the size of the largest key and value that cannot be copied, or 0.
+	// LargerRequests is true if the source accepts larger requests than the destination does.
+	// Oversized is then the size in bytes of the largest key-value pair that is too large to copy,
+	// or 0 if there is none.
 	LargerRequests bool  `json:"accepts_larger_requests"`
 	Oversized      int64 `json:"oversized_bytes"`
 	// LeftBehind names what the migration does not copy.
@@ -65,19 +67,22 @@ type Destination struct {
 	Copying     bool   `json:"copying"`
 	Follows     string `json:"follows_cluster_id"`
 	OtherSource string `json:"follows"`
-	// Succeeded is the cluster that this one has replaced.
+	// Succeeded is the ID of the cluster that the destination replaced in an earlier migration, if
+	// any.
 	Succeeded string `json:"succeeded_cluster_id"`
 	// Failures is how many member failures the cluster survives.
 	Failures int `json:"survives_failures"`
 	// Quota is the smallest quota of any member, or 0 if it is unknown.
 	Quota int64 `json:"quota_bytes"`
 
-	// Tolerance and Capabilities are nil for older releases.
+	// Tolerance and Capabilities are nil if the destination runs an older kvd release that does not
+	// report them.
 	Tolerance    *kvdpb.FaultTolerance        `json:"-"`
 	Capabilities *kvdpb.MigrationCapabilities `json:"-"`
 }
 
-// Read queries the source. It takes at least RateSample.
+// Read queries the source cluster and fills in s. It takes at least RateSample, because it measures
+// the write rate.
 func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 	from, err := source.Open(source.Config{Client: client})
 	if err != nil {
@@ -150,7 +155,8 @@ func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 	return nil
 }
 
-// Read queries the destination, whose standby status is now.
+// Read queries the destination cluster and fills in s. The parameter now is the destination's
+// current standby status.
 func (s *Destination) Read(ctx context.Context, client *clientv3.Client, now *kvdpb.StandbyStatus) error {
 	s.Standby, s.Copying, s.Capabilities = now.Standby != nil, now.Copying, now.Capabilities
 	if now.Standby != nil {

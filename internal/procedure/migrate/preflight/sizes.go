@@ -20,9 +20,10 @@ const (
 	probeTimeout  = 10 * time.Second
 )
 
-// FindOversized looks for values that a destination with the given --max-request-bytes cannot
-// receive. etcd does not report its own limit, so FindOversized sends a read request of that size.
-// Only if the source accepts it are all keys read, which can take minutes.
+// FindOversized looks for source values that are too large for a destination with the given
+// --max-request-bytes. etcd does not report its own limit, so FindOversized first sends the source
+// a read request of that size. It scans all keys, which can take minutes, only if the source
+// accepts that request.
 func (s *Source) FindOversized(ctx context.Context, client *clientv3.Client, maxRequestBytes uint64) error {
 	if maxRequestBytes == 0 || maxRequestBytes > maxProbeBytes {
 		return nil
