@@ -98,14 +98,14 @@ func (c *client) begin(method string) (done func()) {
 // Client is a client that uses the proxy.
 type Client struct {
 	Host string `json:"host"`
-	// Name is the common name of its certificate, if it showed one.
+	// Name is the common name of the client's certificate, if the client presented one.
 	Name  string `json:"name,omitempty"`
 	Agent string `json:"agent,omitempty"`
-	// First and Last are the times of its first and last request.
+	// First and Last are the times of the client's first and last request.
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
 	Requests int64     `json:"requests"`
-	// Running counts its calls in progress, and Watches its watch streams.
+	// Running counts the client's calls in progress, and Watches counts its open watch streams.
 	Running int64 `json:"running"`
 	Watches int64 `json:"watches"`
 }

@@ -15,9 +15,9 @@
 //   - A write is retried only if the fence rejected it, which means that it certainly did not
 //     apply.
 //   - No request goes to a cluster that had already been replaced when the request arrived. A
-//     request is sent only if the last check that found no fence is more recent than the constant
-//     certainty, or after a new check. The migration must therefore open the new cluster no earlier
-//     than fence.Notice after raising the fence.
+//     request is sent only if the last check that found no fence is more recent than checkValidity,
+//     or after a new check. The migration must therefore open the new cluster no earlier than
+//     fence.Notice after raising the fence.
 //   - A watch resumes at the exact next event on the other cluster, and also after a member
 //     failure, without its client noticing. Revisions are the same in both clusters.
 //   - Keep-alives reach their leases during the pause. A client that is waiting for a lock or an
@@ -26,6 +26,7 @@
 // # Limitations
 //
 // The proxy presents its own certificate, so with certificate authentication all clients appear as
-// the proxy's user. Simple tokens of one cluster are invalid in the other. Streams that use one end
-// with an error, after which etcd's clients log in again and continue automatically.
+// the proxy's user. Simple tokens of one cluster are invalid in the other. After the cutover,
+// streams that use such a token end with an error, after which etcd's clients log in again and
+// continue automatically.
 package proxy

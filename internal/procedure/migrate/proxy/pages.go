@@ -17,11 +17,13 @@ import (
 type Report struct {
 	// Side is the cluster that requests go to: "from" or "to".
 	Side string `json:"side"`
-	// Paused is set while requests wait for the cutover, which they have done since PausedSince.
+	// Paused is true while the proxy holds back requests for a cutover. PausedSince is the time
+	// when the pause began.
 	Paused      bool       `json:"paused"`
 	PausedSince *time.Time `json:"pausedSince,omitempty"`
 	Since       time.Time  `json:"since"`
-	// Requests counts those that went to each side since the proxy was started.
+	// Requests counts the requests that were forwarded to each cluster ("from" and "to") since the
+	// proxy started.
 	Requests map[string]int64 `json:"requests"`
 	Clients  []Client         `json:"clients"`
 }
@@ -41,7 +43,8 @@ func (p *Proxy) Report() Report {
 	return r
 }
 
-// page serves the proxy's own HTTP endpoints, and forwards other HTTP requests to the current side.
+// page serves the proxy's own HTTP endpoints, and forwards other HTTP requests to the active
+// cluster.
 func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 	if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 		p.calls.ServeHTTP(w, r) // gRPC from a client that also offered HTTP/1.1

@@ -49,7 +49,8 @@ type Proxy struct {
 	log      *zap.Logger
 	from, to *side
 	routing  atomic.Pointer[routing]
-	// looked is the last check that found no fence. looking serializes the checks.
+	// looked records the last check that found the active cluster unfenced, that is, accepting
+	// writes. looking is a semaphore that serializes these checks.
 	looked  atomic.Pointer[looked]
 	looking chan struct{}
 	// pausedSince is when requests began to wait, in nanoseconds since 1970.
@@ -59,13 +60,14 @@ type Proxy struct {
 	calls   *grpc.Server
 	web     *http.Server
 	clients clients
-	// ctx lasts until Close.
+	// ctx is canceled by Close.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 }
 
-// New returns a proxy without listeners. Requests wait until it has checked which cluster serves.
+// New returns a proxy that has no listeners yet. If a destination is configured, the proxy holds
+// back requests until it has determined which of the two clusters is active.
 func New(cfg Config) (*Proxy, error) {
 	if len(cfg.From.Endpoints) == 0 {
 		return nil, errors.New("no endpoint to forward to")

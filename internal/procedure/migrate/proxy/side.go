@@ -22,7 +22,8 @@ import (
 	"github.com/kvd-io/kvd/internal/relogin"
 )
 
-// Side is a cluster that requests may go to.
+// Side configures the connection to one of the proxy's two clusters: the migration's source or its
+// destination.
 type Side struct {
 	Endpoints []string
 	// TLS is for https endpoints.
@@ -32,10 +33,11 @@ type Side struct {
 	User, Password string
 }
 
-// side is a connected Side.
+// side holds the proxy's connections to one cluster, the migration's source or its destination.
 type side struct {
 	name string
-	// forward carries the requests of clients, under their own tokens.
+	// forward is the connection for forwarding client requests. It has no credentials, so each
+	// request carries its client's own auth token.
 	forward *clientv3.Client
 	// login configures the client for the proxy's own requests. It is nil if they need no user.
 	login *clientv3.Config
@@ -112,18 +114,21 @@ var callOptions = []grpc.CallOption{
 	grpc.ForceCodecV2(verbatim.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
 }
 
-// seen is the result of checking a side.
+// seen is the result of checking a cluster's alarms with side.look.
 type seen struct {
-	// fenced means that the side is fenced for a cutover, or reserved.
+	// fenced is true if the cluster must not get client requests: its writes are blocked for a
+	// cutover, or it is marked as not ready (fence.Reserve).
 	fenced bool
-	// corrupt means that a member has a CORRUPT alarm that is not a fence.
+	// corrupt is true if a member has a real CORRUPT alarm, as opposed to a migration's fence
+	// alarm.
 	corrupt bool
-	// revision is the side's last revision, if it is fenced.
+	// revision is the cluster's revision. If the cluster is fenced, this is its final revision.
 	revision int64
 }
 
-// look checks whether a side is fenced, and optionally whether it is reserved. The check goes
-// through the raft log, so it reflects the cluster and not one member.
+// look checks whether the cluster's writes are fenced for a cutover. If reserved is true, it also
+// checks whether the cluster is marked as not ready (fence.Reserve). The alarm query goes through
+// the Raft log, so the result reflects the whole cluster and not just one member.
 func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -149,7 +154,8 @@ func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	return found, err
 }
 
-// takes reports whether a side accepts writes and has reached a revision.
+// takes reports whether the cluster can take over: it accepts writes and has reached the given
+// revision.
 func (s *side) takes(ctx context.Context, revision int64) (bool, error) {
 	found, err := s.look(ctx, true)
 	if err != nil || found.fenced || found.corrupt {

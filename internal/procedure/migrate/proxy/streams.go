@@ -85,8 +85,8 @@ func (s *side) stream(ctx context.Context, method string) (grpc.ClientStream, er
 	return s.forward.ActiveConnection().NewStream(ctx, bothWays, method, callOptions...)
 }
 
-// keepAlive forwards keep-alives to the current side, one at a time. They are idempotent, so it
-// resends one after a cutover or a connection error.
+// keepAlive forwards lease keep-alives to the active cluster, one at a time. Keep-alives are
+// idempotent, so it resends one after a cutover or a connection error.
 func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 	var up grpc.ClientStream
 	var at *side
@@ -105,7 +105,8 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 			if up == nil || at != now.side {
 				cancel()
 				var streamCtx context.Context
-				// A fenced side does not answer about a lease that has expired there.
+				// Cancel the stream when the proxy switches clusters. A fenced cluster never
+				// responds to a keep-alive for a lease that has expired there.
 				streamCtx, cancel = p.whileAt(ctx, now.side)
 				var err error
 				if up, err = now.side.stream(streamCtx, keepAliveMethod); err != nil {
@@ -125,7 +126,8 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 				}
 				return err
 			}
-			// A lease that a fenced side does not find may live on the other one.
+			// The old cluster did not find the lease, and the proxy has switched meanwhile. Retry
+			// on the new cluster, where the lease may exist.
 			if out.TTL <= 0 && p.moved(at) {
 				continue
 			}
@@ -137,8 +139,8 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// observe forwards an election's Observe stream, and continues it on the other side after a
-// cutover.
+// observe forwards an election's Observe stream, and reopens the stream on the other cluster after
+// a cutover.
 func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 	in := new(verbatim.Frame)
 	if err := client.RecvMsg(in); err != nil {
@@ -157,7 +159,8 @@ func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// observeOn forwards the stream from one side, until the proxy switches sides.
+// observeOn forwards an Observe stream from the cluster at, until the proxy switches to the other
+// cluster.
 func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *verbatim.Frame, last **mvccpb.KeyValue) error {
 	ctx, cancel := p.whileAt(ctx, at)
 	defer cancel()

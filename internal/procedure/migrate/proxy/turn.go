@@ -12,11 +12,13 @@ import (
 )
 
 const (
-	// checkInterval is how often the proxy checks whether its side is fenced.
+	// checkInterval is how often the proxy checks whether the active cluster has been fenced for a
+	// cutover.
 	checkInterval = 200 * time.Millisecond
 	checkTimeout  = 2 * time.Second
-	// checkValidity is how long a check that found no fence is trusted. It is less than
-	// fence.Notice.
+	// checkValidity is how long the proxy keeps forwarding requests after a check found the active
+	// cluster unfenced. It is shorter than fence.Notice, so no cutover can complete within that
+	// time.
 	checkValidity = 700 * time.Millisecond
 )
 
@@ -29,7 +31,8 @@ type routing struct {
 	over chan struct{}
 }
 
-// setRouting replaces old, unless another goroutine already has.
+// setRouting routes requests to the cluster to, or holds them back if paused is true. It does
+// nothing if another goroutine has already replaced the routing old.
 func (p *Proxy) setRouting(old *routing, to *side, paused bool) {
 	next := &routing{side: to, paused: paused, over: make(chan struct{})}
 	if !p.routing.CompareAndSwap(old, next) {
@@ -46,7 +49,7 @@ func (p *Proxy) setRouting(old *routing, to *side, paused bool) {
 	}
 }
 
-// turn checks periodically where requests belong, until ctx ends.
+// turn periodically checks which cluster should receive requests, until ctx ends.
 func (p *Proxy) turn(ctx context.Context) {
 	silent := false
 	for range tick.Every(ctx, checkInterval) {
@@ -58,7 +61,8 @@ func (p *Proxy) turn(ctx context.Context) {
 	}
 }
 
-// lookAfter runs a check, unless another goroutine has run one since a time.
+// lookAfter checks whether the active cluster is fenced. It skips the check if one that began after
+// since has already found the cluster unfenced.
 func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 	select {
 	case p.looking <- struct{}{}:
@@ -72,17 +76,20 @@ func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 	return p.lookOnce(ctx)
 }
 
-// looked records a check that found no fence.
+// looked records a check that found the active cluster unfenced: when the check began, and the
+// routing that it confirmed.
 type looked struct {
 	began time.Time
 	at    *routing
 }
 
-// lookOnce checks the current side. If that is fenced, it pauses requests, and switches to the
-// other side as soon as that accepts writes.
+// lookOnce checks whether the active cluster is fenced. If so, it pauses requests, and switches to
+// the other cluster as soon as that cluster accepts writes.
 //
-// A side whose fence was lifted may have been abandoned, in which case it is reserved. That cannot
-// go unnoticed between consecutive checks, because the fence lasts longer than their interval.
+// A cluster without a fence may still be outdated, because a rollback lifts the old source's fence
+// and marks it as reserved instead (fence.Reserve). lookOnce checks for that mark only if there was
+// no recent successful check. Regular checks cannot miss the fence, because the fence lasts longer
+// than the interval between them.
 func (p *Proxy) lookOnce(ctx context.Context) error {
 	now := p.routing.Load()
 	began := time.Now()
@@ -121,13 +128,15 @@ func (p *Proxy) other(than *side) *side {
 	return p.from
 }
 
-// certain reports whether the last check is recent enough to rule out a cutover.
+// certain reports whether the active cluster was found unfenced so recently that no cutover can
+// have happened since.
 func (p *Proxy) certain() bool {
 	last := p.looked.Load()
 	return p.to == nil || last != nil && time.Since(last.began) < checkValidity && last.at == p.routing.Load()
 }
 
-// confirm waits until requests may be forwarded and a recent check confirms the side.
+// confirm waits until requests are not paused and a recent check shows that the active cluster has
+// not been replaced. It returns the routing to use.
 func (p *Proxy) confirm(ctx context.Context) (*routing, error) {
 	arrived := time.Now()
 	for {
@@ -138,7 +147,8 @@ func (p *Proxy) confirm(ctx context.Context) (*routing, error) {
 		if err := p.lookAfter(ctx, arrived); err != nil {
 			return nil, status.Errorf(codes.Unavailable, "kvd proxy: cannot determine whether the cutover has happened: %v", err)
 		}
-		// A check that began after the request arrived is valid, however long it took.
+		// A check that began after the request arrived is good enough for this request, even if it
+		// took longer than checkValidity.
 		if last := p.looked.Load(); last != nil && last.began.After(arrived) && last.at == now {
 			return now, nil
 		}
@@ -160,8 +170,8 @@ func (p *Proxy) open(ctx context.Context) (*routing, error) {
 	}
 }
 
-// refused handles a request that failed with ErrCorrupt, and reports whether to resend it. It does
-// so if a fence caused the error.
+// refused handles a request that failed with ErrCorrupt, and reports whether to resend it. It
+// returns true if a migration's fence caused the error, and false for a real CORRUPT alarm.
 func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 	found, err := by.side.look(ctx, true)
 	if err != nil || found.corrupt && !found.fenced {
@@ -173,10 +183,11 @@ func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 	return true
 }
 
-// moved reports whether the proxy has switched away from a side.
+// moved reports whether the proxy has switched from the given cluster to the other one.
 func (p *Proxy) moved(from *side) bool { return p.routing.Load().side != from }
 
-// whileAt returns a context that ends when the proxy switches away from a side.
+// whileAt returns a context that is canceled when the proxy switches from the cluster at to the
+// other cluster.
 func (p *Proxy) whileAt(ctx context.Context, at *side) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {

@@ -12,14 +12,17 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
 )
 
-// waiting lists the requests that block until a lock or election is won. After a cutover they are
-// resent, and find their old position in the queue.
+// waiting lists the methods that block until the client acquires a lock or wins an election. After
+// a cutover, the proxy resends these requests to the new cluster, where each keeps its position in
+// the queue of waiters.
 var waiting = map[string]bool{
 	"/v3lockpb.Lock/Lock":             true,
 	"/v3electionpb.Election/Campaign": true,
 }
 
-// always reports whether a request is about the side itself and does not wait for the cutover.
+// always reports whether a method is forwarded even while requests are paused for a cutover. That
+// applies to the maintenance, membership and health methods, which concern the cluster itself and
+// not its keys.
 func always(method string) bool {
 	return strings.HasPrefix(method, "/etcdserverpb.Maintenance/") || strings.HasPrefix(method, "/etcdserverpb.Cluster/") ||
 		strings.HasPrefix(method, "/grpc.health.v1.Health/")

@@ -11,12 +11,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Put fails like a server whose internal timeout has hidden the outcome.
+// Put simulates a write that times out inside the server, so that its outcome is unknown.
 func (s *breaking) Put(context.Context, *etcdserverpb.PutRequest) (*etcdserverpb.PutResponse, error) {
 	return nil, status.Error(codes.DeadlineExceeded, "context deadline exceeded")
 }
 
-// clientv3 would repeat the write if it got the server's code.
+// The proxy must convert the server's DeadlineExceeded code to etcd's timeout error. clientv3 would
+// otherwise repeat a write that may have been applied.
 func TestTimeoutsBehindTheProxyDoNotMakeClientsRepeatWrites(t *testing.T) {
 	_, err := etcdserverpb.NewKVClient(serveFake(t, &breaking{})).Put(t.Context(), &etcdserverpb.PutRequest{Key: []byte("k")})
 	require.ErrorIs(t, err, rpctypes.ErrGRPCTimeout)

@@ -18,18 +18,21 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// watcher is one watch of a client, with its position.
+// watcher is one watch of a client. It tracks which events the client has received, so that the
+// watch can resume on another stream.
 type watcher struct {
 	// id is the client's watch ID. The server sees id+1, because 0 would ask it to choose an ID.
 	id      int64
 	request *etcdserverpb.WatchCreateRequest
-	// created is set once the client has the creation response, and canceled once it has requested
-	// cancellation.
+	// created is set once the watch's creation response has been sent to the client. canceled is
+	// set once the client has asked to cancel the watch.
 	created, canceled bool
 	// next is the first revision that the client has not received completely.
 	next int64
-	// has counts the events from next on that the client has received in fragments. came counts
-	// those that the current stream has sent. Only the events beyond has are forwarded.
+	// has and came prevent duplicate events when a stream breaks within a fragmented response. Both
+	// count events from revision next on: has counts those that the client has received, and came
+	// counts those that the current server stream has delivered. Only events beyond has are
+	// forwarded.
 	has, came int
 }
 
@@ -48,8 +51,9 @@ type watching struct {
 	// told counts the responses sent to the client.
 	told int
 
-	// outbox holds the requests to be sent on the current stream to the server. awaiting holds the
-	// watches without a creation response, which the server sends in order.
+	// outbox holds the requests to send on the current stream to the server. awaiting holds the
+	// watches that are waiting for their creation response, in the order in which the server will
+	// respond.
 	outbox   []*etcdserverpb.WatchRequest
 	awaiting []*watcher
 	// asked counts the client's unanswered progress requests.
@@ -98,8 +102,8 @@ type clientError struct{ err error }
 
 func (e *clientError) Error() string { return "the client's stream has ended" }
 
-// passing reports whether a stream that ended with err may resume on another member. etcd's own
-// errors go to the client.
+// passing reports whether err is a transient stream failure, after which the watches can resume on
+// another member. Other errors from etcd are returned to the client.
 func passing(err error) bool {
 	if err == nil || errors.Is(err, io.EOF) {
 		return true
@@ -127,8 +131,8 @@ func (w *watching) receive(ctx context.Context) {
 	}
 }
 
-// follow serves the client from one side, until that side's stream ends or the proxy switches
-// sides.
+// follow serves the client's watches from the given cluster, until the stream to that cluster ends
+// or the proxy switches to the other cluster.
 func (w *watching) follow(ctx context.Context, side *side) error {
 	ctx, cancel := w.p.whileAt(ctx, side)
 	defer cancel()
@@ -210,7 +214,8 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 	}
 }
 
-// resume recreates all watches on a new stream, each at its position.
+// resume recreates all watches on a new server stream. Each starts at the first revision that the
+// client has not fully received.
 func (w *watching) resume() error {
 	w.outbox, w.awaiting = nil, nil
 	all := slices.SortedFunc(maps.Values(w.watchers), func(a, b *watcher) int { return cmp.Compare(a.id, b.id) })
@@ -232,8 +237,9 @@ func (w *watching) resume() error {
 	return nil
 }
 
-// catchUp requests the progress of all watches from a fenced side. An idle watch would otherwise
-// resume on the other side at a revision that is already compacted.
+// catchUp requests a progress notification from a cluster that is fenced for a cutover, to advance
+// the resume revision of all watches. Otherwise an idle watch would resume on the other cluster at
+// a revision that is already compacted.
 func (w *watching) catchUp(where *routing, side *side) {
 	if where.paused && where.side == side && len(w.watchers) > 0 {
 		w.outbox = append(w.outbox, progress)
@@ -277,7 +283,7 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 		}
 		if watcher.next == 0 {
 			// Give a watch without a start revision an explicit one. Otherwise it would miss events
-			// if the stream broke before the first one.
+			// if the server stream broke before the first event arrived.
 			watcher.next = now(ctx, side, union.CreateRequest.Key)
 		}
 		w.watchers[watcher.id] = watcher
@@ -298,8 +304,9 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 	return nil
 }
 
-// now returns the next revision, or 0 if the read fails. If the client lacks permission, the server
-// rejects its watch too.
+// now returns the cluster's current revision plus one, which is where a new watch starts. It
+// returns 0 if the read fails. If the cause is a missing permission, the server rejects the
+// client's watch too.
 func now(ctx context.Context, side *side, key []byte) int64 {
 	if len(key) == 0 {
 		key = []byte{0}
@@ -312,8 +319,8 @@ func now(ctx context.Context, side *side, key []byte) int64 {
 	return resp.Header.GetRevision() + 1
 }
 
-// answer forwards a response to the client, without events that it already has, and advances the
-// watch's position.
+// answer forwards a server's watch response to the client, without the events that the client
+// already has. It also advances the revision at which the watch would resume.
 func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	if response.Created {
 		if len(w.awaiting) == 0 {
@@ -334,7 +341,8 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 		watcher.created = true
 		response.WatchId = watcher.id
 		if watcher.request.StartRevision == 0 && watcher.next > 0 {
-			// Clients expect such a watch to start right after the revision in this header.
+			// Clients expect a watch without a start revision to begin right after the revision in
+			// this header.
 			response.Header.Revision = watcher.next - 1
 		}
 		return w.tell(response)
@@ -367,8 +375,9 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	watcher.came += len(response.Events)
 	watcher.has = max(watcher.has, watcher.came)
 	if !response.Fragment {
-		// An earlier stream may have split the events differently, so the client may be further
-		// ahead.
+		// This response is complete, so advance the resume revision. An earlier stream may have
+		// split the events differently, so keep count of the later events that the client already
+		// has.
 		watcher.next, watcher.has, watcher.came = last+1, watcher.has-watcher.came, 0
 	}
 	if response.Events = response.Events[known:]; len(response.Events) == 0 {
@@ -384,8 +393,9 @@ func (w *watcher) reach(revision int64) {
 	}
 }
 
-// errElsewhere ends a stream if the other side rejects one of its watches, usually because the
-// token is not valid there. etcd's clients then log in again and resume their watches.
+// errElsewhere ends a client's watch stream if the new cluster rejects one of its watches after a
+// cutover, usually because the auth token is not valid there. etcd's clients then log in again and
+// resume their watches.
 var errElsewhere = status.Error(codes.Unavailable,
 	"kvd proxy: the watch has moved to a cluster that requires a new login: open it again")
 

@@ -125,7 +125,7 @@ func serveFake(t *testing.T, fake *breaking) *grpc.ClientConn {
 
 // The client's stream survives any failure of the server's stream. Each event arrives once and in
 // order, and no response is repeated.
-func TestWatchesOverBrokenStreams(t *testing.T) {
+func TestProxiedWatchDeliversEachEventOnceWhenStreamsBreak(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -143,8 +143,8 @@ func TestWatchesOverBrokenStreams(t *testing.T) {
 				request.Key, request.RangeEnd = []byte{0}, []byte{0}
 				require.NoError(t, stream.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: request}}))
 			}
-			// starts maps watch IDs to start revisions. A further watch is rejected for its
-			// duplicate ID.
+			// starts maps watch IDs to start revisions. The fourth watch is not listed, because it
+			// must be rejected for its duplicate ID.
 			starts := map[int64]int64{0: 1, 1: 9, 7: 1}
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 1, Fragment: true})
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 9})
@@ -192,7 +192,8 @@ func TestWatchesOverBrokenStreams(t *testing.T) {
 			}
 			require.Equal(t, 1, refused)
 
-			// A watch that is canceled ends once, even if the stream breaks in between.
+			// The client gets one cancel response for a canceled watch, even if the server stream
+			// breaks during the cancellation.
 			require.NoError(t, stream.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CancelRequest{
 				CancelRequest: &etcdserverpb.WatchCancelRequest{WatchId: 7},
 			}}))
