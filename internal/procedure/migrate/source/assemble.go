@@ -14,16 +14,17 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
-// assembler reassembles whole revisions from watch responses, across streams that may break
-// anywhere.
+// assembler reassembles whole revisions from watch responses, across streams that may break at any
+// point.
 //
-// A fragment may end inside a revision, while any other response ends at a boundary. So the last
-// revision of a fragment is held back. If a revision exceeds the limit, all its events except the
-// last are delivered as a part. The last one is kept, so that it can carry the end marker.
+// A fragmented response may end in the middle of a revision, while any other response ends with a
+// complete revision. The assembler therefore buffers the last revision of a fragment. If a revision
+// exceeds the buffer limit, its events so far are delivered as a partial revision. The latest event
+// is always kept back, so that the final part, which has Ends set, is never empty.
 //
-// If a stream breaks inside a partly delivered revision, the next stream repeats it from the start.
-// The delivered events are skipped by count and verified by a hash of their keys. Their order is
-// the transaction's on every member.
+// If a stream breaks within a partly delivered revision, the next stream repeats that revision from
+// its start. The assembler skips as many events as it has delivered, and verifies them by a hash of
+// their keys. This works because every member sends a revision's events in transaction order.
 type assembler struct {
 	// reached is the last revision that was delivered completely.
 	reached int64
@@ -32,13 +33,15 @@ type assembler struct {
 	// held buffers the events of a revision that may be incomplete.
 	held      []*mvccpb.Event
 	heldBytes int
-	// parts describes the delivered events of an incomplete revision.
+	// parts identifies the revision that has been delivered only in part, with the number and hash
+	// of its delivered events.
 	parts struct {
 		revision int64
 		events   int
 		hash     uint64
 	}
-	// again describes those of the delivered events that the current stream has repeated.
+	// again holds the number and hash of the already delivered events that the current stream has
+	// sent again after a reconnect. It is compared with parts.
 	again struct {
 		events int
 		hash   uint64
@@ -49,14 +52,15 @@ type assembler struct {
 var errOrder = errors.New("after the stream was interrupted, the events of a large revision arrived in a different order: " +
 	"the copy must restart after the last complete revision")
 
-// resume prepares for a new stream, which starts after reached.
+// resume resets the assembler for a new watch stream, which starts at the revision after a.reached.
 func (a *assembler) resume() {
 	a.held, a.heldBytes = nil, 0
 	a.again.events, a.again.hash = 0, 0
 }
 
-// take converts a response to a batch, or nil. exact means that requested progress notifications
-// are reliable.
+// take converts a watch response to a batch. It returns nil if the response has events but none can
+// be delivered yet. exact says that the source's requested progress notifications never overtake
+// events, so they can advance the revision.
 func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, error) {
 	if resp.CompactRevision > 0 {
 		return nil, retry.Final(&CompactedError{Needed: a.reached + 1, Compacted: resp.CompactRevision})
@@ -150,7 +154,8 @@ func (a *assembler) end(batch *Batch) {
 	a.again.events, a.again.hash = 0, 0
 }
 
-// chain adds an event's key to a hash of those before it.
+// chain extends a running hash of event keys with the key of event. The result depends on the order
+// of the keys.
 func chain(hash uint64, event *mvccpb.Event) uint64 {
 	return hash*0x9e3779b97f4a7c15 + xxhash.Sum64(event.Kv.Key)
 }

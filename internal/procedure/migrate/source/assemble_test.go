@@ -26,7 +26,7 @@ func history(random *rand.Rand) (events []*mvccpb.Event) {
 
 // Each event is delivered once, with correct revision boundaries, however the events are split into
 // fragments and streams.
-func TestAssemblerOverBrokenStreams(t *testing.T) {
+func TestWatchEventsAreDeliveredOnceWhenStreamsBreak(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		all := history(random)
@@ -72,7 +72,7 @@ func TestAssemblerOverBrokenStreams(t *testing.T) {
 	}
 }
 
-func TestAssemblerNoticesAnotherOrder(t *testing.T) {
+func TestEventsResentInDifferentOrderAfterReconnectAreRejected(t *testing.T) {
 	event := func(key string) *mvccpb.Event {
 		return &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: 5}}
 	}
@@ -86,8 +86,9 @@ func TestAssemblerNoticesAnotherOrder(t *testing.T) {
 	require.ErrorIs(t, err, errOrder)
 }
 
-// A progress notification counts only if it cannot have overtaken events.
-func TestAssemblerProgress(t *testing.T) {
+// A progress notification advances the reached revision only if the source guarantees that it comes
+// after all earlier events.
+func TestOnlyReliableProgressNotificationsAdvanceRevision(t *testing.T) {
 	place := &assembler{reached: 4, limit: 1}
 	progress := &etcdserverpb.WatchResponse{Header: &etcdserverpb.ResponseHeader{Revision: 9}, WatchId: -1}
 	batch, err := place.take(progress, false)
@@ -102,7 +103,7 @@ func TestAssemblerProgress(t *testing.T) {
 	require.Equal(t, CompactedError{Needed: 10, Compacted: 20}, *compacted)
 }
 
-func TestVersionsWithReliableProgress(t *testing.T) {
+func TestDetectsEtcdVersionsWithReliableProgressNotifications(t *testing.T) {
 	for version, want := range map[string]bool{
 		"3.7.3": true, "3.6.0": true, "3.5.8": true, "3.5.7": false, "3.4.25": true, "3.4.24": false, "3.3.27": false, "": false, "x": false,
 		"3.6.0-rc.1": true,

@@ -79,8 +79,9 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 	return &contents.Auth, nil
 }
 
-// FollowAuth polls at the interval, and calls fn whenever users, roles or permissions differ from
-// the last version, until ctx ends or fn fails. dir is passed to Auth.
+// FollowAuth polls the source's auth version at the given interval, until ctx ends or fn fails. It
+// calls fn with the users and roles whenever their version changes, starting from the version
+// after. dir is the temporary directory for Source.Auth.
 func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after AuthVersion, dir string, fn func(*etcdfile.Auth) error) error {
 	for range tick.Every(ctx, interval) {
 		version, err := s.AuthVersion(ctx)
@@ -95,7 +96,8 @@ func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after A
 			return err
 		}
 		version = AuthVersion{Revision: auth.Revision, Enabled: auth.Enabled}
-		// A member that lags behind may have sent the state from before the change.
+		// Skip an outdated snapshot. A lagging member may have sent the users and roles from before
+		// the change.
 		if version == after || version.Revision < after.Revision {
 			continue
 		}

@@ -38,8 +38,8 @@ type Batch struct {
 	// Revisions are in order. There may be none.
 	Revisions []Revision
 	// Reached is the revision up to which all changes have been delivered, including this batch. It
-	// may exceed the last event's revision, because kvd skips revisions and others change keys
-	// outside the range.
+	// may exceed the last event's revision, because kvd skips some revision numbers, and because
+	// some revisions change only keys outside the watched range.
 	Reached int64
 	// Current is the revision of the responding member when it sent the batch.
 	Current int64
@@ -51,12 +51,14 @@ type Batch struct {
 const (
 	// partBytes is how much of one revision is buffered before it is delivered in parts.
 	partBytes = 8 << 20
-	// messageBytes is how large a message may be before the source is asked for fragments.
+	// messageBytes is the maximum size of a watch response. After a larger response, the watch is
+	// reopened with fragmentation enabled.
 	messageBytes = 256 << 20
 	// askInterval is how often a progress notification is requested on an idle stream.
 	askInterval = 250 * time.Millisecond
-	// silence is how long a stream may be silent before it is reopened, possibly at another member.
-	// silenceOfFragments replaces it for fragmented responses, which etcd builds slowly.
+	// silence is how long a watch stream may deliver nothing before it is reopened, possibly on
+	// another member. silenceOfFragments is the same timeout for a stream with fragmentation
+	// enabled, because etcd builds fragments slowly.
 	silence            = 15 * time.Second
 	silenceOfFragments = 15 * time.Minute
 )
@@ -105,17 +107,21 @@ type following struct {
 	*Source
 	place assembler
 	fn    func(context.Context, *Batch) error
-	// told mirrors place.reached for other goroutines.
+	// told is an atomic copy of place.reached, the last revision that was completely delivered, for
+	// use by other goroutines.
 	told atomic.Int64
-	// exact is set if requested progress notifications never overtake events.
+	// exact is set if the source's version guarantees that a requested progress notification is
+	// sent only after all earlier events.
 	exact atomic.Bool
-	// fragments asks the source to split large responses. etcd measures a fragment again for each
-	// event that it adds, which takes minutes for a deletion of very many keys. So it is set only
-	// after a response was too large, and cleared once the stream has caught up.
+	// fragments enables watch fragmentation, which makes the source split large responses. That is
+	// slow: etcd recomputes a fragment's size for each event that it adds, which takes minutes for
+	// a delete of very many keys. The field is therefore set only after a response was too large,
+	// and cleared once the stream has caught up.
 	fragments bool
 }
 
-// errCaughtUp ends a fragmented stream that has caught up.
+// errCaughtUp ends a watch stream with fragmentation once it has caught up, so that Follow reopens
+// the stream without fragmentation.
 var errCaughtUp = errors.New("all is caught up")
 
 // callersError wraps an error of the caller's function, which is never retried.
@@ -135,7 +141,7 @@ func (f *following) watch(ctx context.Context) error {
 	if f.cfg.Retained {
 		ctx = retained.Request(ctx)
 	}
-	// A member without a leader ends the stream instead of staying silent.
+	// Require a leader, so that a member without one ends the stream instead of staying silent.
 	stream, err := etcdserverpb.NewWatchClient(f.cfg.Client.ActiveConnection()).
 		Watch(clientv3.WithRequireLeader(ctx), grpc.MaxCallRecvMsgSize(largest))
 	if err != nil {
@@ -205,8 +211,8 @@ type pulse struct{ last atomic.Int64 }
 
 func (p *pulse) beat() { p.last.Store(monotime.Now()) }
 
-// hold suspends the silence timer until the next beat, because the caller is busy and not
-// receiving.
+// hold suspends the stream's idle timeout until the next call of beat. It is used while the
+// caller's callback runs, because nothing is received during that time.
 func (p *pulse) hold() { p.last.Store(math.MaxInt64) }
 
 func (p *pulse) silent() time.Duration {
@@ -217,8 +223,8 @@ func (p *pulse) silent() time.Duration {
 	return monotime.Since(last)
 }
 
-// keepAsking requests progress notifications while the stream is idle, and cancels the stream if
-// the source stays silent for longer than patient.
+// keepAsking requests progress notifications while the watch stream is idle. It cancels the stream
+// if the source sends nothing for longer than the duration patient.
 func (f *following) keepAsking(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
@@ -226,7 +232,9 @@ func (f *following) keepAsking(
 	for range tick.After(ctx, askInterval) {
 		switch silent := heard.silent(); {
 		case silent > patient:
-			// etcd reports no progress for a watch that starts after its current revision.
+			// The silence may be harmless, because etcd reports no progress for a watch that starts
+			// after its current revision. Cancel the stream only if the source is unreachable or
+			// has newer revisions.
 			attempt, end := context.WithTimeout(ctx, 5*time.Second)
 			current, err := f.now(attempt)
 			end()
@@ -242,8 +250,8 @@ func (f *following) keepAsking(
 	}
 }
 
-// learnVersions sets exact if all members have a version with reliable progress notifications. It
-// retries members that are down.
+// learnVersions queries the version of each source member, and sets f.exact if all of them send
+// progress notifications only after all earlier events. It keeps retrying members that are down.
 func (f *following) learnVersions(ctx context.Context) {
 	endpoints := f.cfg.Client.Endpoints()
 	var exact atomic.Int64

@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// retainedPage reads a page of keys at a revision that is compacted for etcd's API.
+// retainedPage reads a page of keys through kvd's History API. That API can read revisions that
+// etcd's API already reports as compacted.
 func (s *Source) retainedPage(ctx context.Context, req *kvdpb.HistoryRangeRequest) (*etcdserverpb.RangeResponse, error) {
 	stream, err := kvdpb.NewHistoryClient(s.cfg.Client.ActiveConnection()).Range(ctx, req)
 	page := &etcdserverpb.RangeResponse{}

@@ -40,9 +40,11 @@ type Source struct {
 	end     []byte
 	cluster atomic.Uint64
 	retrier retry.Retrier
-	// spanKeys is the page limit of Span, which adapts to the size of the keys read so far.
+	// spanKeys is the number of keys per page that Source.Span requests. It adapts to the size of
+	// the keys and values read so far.
 	spanKeys atomic.Int64
-	// messageBytes equals the constant of that name, except in tests.
+	// messageBytes is the maximum size of a watch response. It equals the constant messageBytes,
+	// except in tests.
 	messageBytes int
 }
 

@@ -49,7 +49,7 @@ func (s *Source) Revision(ctx context.Context) (revision int64, err error) {
 	return revision, err
 }
 
-// now is Revision without retries.
+// now reads the source's current revision, like Source.Revision but without retries.
 func (s *Source) now(ctx context.Context) (int64, error) {
 	resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, CountOnly: true})
 	if err != nil {
@@ -72,9 +72,9 @@ const (
 	maxPageKeys   = 32 << 10
 )
 
-// Keys passes the keys at a revision to fn, in order and page by page. It starts after the key
-// after, or at the first key if that is empty, so a caller can resume from the last key that it
-// got. fn may keep the page.
+// Keys passes the keys at a revision to fn, in key order and page by page. It starts behind the key
+// given in after, so a caller can resume from the last key that it got. If after is empty, it
+// starts at the first key. fn may keep the page.
 func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func(page []*mvccpb.KeyValue) error) error {
 	from := s.key
 	if len(after) > 0 {
@@ -100,8 +100,8 @@ func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func
 	}
 }
 
-// Span returns the keys that follow after at a revision, in order. It reads up to and including
-// last, or one page if last is empty. more reports whether other keys follow.
+// Span returns the keys in the range (after, last] at a revision, in key order. If last is empty,
+// it returns one page of keys instead. more reports whether more keys follow.
 func (s *Source) Span(ctx context.Context, revision int64, after, last []byte) (kvs []*mvccpb.KeyValue, more bool, err error) {
 	from, end, limit := s.key, s.end, max(s.spanKeys.Load(), firstPageKeys)
 	defer func() { s.spanKeys.Store(limit) }()
@@ -185,8 +185,9 @@ func (s *Source) page(ctx context.Context, revision int64, from, end []byte, lim
 	return page, err
 }
 
-// fitting returns how many keys of the same size as kvs fill a page. The result grows gradually,
-// because later keys may be larger.
+// fitting returns the key limit for the next page: the number of key-value pairs with the average
+// size of kvs that fit in pageBytes. The limit grows at most fourfold per page, because later
+// values may be larger.
 func fitting(kvs []*mvccpb.KeyValue, limit int64) int64 {
 	size := 0
 	for _, kv := range kvs {
