@@ -17,12 +17,14 @@ import (
 // liftTimeout bounds the attempt to lift the fence after a failed cutover.
 const liftTimeout = 30 * time.Second
 
-// giveUp lifts the source's fence, unless the standby is already open. In that case only the
-// response was lost, and it returns the source's last revision.
+// giveUp ends a failed cutover by lifting the source's fence, so that the source accepts writes
+// again. If the standby has already taken over, the cutover succeeded and only its response was
+// lost. giveUp then keeps the fence and returns the source's last revision.
 func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err error) (revision int64, _ error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liftTimeout)
 	defer cancel()
-	// No call of this replicator that is still in progress can open the standby after this.
+	// Start a new session at the standby first. After that, no request of this replicator that is
+	// still in flight can complete the cutover.
 	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		_, failed := c.enter(ctx, true)
 		if failed == nil {
@@ -64,7 +66,8 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	if _, err := from.State(ctx); err != nil {
 		return err
 	}
-	// Once this session has begun, no earlier session can open the standby.
+	// Start a new session at the standby before lifting the fence, so that no earlier session can
+	// still complete the cutover.
 	if _, err := admin.Follow(ctx, &kvdpb.StandbyFollow{Source: now.Standby.Source, Name: now.Standby.Name, Feeder: rand.Uint64()}); err != nil {
 		return err
 	}
@@ -73,7 +76,8 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 
 // NoStandbyError means that a cluster is not a standby.
 type NoStandbyError struct {
-	// Origin is the source that it has replaced, or nil if it never was a standby.
+	// Origin is the source cluster that this cluster replaced in a completed migration, or nil if
+	// this cluster never was a standby.
 	Origin *kvdpb.StandbyOrigin
 }
 

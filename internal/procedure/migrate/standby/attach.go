@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Replaced returns the source that a cluster has replaced, or nil unless its cutover is complete.
+// Replaced returns the source cluster that a former standby has replaced, given the standby's
+// status. It returns nil unless a cutover has completed.
 func Replaced(now *kvdpb.StandbyStatus) *kvdpb.StandbyOrigin {
 	if now.GetStandby() != nil {
 		return nil
@@ -20,15 +21,16 @@ func Replaced(now *kvdpb.StandbyStatus) *kvdpb.StandbyOrigin {
 // SourceName returns the name under which a standby records its source.
 func SourceName(from *clientv3.Client) string { return strings.Join(from.Endpoints(), ",") }
 
-// OpenSource returns the reader of a source. If the standby, whose status is now, knows its
-// source's cluster ID, the reader accepts no other cluster.
+// OpenSource returns a reader for the source cluster. now is the standby's current status. If the
+// standby has recorded a source cluster ID, the reader rejects responses from any other cluster.
 func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus) (*source.Source, error) {
 	return source.Open(source.Config{Client: from, ClusterID: now.GetStandby().GetSource()})
 }
 
-// Attach returns a Replicator that starts or resumes the migration to cfg.Standby, whose status is
-// now. It sets cfg.Source and cfg.Name. A migration that has begun accepts only the same source
-// cluster, and a completed one fails with a *NoStandbyError.
+// Attach returns a Replicator that starts or resumes the migration from the source cluster to
+// cfg.Standby. now is the standby's current status. Attach fills in cfg.Source and cfg.Name. If a
+// migration has already begun, only the same source cluster is accepted. If the migration is
+// complete, Attach fails with a *NoStandbyError.
 func Attach(from *clientv3.Client, now *kvdpb.StandbyStatus, cfg Config) (_ *Replicator, err error) {
 	if origin := Replaced(now); origin != nil {
 		return nil, &NoStandbyError{Origin: origin}

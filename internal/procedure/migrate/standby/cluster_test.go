@@ -27,8 +27,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// startCluster starts n members in this process, so that the race detector and the invariants cover
-// them. It returns a client of each member once all members have reached the level.
+// startCluster starts n members in this process, so that the race detector and the invariant checks
+// cover them. It waits until all members have reached the given compatibility level, and returns
+// one client per member.
 func startCluster(t *testing.T, n int, level version.Level) []*clientv3.Client {
 	peers, initial := make([]string, n), make([]string, n)
 	for i := range n {
@@ -125,9 +126,10 @@ func everything(t *testing.T, cli *clientv3.Client, revision int64) (lines []str
 	return lines
 }
 
-// A standby copies a source under write load, and follows it through splits and changes of the
-// replicator while it serves reads. After the cutover it continues with the next revision.
-func TestStandbyReplacesSource(t *testing.T) {
+// A standby copies a source that is under write load. It keeps replicating and serving reads while
+// its shards split and other replicators take over. After the cutover, it continues with the
+// source's next revision.
+func TestStandbyReplicatesSourceAndContinuesAfterCutover(t *testing.T) {
 	t.Parallel()
 	from, fresh := startCluster(t, 1, version.Level2)[0], startCluster(t, 3, version.Level2)
 	to := fresh[1]
@@ -201,7 +203,7 @@ func TestStandbyReplacesSource(t *testing.T) {
 	now = reach(t, to, last.Header.Revision)
 	require.Equal(t, last.Header.Revision, now.Reached)
 
-	// An idle replicator also notices a takeover.
+	// A replicator notices that another one has taken over even while the source is idle.
 	third := carry(t, from, to)
 	require.ErrorIs(t, <-second.ended, standby.ErrTakenOver)
 	second.ended <- nil
@@ -272,7 +274,7 @@ func changesOf(t *testing.T, resp clientv3.WatchResponse) (lines []string) {
 
 // A standby follows revisions that delete several megabytes of keys, in one shard and across
 // shards.
-func TestStandbyFollowsBulkDeletes(t *testing.T) {
+func TestStandbyReplicatesBulkDeletes(t *testing.T) {
 	t.Parallel()
 	from, to, ctx := startCluster(t, 1, version.Level5)[0], startCluster(t, 1, version.Level5)[0], t.Context()
 	for cli, key := range map[*clientv3.Client]string{from: "b/460", to: "c/300"} {

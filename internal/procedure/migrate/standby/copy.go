@@ -14,12 +14,12 @@ import (
 // partBytes is the target size of a message to the standby.
 const partBytes = 256 << 10
 
-// copy writes a snapshot of the source to the standby. The snapshot's rows are in revision order,
-// and form a history that has gaps up to the source's compaction revision.
+// copy downloads a snapshot of the source and writes it to the standby. The snapshot's rows are in
+// revision order. The history that they form has gaps up to the source's compaction revision.
 //
-// If the standby already has an earlier state, a key may have been deleted since without a trace in
-// the snapshot. Such keys are deleted in the last unreadable revision, just before the history
-// becomes complete.
+// If the standby already has an earlier state, it may have keys whose deletes the source has since
+// compacted away. copy deletes such keys at the revision just before the compaction revision, which
+// clients cannot read.
 func (c *Replicator) copy(ctx context.Context) error {
 	path, remove, err := c.snapshot(ctx)
 	if err != nil {
@@ -109,14 +109,14 @@ func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	return nil
 }
 
-// copying is the state of a copy in progress.
+// copying holds the state of Replicator.copy while it writes a source snapshot to the standby.
 type copying struct {
 	c    *Replicator
 	pipe *pipe
 	// reached is the standby's revision before the copy, and last is the snapshot's revision.
 	reached, last int64
-	// sweepAt is the revision in which keys that the source no longer has are deleted, or 0 if none
-	// need to be. kept holds the keys that must not be deleted.
+	// sweepAt is the revision at which the standby deletes the keys that the source no longer has,
+	// or 0 if no such cleanup is needed. kept holds the source's keys, which must not be deleted.
 	sweepAt int64
 	kept    *etcdfile.KeySet
 
@@ -126,7 +126,8 @@ type copying struct {
 	at, sub int64
 }
 
-// row adds a row of the snapshot.
+// row converts one row of the snapshot to an event and buffers it for the standby. It skips the
+// revisions that the standby already has.
 func (x *copying) row(ctx context.Context, rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	if rev.Main <= x.reached {
 		return nil
@@ -153,7 +154,8 @@ func (x *copying) add(e *kvdpb.HistoryEvent) {
 	x.at, x.sub = e.Revision, e.Sub
 }
 
-// flush sends the buffered events, and declares all revisions up to upto complete.
+// flush sends the buffered events to the standby, and tells the standby that all revisions up to
+// and including upto are complete.
 func (x *copying) flush(upto int64) error {
 	err := x.pipe.send(&kvdpb.StandbyWrite{Events: x.events, Upto: upto})
 	x.events, x.size = nil, 0
@@ -161,15 +163,17 @@ func (x *copying) flush(upto int64) error {
 	return err
 }
 
-// sweep deletes the keys that the source no longer has. It does so once, when next, the revision of
-// the next row, is above sweepAt.
+// sweep deletes the standby's keys that the source no longer has, at revision x.sweepAt. next is
+// the revision of the snapshot's next row. sweep acts only once, on the first call in which next is
+// above x.sweepAt.
 func (x *copying) sweep(ctx context.Context, next int64) error {
 	if x.sweepAt == 0 || next <= x.sweepAt {
 		return nil
 	}
 	at, first := x.sweepAt, int64(0)
 	x.sweepAt = 0
-	// Hold back the rows of that revision, because the deletions are appended to them.
+	// Do not send the buffered events of revision at yet, because the deletes must be appended to
+	// the same revision.
 	held := x.events
 	for i, e := range x.events {
 		if e.Revision == at {

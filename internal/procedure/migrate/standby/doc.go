@@ -17,8 +17,8 @@
 // # Cutover
 //
 // [Replicator.Switch] blocks the source's writes (package fence), copies the remaining revisions,
-// compares both clusters, and opens the standby. The two clusters never accept writes at the same
-// time, and a kvd source stops renewing leases before the standby opens.
+// compares both clusters, and opens the standby for writes. The two clusters never accept writes at
+// the same time, and a kvd source stops renewing leases before the standby opens.
 //
 // Before writes are allowed at the source again, after a failure ([Replicator.Switch]) or on
 // request ([Abort]), a new standby session is started. This prevents any earlier cutover attempt
@@ -26,6 +26,6 @@
 //
 // # What it must never do
 //
-// It must never report a revision as completely sent before it is. It must never write to the
-// source; the fence is an alarm, not a write.
+// The replicator must never tell the standby that a revision is complete before it has sent all of
+// that revision's events. It must never write to the source; the fence is an alarm, not a write.
 package standby

@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// finish copies the last changes to users and leases, compares the recent changes, and opens the
-// standby no sooner than earliest. It retries after temporary errors.
+// finish completes a cutover after the source's writes are blocked. It copies the last changes to
+// users and leases, and compares the recently changed keys. It then makes the standby writable, but
+// not before the time earliest. It retries after temporary errors.
 func (c *Replicator) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
 	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		err := c.finishOnce(ctx, turn, revision, earliest)
@@ -36,7 +37,8 @@ func (c *Replicator) finishOnce(ctx context.Context, turn *Turn, revision int64,
 	if err := c.compareRecent(ctx, revision); err != nil {
 		return err
 	}
-	// Proxies may go on reading from the source for a moment.
+	// Wait until all proxies have noticed the fence. Until then, they may still send reads to the
+	// source.
 	if err := retry.Sleep(ctx, time.Until(earliest)); err != nil {
 		return err
 	}

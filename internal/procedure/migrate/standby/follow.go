@@ -26,8 +26,8 @@ type following struct {
 		sync.Mutex
 		// leases holds the IDs of the standby's leases.
 		leases map[int64]bool
-		// gone maps each lease that has ended at the source to a revision by which its keys were
-		// deleted.
+		// gone maps each lease that expired or was revoked at the source to a source revision at
+		// which all its keys had been deleted.
 		gone map[int64]int64
 	}
 }
@@ -71,7 +71,8 @@ func (c *Replicator) follow(ctx context.Context) error {
 // compactionsEvery is how often the source's compaction revision is sent to the standby.
 const compactionsEvery = time.Minute
 
-// followCompactions lets the standby discard the history that the source has discarded.
+// followCompactions periodically sends the source's compaction revision to the standby, so that the
+// standby can discard the same history.
 func (f *following) followCompactions(ctx context.Context) error {
 	for {
 		if err := retry.Sleep(ctx, compactionsEvery); err != nil {
@@ -94,7 +95,7 @@ func (f *following) followUsers(ctx context.Context) error {
 	if !errors.Is(err, source.ErrNoAuthRevision) {
 		return err
 	}
-	// An old etcd does not report changes, so copy them only once.
+	// An etcd before 3.5 does not report changes to users and roles, so copy them only once.
 	users, err := f.c.cfg.Source.Auth(ctx, f.c.cfg.Dir)
 	if err != nil {
 		return err
@@ -102,8 +103,8 @@ func (f *following) followUsers(ctx context.Context) error {
 	return f.c.users(ctx, users)
 }
 
-// take sends a batch to the standby. After a reconnection, it first checks that the source has not
-// lost writes.
+// take sends a batch of source changes to the standby. On the first batch of each watch stream, it
+// first checks that the source has not lost writes that the standby has.
 func (f *following) take(ctx context.Context, b *source.Batch) error {
 	if b.Connected {
 		if err := f.pipe.await(ctx, b.Reached); err != nil {
@@ -141,8 +142,9 @@ func eventOf(revision, sub int64, e *mvccpb.Event) *kvdpb.HistoryEvent {
 	return h
 }
 
-// attach grants the leases that events refer to before the events are written. A lease that has
-// already ended at the source is not needed, because a later revision deletes its keys.
+// attach adds to the write m the leases that its events refer to and that the standby lacks, so
+// that they are granted before the events are written. It skips a lease that has already ended at
+// the source, because a later revision deletes that lease's keys.
 func (f *following) attach(ctx context.Context, m *kvdpb.StandbyWrite) error {
 	var unknown []int64
 	f.mu.Lock()

@@ -11,7 +11,8 @@ import (
 )
 
 // followLeases periodically updates the standby's leases to match the source's, until an error
-// occurs. A lease that lives for less than one period is copied by attach, if a key uses it.
+// occurs. It can miss a lease that lives for less than one period. If a key uses such a lease,
+// following.attach copies the lease instead.
 func (f *following) followLeases(ctx context.Context) error {
 	for {
 		if err := f.matchLeases(ctx); err != nil {
@@ -24,7 +25,8 @@ func (f *following) followLeases(ctx context.Context) error {
 }
 
 func (f *following) matchLeases(ctx context.Context) error {
-	// A lease has ended if it was known before the source's list was read, and is not in that list.
+	// Copy the set of the standby's leases before listing the source's leases. A lease that is in
+	// this copy but not in the list has expired or been revoked.
 	f.mu.Lock()
 	ended := maps.Clone(f.mu.leases)
 	f.mu.Unlock()
@@ -70,7 +72,8 @@ func (f *following) matchLeases(ctx context.Context) error {
 	return f.forget()
 }
 
-// forget removes the ended leases from the standby, once it has deleted their keys.
+// forget removes from the standby the leases that have ended at the source, once the standby has
+// reached the revision that deleted their keys.
 func (f *following) forget() error {
 	reached := f.pipe.reached()
 	m := &kvdpb.StandbyWrite{}
@@ -89,8 +92,9 @@ func (f *following) forget() error {
 	return f.pipe.send(m)
 }
 
-// copyLeases copies every lease with its TTL. Following only compares IDs, and misses a lease that
-// was granted again with another TTL while no replicator ran.
+// copyLeases copies every source lease to the standby, with its TTL. The periodic lease sync
+// compares only IDs, so it misses a lease that was granted again with another TTL while replication
+// was stopped.
 func (c *Replicator) copyLeases(ctx context.Context) error {
 	leases, err := c.cfg.Source.Leases(ctx)
 	if err != nil {
@@ -99,8 +103,9 @@ func (c *Replicator) copyLeases(ctx context.Context) error {
 	return c.writeLeases(ctx, leasesOf(leases))
 }
 
-// lastLeases gives the standby the leases of the source, whose writes are stopped. It queries only
-// the leases that the standby lacks, so that the pause does not grow with their total number.
+// lastLeases makes the standby's leases match the source's during a cutover, while the source's
+// writes are blocked. It queries the TTL only for leases that the standby lacks, so that the write
+// pause does not grow with the total number of leases.
 func (c *Replicator) lastLeases(ctx context.Context) error {
 	ids, err := c.cfg.Source.LeaseIDs(ctx)
 	if err != nil {
@@ -132,7 +137,8 @@ func (c *Replicator) lastLeases(ctx context.Context) error {
 	return c.writeLeases(ctx, changes)
 }
 
-// writeLeases begins a new session, and returns when the standby has applied the lease changes.
+// writeLeases sends lease changes to the standby in a new replication session, and waits until the
+// standby has applied them.
 func (c *Replicator) writeLeases(ctx context.Context, changes []*kvdpb.StandbyLease) error {
 	p, err := c.pipe(ctx)
 	if err != nil {

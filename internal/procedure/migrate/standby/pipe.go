@@ -29,15 +29,16 @@ type pipe struct {
 	mu struct {
 		sync.Mutex
 		reached int64
-		// news is closed and replaced when reached rises, and closed permanently when the call has
-		// ended.
+		// news is closed and replaced when the standby reports a new revision in reached. It stays
+		// closed once the stream has ended.
 		news  chan struct{}
 		ended bool
 		err   error
 	}
 }
 
-// pipe begins a new session, and opens a stream that continues after the standby's revision.
+// pipe starts a new replication session at the standby, and opens a Write stream that continues
+// after the standby's current revision.
 func (c *Replicator) pipe(ctx context.Context) (*pipe, error) {
 	now, err := c.enter(ctx, true)
 	if err != nil {
@@ -73,8 +74,8 @@ func (p *pipe) receive() {
 	}
 }
 
-// explainTooLarge makes the rejection of a large message permanent. gRPC gives it the same code as
-// an overload.
+// explainTooLarge converts gRPC's "message too large" error to an error that is not retried and
+// says how to fix it. Otherwise it would be retried, because an overload has the same gRPC code.
 func explainTooLarge(err error) error {
 	if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max") {
 		return fmt.Errorf("the source has a value that is too large for the standby (%s): "+

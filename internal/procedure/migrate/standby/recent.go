@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// recent is how many revisions, and how many keys, a comparison of recent changes covers.
+	// recent limits the quick consistency check between source and standby: it looks back this many
+	// revisions, and compares at most this many changed keys.
 	recent = 200
 	// keyCalls is how many keys are compared concurrently.
 	keyCalls = 100
@@ -22,8 +23,8 @@ const (
 	historyTimeout = 5 * time.Second
 )
 
-// checkRevision fails if the source is below a revision that the standby had reached before the
-// call.
+// checkRevision returns an error if the source's revision is below reached, which means that the
+// source has lost writes. reached must be a revision that the standby had before this call.
 func checkRevision(ctx context.Context, from *source.Source, reached int64) error {
 	current, err := from.Revision(ctx)
 	if err != nil || current >= reached {
@@ -33,8 +34,9 @@ func checkRevision(ctx context.Context, from *source.Source, reached int64) erro
 		"the source has lost writes, for example in a restore", current, reached)}
 }
 
-// checkHistory detects a source that has lost revisions that the standby has, even if it has used
-// their numbers again. It looks at recent changes only; Compare covers all keys.
+// checkHistory detects that the source has lost writes that the standby has, even if the source has
+// since reused their revision numbers. It checks only recently changed keys, whereas Compare checks
+// all keys.
 func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
 	if err := checkRevision(ctx, c.cfg.Source, revision); err != nil || revision <= 1 {
 		return err
@@ -43,12 +45,14 @@ func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
 	defer cancel()
 	sourceAt, err := revision, c.compareRecent(ctx, revision)
 	if err != nil && !Diverged(err) {
-		// After a compaction, the source's current keys are all there is to compare. A new copy
-		// would not repair them, because it skips the revisions that the standby has.
+		// The comparison failed, for example because the source has compacted the revision. Compare
+		// with the source's current keys instead. Copying a new snapshot would not repair a
+		// difference, because the copy skips the revisions that the standby already has.
 		sourceAt, err = c.cfg.Source.Revision(ctx)
 	}
 	if err == nil {
-		// The source's history does not name the keys whose changes it has lost.
+		// Also compare the keys that changed recently on the standby. If the source has lost a
+		// write, that key does not appear in the source's history.
 		err = c.compareOwnRecent(ctx, revision, sourceAt)
 	}
 	if Diverged(err) {
@@ -57,8 +61,8 @@ func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
 	return nil // a compaction or a timeout proves nothing
 }
 
-// compareRecent compares the keys that the source changed last before a revision, and the number of
-// keys.
+// compareRecent compares the source and the standby at a revision. It compares the keys that the
+// source changed shortly before that revision, and the total number of keys.
 func (c *Replicator) compareRecent(ctx context.Context, revision int64) error {
 	if revision <= 1 {
 		return nil // there is no change, and an old etcd would not report that
@@ -97,7 +101,8 @@ func (c *Replicator) compareRecent(ctx context.Context, revision int64) error {
 // errEnough stops Follow once enough changes have been read.
 var errEnough = errors.New("enough")
 
-// compareOwnRecent compares the keys that the standby changed last before a revision.
+// compareOwnRecent compares the keys that changed on the standby shortly before revision with the
+// source's keys at revision sourceAt.
 func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt int64) error {
 	resp, err := etcdserverpb.NewKVClient(c.cfg.Standby.ActiveConnection()).Range(ctx, &etcdserverpb.RangeRequest{
 		Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision, MinModRevision: max(revision-recent, 1), KeysOnly: true, Limit: recent,
@@ -117,7 +122,8 @@ func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt in
 func (c *Replicator) compareKeys(ctx context.Context, revision, sourceAt int64, keys map[string]bool) error {
 	c.replacingUsers.Lock()
 	defer c.replacingUsers.Unlock()
-	// A single request renews the token if the users have just been replaced.
+	// Send one request before the concurrent ones. If the standby's users were just replaced, this
+	// renews the auth token with a single login.
 	if _, err := c.standby.Revision(ctx); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ import (
 // Phase is a phase of the replication.
 type Phase string
 
-// The phases, in order.
+// These are the phases of the replication, in order.
 const (
 	// Saving downloads the source's snapshot. Done and Total are bytes.
 	Saving Phase = "saving"
@@ -35,7 +35,8 @@ const (
 	// Following replicates each new revision. Done is the standby's revision, and Total is the
 	// source's.
 	Following Phase = "following"
-	// Lagging replaces Following in the reports to a standby that has not been current for a while.
+	// Lagging is reported to the standby instead of Following once the standby is at least
+	// laggingAfter behind the source.
 	Lagging Phase = "lagging"
 )
 
@@ -62,8 +63,8 @@ type Config struct {
 	Source *source.Source
 	// Name is the source's display name, which the standby shows to clients.
 	Name string
-	// Standby is a client of the destination. Its user needs the root role among the source's
-	// users, because they replace the destination's.
+	// Standby is a client of the destination cluster. Its user must have the root role in the
+	// source cluster, because the source's users and roles replace the destination's.
 	Standby *clientv3.Client
 	// Dir holds temporary snapshots. The default is the system's temporary directory.
 	Dir string
@@ -78,22 +79,25 @@ type Config struct {
 // Replicator replicates the source to one standby.
 type Replicator struct {
 	cfg Config
-	// standby reads the standby.
+	// standby reads keys and leases from the standby cluster, to compare them with the source's.
 	standby *source.Source
-	// number distinguishes this replicator from all others.
+	// number is a random ID by which the standby distinguishes this replicator from others.
 	number uint64
 	source uint64
-	// reporting is held while OnProgress runs. It guards progress and began, the start of its
-	// phase.
+	// reporting is held while OnProgress runs. It also guards progress and began, which is the
+	// start time of the current phase.
 	reporting sync.Mutex
 	progress  Progress
 	began     time.Time
-	// rereadLeases makes Run read the TTL of every lease once, before it follows.
+	// rereadLeases makes Run copy every lease with its TTL once when it resumes a migration, before
+	// it replicates new changes.
 	rereadLeases bool
-	// connected is set once Run follows a source whose history matches the standby's.
+	// connected is set once Run is replicating changes and has checked that the source's recent
+	// history matches the standby's.
 	connected atomic.Bool
-	// replacingUsers keeps the standby's users from being replaced during a comparison. That
-	// invalidates the token, and each concurrent request would log in again.
+	// replacingUsers is held while the standby's users are replaced, and while keys are compared.
+	// Replacing the users invalidates the auth token, so each of a comparison's concurrent requests
+	// would log in again.
 	replacingUsers sync.Mutex
 
 	mu struct {
@@ -104,7 +108,8 @@ type Replicator struct {
 	}
 }
 
-// feeding returns the number of the replicator's session, or 0 if it has none yet.
+// feeding returns the number of this replicator's current session at the standby, or 0 if it has
+// none yet.
 func (c *Replicator) feeding() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,7 +141,8 @@ func New(cfg Config) (*Replicator, error) {
 	return &Replicator{cfg: cfg, standby: standby, number: rand.Uint64()}, nil
 }
 
-// ErrTakenOver means that another process has taken over the standby, or has opened it.
+// ErrTakenOver means that another process has taken over the replication to the standby, or has
+// completed the cutover.
 var ErrTakenOver = errors.New("another process has taken over replication to the standby, or the cutover is complete")
 
 const (
@@ -183,7 +189,8 @@ func (c *Replicator) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	// A cluster that was never written to is at revision 1.
+	// Start with a snapshot copy if an earlier copy is incomplete or the standby is empty. A
+	// cluster that was never written to is at revision 1.
 	copies := now.Reached <= 1 || now.Copying
 	enterPhase := c.startReports(ctx, &reports, over)
 	if copies {
@@ -222,7 +229,8 @@ func (c *Replicator) Run(ctx context.Context) error {
 	}
 }
 
-// resume prepares to follow with a standby that an earlier run has copied.
+// resume prepares to continue replicating changes to a standby that already has a complete copy
+// from an earlier run.
 func (c *Replicator) resume(ctx context.Context) error {
 	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		err := c.readUsers(ctx)
@@ -269,8 +277,9 @@ func (c *Replicator) readUsers(ctx context.Context) error {
 	return nil
 }
 
-// enter begins a session, which ends any earlier one, including another replicator's. Each writing
-// call has its own session, so nothing from an earlier call can follow it.
+// enter starts a new replication session at the standby. That ends any earlier session, including
+// another replicator's. Each write stream uses its own session, so the standby rejects late
+// messages from an earlier stream.
 func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
 	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again})
 	if err != nil {
@@ -282,7 +291,8 @@ func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatu
 	return now, nil
 }
 
-// judge waits after a temporary error, and returns a permanent one.
+// judge decides whether to retry after err. For a temporary error, it waits for delay and returns
+// nil. It returns a permanent error to the caller.
 func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -13,17 +13,18 @@ const (
 	// reportEvery is how often the replicator reports its progress to the standby.
 	reportEvery   = 2 * time.Second
 	reportTimeout = 5 * time.Second
-	// laggingAfter is the lag from which a report has the phase Lagging. Measuring the lag takes up
-	// to two reports.
+	// laggingAfter is the replication lag at which progress reports change to the phase Lagging.
+	// Measuring the lag takes up to two report intervals.
 	laggingAfter = 10 * time.Second
-	// maxSamples limits the source's revisions that are remembered until the standby reaches them.
+	// maxSamples limits how many samples of the source's revision a lagMeter keeps while the
+	// standby has not reached them.
 	maxSamples = 4096
 )
 
-// startReports reports the progress periodically until ctx ends. It calls stop if another
-// replicator has taken over, which an idle source would otherwise not reveal. The returned function
-// enters a phase and reports that at once, so that the standby knows even if this process is
-// killed.
+// startReports starts a goroutine that reports the progress to the standby periodically until ctx
+// ends. It calls stop if a report shows that another replicator has taken over, which would
+// otherwise go unnoticed while the source is idle. The returned function switches to a phase and
+// reports it immediately, so that the standby knows the phase even if this process is killed.
 func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, stop func(error)) (enterPhase func(Phase)) {
 	lag := &lagMeter{current: time.Now()}
 	idle := make(chan struct{}, 1) // keeps an older report from overtaking a newer one
@@ -77,13 +78,16 @@ func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)
 		lag.reach(now.Reached)
 		return
 	}
-	// A lost report is repeated. This replicator may itself have begun a new session meanwhile.
+	// The report failed, and the next one will replace it. Stop only if another replicator has
+	// taken over. A rejection alone does not prove that, because this replicator may itself have
+	// started a new session.
 	if now, err = c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && now.GetStandby().GetFeeder() != c.number {
 		stop(ErrTakenOver)
 	}
 }
 
-// lagMeter finds the latest time at which the source had nothing that the standby lacks now.
+// lagMeter measures the replication lag in time. Its field current is the latest time at which the
+// source's revision was one that the standby has now reached.
 type lagMeter struct {
 	current time.Time
 	// samples are the source's revisions that the standby has not reached, oldest first.
@@ -102,7 +106,7 @@ func (m *lagMeter) sample(revision int64, at time.Time) {
 	}
 }
 
-// reach records the standby's revision.
+// reach records that the standby has reached a revision, and advances m.current accordingly.
 func (m *lagMeter) reach(revision int64) {
 	for len(m.samples) > 0 && m.samples[0].revision <= revision {
 		m.current, m.samples = m.samples[0].at, m.samples[1:]

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// near is how many revisions the standby may lag behind when the source is fenced.
+	// near is the maximum lag of the standby, in revisions, at which a cutover proceeds to block
+	// the source's writes.
 	near         = 2000
 	pollInterval = 50 * time.Millisecond
 )
@@ -24,14 +25,16 @@ const (
 // ErrNotSwitched means that the cutover was aborted and the source accepts writes again.
 var ErrNotSwitched = errors.New("the cutover was aborted, and the source takes writes again")
 
-// ErrClosed means that neither cluster accepts writes: the source is fenced and the standby is not
-// open. Abort lifts the fence, and another Switch resumes the cutover.
+// ErrClosed means that neither cluster accepts writes: the source is fenced, and the standby has
+// not taken over yet. Call Abort to make the source writable again, or call Switch again to resume
+// the cutover.
 var ErrClosed = errors.New("the source's writes are stopped, and the standby does not accept writes yet")
 
 // Step is a step of the cutover.
 type Step string
 
-// The steps, in order. Clients cannot write from Stopping on.
+// These are the steps of a cutover, in order. From the step Stopping until the cutover completes,
+// clients cannot write.
 const (
 	Approaching Step = "approaching"
 	Comparing   Step = "comparing"
@@ -46,7 +49,8 @@ type Turn struct {
 	Client *clientv3.Client
 	// MaxPause limits how long writes are blocked. For a kvd source, fence.Settling is added.
 	MaxPause time.Duration
-	// Uncompared skips the comparison of all keys before the pause.
+	// Uncompared skips the full comparison of both clusters' keys, which normally runs before
+	// writes are blocked.
 	Uncompared bool
 	// OnStep is called when a step begins, and OnCompared with the comparison's progress. Both may
 	// be nil.
@@ -68,7 +72,8 @@ type Turned struct {
 	Revision int64
 	// Pause is how long writes were blocked.
 	Pause time.Duration
-	// SourceRenews means that the source still renews leases, which expire in the new cluster.
+	// SourceRenews is true if the source still accepts lease keep-alives. A client that keeps
+	// sending them to the source does not notice that its lease expires in the new cluster.
 	SourceRenews bool
 }
 
@@ -79,10 +84,11 @@ type Turned struct {
 //  2. The source is fenced (package fence). From here on, clients cannot write.
 //  3. The last writes and the changes to leases and users are copied. The number of keys and the
 //     recently changed keys are compared.
-//  4. The standby is opened. This cannot be undone.
+//  4. The standby is opened for writes. This cannot be undone.
 //
-// If anything fails before that, the source accepts writes again. Afterward it never does, so no
-// client keeps writing there unnoticed. An interrupted Switch resumes when it is called again.
+// If anything fails before step 4, the source accepts writes again. After step 4 the source stays
+// fenced, so that no client keeps writing there unnoticed. An interrupted Switch resumes when it is
+// called again.
 func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	c.rereadLeases = true
 	run, stop := context.WithCancelCause(ctx)
@@ -124,7 +130,8 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	return turned, nil
 }
 
-// prepare takes the steps before the pause, and returns how long the pause may last.
+// prepare runs the cutover steps that come before writes are blocked: catching up and comparing the
+// keys. It returns how long writes may be blocked.
 func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Duration, err error) {
 	turn.step(Approaching)
 	if err := c.approach(ctx); err != nil {
@@ -148,7 +155,8 @@ func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Dur
 	return turn.MaxPause + fence.Settling, err
 }
 
-// approach returns when the standby is close behind the source and has its users and leases.
+// approach waits until the standby has the source's users and leases, and lags behind the source by
+// at most near revisions.
 func (c *Replicator) approach(ctx context.Context) error {
 	var reached int64
 	return c.await(ctx, func(now *kvdpb.StandbyStatus) bool {
@@ -166,7 +174,7 @@ func (c *Replicator) approach(ctx context.Context) error {
 	})
 }
 
-// await polls the standby until its status is as wanted, or ctx ends.
+// await polls the standby's status until the function wanted returns true for it, or ctx ends.
 func (c *Replicator) await(ctx context.Context, wanted func(*kvdpb.StandbyStatus) bool) error {
 	for range tick.Every(ctx, pollInterval) {
 		if now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && wanted(now) {

@@ -36,8 +36,8 @@ func (d *Difference) Error() string {
 	return fmt.Sprintf("key %q differs: the source has %s, the standby has %s", d.Key, show(d.Source), show(d.Standby))
 }
 
-// BesideError is a difference that does not concern one key: in leases, users and roles, the
-// number of keys, or the revision.
+// BesideError reports a difference between the source and the standby that is not about a single
+// key: in the leases, the users and roles, the number of keys, or the revision.
 type BesideError struct{ Text string }
 
 func (e *BesideError) Error() string { return e.Text }
@@ -49,7 +49,8 @@ func Diverged(err error) bool {
 	return key || beside
 }
 
-// Verify is Compare for a standby that also stores the result, for its status.
+// Verify compares the source with the standby like Compare, and also stores the result in the
+// standby, which shows it in its status.
 func Verify(ctx context.Context, from *source.Source, standby *clientv3.Client, share float64, tell func(Compared)) (Compared, error) {
 	there, err := source.Open(source.Config{Client: standby})
 	if err != nil {
@@ -86,18 +87,21 @@ type Compared struct {
 }
 
 const (
-	// besideTries is how often leases, users and roles are compared before they count as different.
-	// They have no revision, and their changes replicate with a delay.
+	// besideTries is how many times leases, users and roles are compared before a mismatch is
+	// reported. Retries are needed because these have no revision to compare at, and their changes
+	// replicate with a delay.
 	besideTries = 10
 	besidePause = 2 * time.Second
-	// staleTries is how often a range is read again because history was compacted meanwhile.
+	// staleTries limits the attempts to compare a key range if its revision is compacted during the
+	// read.
 	staleTries = 100
 )
 
-// Compare reads both sides once, range by range, each at the revision that the standby has reached
-// by then. So it tolerates any duration and any compaction. It works for the given share of the
-// time, between 0 and 1, and stops at the first *Difference or *BesideError. tell, if not nil,
-// receives the progress after each range.
+// Compare compares all keys of the source and the standby, one key range at a time. It reads each
+// range at the standby's revision at that moment, so it may run for any length of time and
+// tolerates compactions. share, between 0 and 1, throttles it: Compare works for that fraction of
+// the time and sleeps for the rest. It stops at the first *Difference or *BesideError. tell, if not
+// nil, receives the progress after each range.
 func Compare(ctx context.Context, from, standby *source.Source, share float64, tell func(Compared)) (Compared, error) {
 	state, err := from.State(ctx)
 	if err != nil {
@@ -133,12 +137,13 @@ func Compare(ctx context.Context, from, standby *source.Source, share float64, t
 type span struct {
 	keys     int
 	revision int64
-	// more reports whether keys follow the range. If so, last is its last key.
+	// more is true if more keys follow this range. In that case, last is the range's last key.
 	last []byte
 	more bool
 }
 
-// compareSpan compares the next page after a key.
+// compareSpan compares the next page of keys, which starts behind the key after, between the source
+// and the standby. It retries if the revision has been compacted.
 func compareSpan(ctx context.Context, from, standby *source.Source, after []byte) (*span, error) {
 	for try := 1; ; try++ {
 		s, err := spanOnce(ctx, from, standby, after)
@@ -200,8 +205,8 @@ func firstDifference(want, got []*mvccpb.KeyValue) error {
 	return nil
 }
 
-// differ describes the difference between two entries. If their keys differ, the smaller key is
-// missing on the other side.
+// differ returns the Difference between the source's entry a and the standby's entry b. If their
+// keys differ, the smaller key is missing from the other cluster.
 func differ(a, b *mvccpb.KeyValue) *Difference {
 	switch {
 	case b == nil || (a != nil && bytes.Compare(a.Key, b.Key) < 0):
@@ -212,8 +217,9 @@ func differ(a, b *mvccpb.KeyValue) *Difference {
 	return &Difference{Key: a.Key, Source: a, Standby: b}
 }
 
-// compareBeside compares leases, users and roles, which have no revision. Leases change constantly
-// and replicate with a delay, so one counts as different only if a side lacks it in every attempt.
+// compareBeside compares the leases, users and roles of the source and the standby. These have no
+// revision to compare at. Leases change constantly and replicate with a delay, so a lease counts as
+// different only if it exists in just one cluster on every attempt.
 func compareBeside(ctx context.Context, from, standby *source.Source) error {
 	var odd map[int64]bool
 	for try := 1; ; try++ {

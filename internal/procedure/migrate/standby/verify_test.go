@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-func TestFirstDifferenceIsNamed(t *testing.T) {
+func TestComparisonErrorNamesFirstDifferingKey(t *testing.T) {
 	kv := func(key string, version int64) *mvccpb.KeyValue {
 		return &mvccpb.KeyValue{Key: []byte(key), Version: version, ModRevision: 7, Value: []byte("v")}
 	}
@@ -36,7 +36,7 @@ func TestFirstDifferenceIsNamed(t *testing.T) {
 	}
 }
 
-func TestTimeLeft(t *testing.T) {
+func TestProgressEstimatesRemainingCopyTime(t *testing.T) {
 	require.Equal(t, 30*time.Second, Progress{Phase: Copying, Done: 25, Total: 100, Elapsed: 10 * time.Second}.Left())
 	require.Zero(t, Progress{Phase: Copying, Total: 100, Elapsed: time.Second}.Left())
 	require.Zero(t, Progress{Phase: Copying, Done: 100, Total: 100, Elapsed: time.Second}.Left())
