@@ -2,6 +2,6 @@
 // plans steps and applies them, using only the client API. `kvctl tenant apply` and `kvctl backup
 // rebuild` share it.
 //
-// It keeps no progress: after any failure, a new plan has the steps that remain. A tenant that
-// fails never stops the others, and no tenant is deleted after a failure.
+// The package stores no progress. After any failure, planning again yields the steps that remain. A
+// tenant that fails never stops the others, and no tenant is deleted after a failure.
 package provision

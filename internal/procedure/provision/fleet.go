@@ -25,12 +25,13 @@ const maxConcurrent = 8
 // Conn is a connection to a cluster or a tenant.
 type Conn = grpc.ClientConnInterface
 
-// Fleet reaches a cluster and its tenants.
+// Fleet provides connections to a host cluster and to its tenants.
 type Fleet struct {
 	Host Conn
-	// Enter calls work with a connection to a tenant, in which the caller is root.
+	// Enter calls work with a connection to the named tenant. Requests on that connection have root
+	// permissions in the tenant.
 	Enter func(ctx context.Context, name string, work func(Conn) error) error
-	// Timeout limits one call, or the calls to one tenant.
+	// Timeout limits one request to the host cluster, or all requests that one call of In makes.
 	Timeout time.Duration
 }
 
@@ -67,7 +68,8 @@ func tunnel(ctx context.Context, host Conn, name string) (net.Conn, error) {
 // Admin returns the host cluster's tenant API.
 func (f Fleet) Admin() kvdpb.TenantAdminClient { return kvdpb.NewTenantAdminClient(f.Host) }
 
-// In calls work with a timeout and a connection to a tenant, or to the host cluster for "".
+// In calls work with a connection to the named tenant, or to the host cluster if name is empty. The
+// context that work receives expires after f.Timeout.
 func (f Fleet) In(ctx context.Context, name string, work func(context.Context, Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
@@ -93,7 +95,7 @@ func Each(names []string, work func(name string) error) map[string]error {
 			return nil
 		})
 	}
-	_ = group.Wait() // no function fails
+	_ = group.Wait() // the goroutines always return nil
 	return failures
 }
 
@@ -115,17 +117,18 @@ func (f Fleet) List(ctx context.Context) (serving []*kvdpb.TenantStatus, deleted
 	return serving, deleted, Plain(err)
 }
 
-// Current is what a cluster has.
+// Current describes the tenants that currently exist in a cluster.
 type Current struct {
-	// Tenants are those in service, sorted by name. Deleted has the names of deleted tenants.
+	// Tenants holds the serving tenants, sorted by name. Deleted holds the names of deleted
+	// tenants.
 	Tenants []*tenantspec.Tenant
 	Deleted []string
-	// Unread says why the settings of a tenant are unknown.
+	// Unread maps the name of each tenant whose settings could not be read to the error.
 	Unread map[string]error
 }
 
-// Read returns the definitions of all tenants, with the cluster settings of those that
-// withSettings selects.
+// Read returns the current definitions of all tenants. It also reads a tenant's cluster settings if
+// withSettings returns true for the tenant's name.
 func (f Fleet) Read(ctx context.Context, withSettings func(name string) bool) (c Current, err error) {
 	serving, deleted, err := f.List(ctx)
 	if err != nil {
@@ -164,7 +167,8 @@ func Find(all []*tenantspec.Tenant, name string) *tenantspec.Tenant {
 	return nil
 }
 
-// Plain returns an error that prints a gRPC status without its code.
+// Plain wraps a gRPC status error so that its text is only the message, without the status code. It
+// returns other errors unchanged.
 func Plain(err error) error {
 	if s, ok := status.FromError(err); ok && err != nil && err.Error() == s.String() {
 		return plainStatus{s}

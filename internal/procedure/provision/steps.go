@@ -11,14 +11,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The actions of steps.
+// These are the possible values of Step.Action.
 const (
 	Create = "create"
 	Change = "change"
 	Delete = "delete"
 )
 
-// Step is what happens to one tenant.
+// Step is the planned creation, change or deletion of one tenant.
 type Step struct {
 	Action      string                  `json:"action"`
 	Name        string                  `json:"name"`
@@ -27,18 +27,21 @@ type Step struct {
 	Error string `json:"error,omitempty"`
 
 	Change tenantspec.Change `json:"-"`
-	// Restore, if not nil, replaces the request that creates or changes the tenant. Finish, if not
-	// nil, runs last.
+	// Restore, if not nil, is called instead of sending the request that creates or changes the
+	// tenant. Finish, if not nil, is called after the rest of the step has succeeded.
 	Restore func(context.Context, *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) `json:"-"`
 	Finish  func(context.Context) error                                                 `json:"-"`
-	// Notes are the cluster's messages about the step.
+	// Notes holds the informational messages that the cluster returned for this step.
 	Notes []string `json:"-"`
-	// vacate is set if another tenant gets this tenant's current port.
+	// vacate is set if the plan assigns this tenant's current port to another tenant, so the port
+	// must be released first.
 	vacate bool
 }
 
-// Plan returns the steps in order. Specific ports come first, so that no automatic choice takes
-// one. A step that contradicts the cluster has an Error, and the error lists all of them.
+// Plan returns the steps that turn the current tenants into the wanted ones, in order. Tenants that
+// request a specific port come first, so that automatic port assignment cannot take their ports. A
+// step that conflicts with the cluster's state has its Error set, and the returned error lists all
+// such conflicts.
 func Plan(current Current, wanted []*tenantspec.Tenant, prune bool) ([]*Step, error) {
 	steps := []*Step{}
 	var errs []error
@@ -59,7 +62,7 @@ func Plan(current Current, wanted []*tenantspec.Tenant, prune bool) ([]*Step, er
 	for _, t := range wanted {
 		before, unread, conflict := Find(current.Tenants, t.Name), current.Unread[t.Name], conflicts[t.Name]
 		step := &Step{Action: Change, Name: t.Name}
-		if unread != nil { // the record can still be changed
+		if unread != nil { // the settings are unknown, but the port, CA and limits can still be changed
 			t = &tenantspec.Tenant{Name: t.Name, Port: t.Port, ClientCA: t.ClientCA, Limits: t.Limits}
 			step.Finish = func(context.Context) error { return unread }
 		}
@@ -86,8 +89,8 @@ func Plan(current Current, wanted []*tenantspec.Tenant, prune bool) ([]*Step, er
 	return steps, errors.Join(errs...)
 }
 
-// Apply takes the steps that have no Error, and calls done after each step. It returns how many
-// have an Error in the end.
+// Apply executes the steps that have no Error yet, and calls done after each step. It returns the
+// number of steps that have an Error afterward.
 func (f Fleet) Apply(ctx context.Context, steps []*Step, done func(*Step)) (failed int) {
 	for _, step := range steps {
 		if step.vacate && step.Error == "" {
@@ -149,8 +152,8 @@ func (f Fleet) take(ctx context.Context, step *Step) (err error) {
 	return Plain(err)
 }
 
-// CheckPort detects a member of an older release, which ignores a port number and assigns any free
-// port.
+// CheckPort returns an error if the tenant did not get the requested port number. That happens on a
+// member of an older release, which ignores the number and assigns any free port.
 func CheckPort(number uint32, s *kvdpb.TenantStatus) error {
 	if number != 0 && s.GetPortNumber() != number {
 		return fmt.Errorf("tenant %s may not have port %d because the member is too old to select ports: upgrade it, then run kvctl tenant set --port=%[2]d",

@@ -14,21 +14,24 @@ import (
 )
 
 const (
-	// RestoreBump is more revisions than a tenant writes during a restore, and more than it had if
-	// its revision is unknown.
+	// RestoreBump is the amount by which a restore raises a tenant's revision. It is assumed to
+	// exceed the number of revisions that the old tenant writes during the restore, and the old
+	// tenant's whole revision if that is unknown.
 	RestoreBump = 1_000_000_000
 	// chunkBytes is the upload's chunk size, small enough for any member's message size limit.
 	chunkBytes = 256 << 10
 )
 
-// Upload restores a tenant from a snapshot file, and waits without a timeout. If the request bumps
-// the revision, which compacts all history, the history is left out of the upload: it would count
-// against the tenant's quota. tempDir is for that copy.
+// Upload restores a tenant from the snapshot file at path, and waits for the result without a
+// timeout. A request that bumps the revision also compacts all history. In that case Upload sends a
+// copy of the file without history, because the history would count against the tenant's quota.
+// That copy is written to tempDir.
 func Upload(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantRestoreRequest, path, tempDir string) (*kvdpb.TenantResponse, error) {
 	if m.BumpRevision > 0 {
 		if dir, err := os.MkdirTemp(tempDir, "kvctl-"); err == nil {
 			defer os.RemoveAll(dir)
-			// Without space for the copy, the original will do. The members report a corrupt file.
+			// If the compacted copy cannot be made, for example for lack of disk space, upload the
+			// original file. If that file is corrupt, the members report it.
 			if compacted := filepath.Join(dir, "compacted.db"); compact(ctx, path, compacted, m.SkipHashCheck) == nil {
 				path = compacted
 			}
@@ -50,7 +53,7 @@ func Upload(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantR
 	if err != nil {
 		return nil, err
 	}
-	// If Send fails, the stream's result has the error.
+	// Ignore the error of Send, because CloseAndRecv returns the actual error.
 	for chunk := make([]byte, chunkBytes); stream.Send(m) == nil; {
 		n, err := file.Read(chunk)
 		if errors.Is(err, io.EOF) {
@@ -101,7 +104,7 @@ func compact(ctx context.Context, from, to string, skipHashCheck bool) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _, _ = w.Close(), os.Remove(to+".part") }() // it has been copied
+	defer func() { _, _ = w.Close(), os.Remove(to+".part") }() // the temporary file is no longer needed
 	err = r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if kept, ok := newest.Get(kv.Key); !ok || kept != rev {
 			return nil
