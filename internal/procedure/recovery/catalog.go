@@ -20,13 +20,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// openTimeout is how long an unavailable storage is retried at the start.
+// openTimeout is how long Open keeps retrying while the backup storage is unavailable.
 const openTimeout = time.Minute
 
 // Printer prints one line for the operator.
 type Printer func(format string, args ...any)
 
-// Backup is the catalog of one cluster at a target.
+// Backup is one cluster's continuous backup, opened for reading. It holds the storage location and
+// the list of files in each timeline.
 type Backup struct {
 	archive.Place
 	Where target.Target
@@ -36,28 +37,32 @@ type Backup struct {
 	chosen bool
 }
 
-// Selection says which of the backups at a target is read, and how.
+// Selection chooses which backup to read if a target holds several, and sets the options for
+// reading it.
 type Selection struct {
-	// Line names one timeline, or else Cluster one backup id. Without either, the target must hold
-	// one cluster, unless Own settles it.
+	// Line selects one timeline by name. Otherwise, Cluster selects all timelines with one backup
+	// ID. If neither is set, the target must hold only one cluster's backup, unless Own resolves
+	// the ambiguity.
 	Line    string
 	Cluster uint64
-	// Own is the id of the backup that the running cluster writes. It is chosen among several if
-	// PreferOwn is set, and otherwise only if there is no other.
+	// Own is the ID of the backup that the running cluster is writing. If PreferOwn is set, that
+	// backup is preferred to the others at the target. Otherwise it is chosen only if the target
+	// holds no other backup.
 	Own       uint64
 	PreferOwn bool
 	Keys      *seal.Identities
 	// LostState, if not nil, is called when changes to users, roles, leases or the configuration
 	// cannot be read. If it returns nil, reading continues without them.
 	LostState func(error) error
-	// Note reports that the storage is retried.
+	// Note prints a message each time that opening the storage is retried.
 	Note Printer
 }
 
-// ErrAmbiguous means that the operator has to choose a timeline.
+// ErrAmbiguous means that the target holds the backups of several clusters, so the operator must
+// choose a timeline.
 var ErrAmbiguous = errors.New("several clusters have their backup")
 
-// Open lists the backup at a target.
+// Open lists the files at a backup target, and returns the backup that s selects.
 func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error) {
 	files, err := openStore(ctx, where, s.Note)
 	if err != nil {
@@ -78,7 +83,8 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 	return &Backup{archive.Place{Store: view{files, "", s.LostState}, Keys: s.Keys}, where, lines, s.Line != ""}, nil
 }
 
-// view reads the files below a directory of a store.
+// view is a store.Store whose Get reads files relative to the subdirectory dir. It also carries the
+// Selection.LostState callback.
 type view struct {
 	store.Store
 	dir       string
@@ -99,7 +105,8 @@ type readError struct{ error }
 
 func (e readError) Unwrap() error { return e.error }
 
-// LostState is called by package archive.
+// LostState decides whether to continue after changes to users, roles, leases or the configuration
+// could not be read. It returns nil to continue. Package archive calls it.
 func (v view) LostState(err error) error {
 	if v.lostState == nil {
 		return err
@@ -158,13 +165,14 @@ func (b *Backup) Windows() (all []archive.Window) {
 // End returns the last time that the newest timeline covers.
 func (b *Backup) End() time.Time { return b.Lines[0].Latest() }
 
-// Resolve finds a point in the backup.
+// Resolve finds the timeline and the revision for the restore point p.
 func (b *Backup) Resolve(ctx context.Context, p archive.Point) (archive.Wanted, error) {
 	return archive.Resolve(ctx, b.Place, b.Lines, p)
 }
 
-// configAt returns the configuration at a time, or the newest one for the zero time. Unlike
-// Resolve, it works next to a gap.
+// configAt returns the cluster configuration that the backup recorded for the given time, or the
+// newest one if the time is zero. Unlike Resolve, it also works for a time near a gap in the
+// backup's revisions.
 func (b *Backup) configAt(ctx context.Context, at time.Time) (found *kvdpb.ArchiveConfig, err error) {
 	if at.IsZero() {
 		at = time.Unix(1<<40, 0)

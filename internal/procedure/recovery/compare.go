@@ -17,33 +17,38 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// This file decides whether a rebuild replaces the data of a tenant that exists.
+// This file decides whether a rebuild from a backup replaces the data of a tenant that already
+// exists in the cluster.
 
 var errOtherData = errors.New("it exists, and has other data than the backup")
 
-// tenantState is what an existing tenant reports.
+// tenantState describes a tenant that already exists in the cluster, for comparison with its
+// backup.
 type tenantState struct {
 	config   *kvdpb.ArchiveConfig
 	revision int64
-	// restoredAt is the revision at which it seems to have been restored from the wanted state, or
-	// 0. A restore compacts a tenant at the backup's revision plus a multiple of
-	// provision.RestoreBump. That is no proof: `tenant restore` bumps from the revision that it
-	// replaces, and users change without a revision.
+	// restoredAt is the revision at which the tenant appears to have been restored from the
+	// requested backup state, or 0. It is inferred from the compaction revision, which a restore
+	// sets to the backup's revision plus a multiple of provision.RestoreBump. A match is not proof:
+	// `kvctl tenant restore` adds the bump to the revision of the tenant that it replaces, and
+	// users can change without a new revision.
 	restoredAt int64
-	// compacted is set instead if it may have been restored from that state, but has been compacted
-	// since. That is assumed only for the backup's last revision: a restore of a later one, in
-	// which keys were deleted, would look the same.
+	// compacted is set instead of restoredAt if the tenant may have been restored from the
+	// requested backup state, but has been compacted since. It is set only if the backup's last
+	// revision was requested. Otherwise a restore of a later revision that only deleted keys would
+	// look the same.
 	compacted bool
-	// unused is set if it was created empty, and has never had keys, users or roles, and has no
+	// unused is set if the tenant was created empty, has never had keys, users or roles, and has no
 	// leases.
 	unused bool
 }
 
-// compareTenant sets p.bump if the data is to be replaced, and returns the tenant's configuration.
+// compareTenant compares an existing tenant with its backup, and sets p.bump if the tenant's data
+// must be replaced. It returns the tenant's current configuration.
 func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.ArchiveConfig, error) {
 	s, err := r.queryTenant(ctx, p)
 	if err != nil && r.Replace && p.existing.Trouble == "" {
-		s, err = r.queryTenant(ctx, p) // one lost request does not make a healthy tenant unreachable
+		s, err = r.queryTenant(ctx, p) // retry once before treating the tenant as unreachable
 	}
 	unreachable := err != nil && r.Replace && ctx.Err() == nil
 	if unreachable {
@@ -59,29 +64,33 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 		replace = r.Replace && (p.changed != "" || errors.Is(err, errOtherData))
 	}
 	if replace {
-		// Clients that have seen later revisions have to list their keys again.
+		// Bump the restored revision above the tenant's current one, so that clients that have seen
+		// later revisions are forced to list their keys again.
 		ahead := max(s.revision-p.wanted.Revision, 0)
 		p.bump = uint64((ahead+provision.RestoreBump/2)/provision.RestoreBump+1) * provision.RestoreBump
 		p.changed, err = "", nil
 	}
 	if errors.Is(err, errOtherData) {
-		// Without --only, --replace would also discard what clients have written to other tenants.
+		// Advise --only together with --replace. On its own, --replace would also discard what
+		// clients have written to other tenants.
 		advice := "add --replace"
 		if !p.named {
 			advice = fmt.Sprintf("repeat the command with --except %s, or replace the tenant by adding --only %[1]s --replace", p.record.Name)
 		}
 		err = fmt.Errorf("%w: %s, which keeps that data for seven days", err, advice)
 	}
-	// A restored tenant serves clients at once. Their writes must not keep the cluster from getting
-	// its backup back, so they fail only a rebuild of single tenants.
+	// A restored tenant serves clients immediately, so it may have changed since an earlier run. In
+	// a full rebuild this is only a warning, because a failure would keep the cluster's backup from
+	// restarting. It is an error only if the tenant was named with --only.
 	if p.changed != "" && !p.named {
 		p.warn(p.changed + "; its data was kept. To go back, use --only with --replace")
 	}
 	return s.config, err
 }
 
-// findChange returns "" if a tenant has the wanted data. If it was restored with that data, the
-// result says what has changed since. For any other tenant, the error is errOtherData.
+// findChange compares an existing tenant's data with the backup, and returns "" if they match. If
+// the tenant was restored from that backup state and has changed since, it returns a description of
+// the change. In all other cases, it returns errOtherData.
 func (r *Rebuild) findChange(ctx context.Context, p *tenantPlan, s tenantState) (string, error) {
 	if s.restoredAt == 0 && s.revision != p.wanted.Revision {
 		switch {
@@ -146,7 +155,8 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 		case !gone && goneBefore:
 			s.restoredAt = start
 		case gone && !p.named && p.wanted.Revision >= p.wanted.Catalog.Last() && s.revision-start < provision.RestoreBump/2:
-			// No key can have one of the revisions that the restore skipped.
+			// A restore from the requested state skips the revisions between the backup's revision
+			// and start. Check that no key was modified at one of them.
 			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{
 				Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: p.wanted.Revision + 1, MaxModRevision: start, Limit: 1, KeysOnly: true,
 			})
@@ -161,7 +171,8 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 	return s, err
 }
 
-// lastKnownState returns what the hosts and the backup know about a tenant that does not respond.
+// lastKnownState returns the last known revision and configuration of a tenant that does not
+// respond, from the host cluster's status and from the backup.
 func (r *Rebuild) lastKnownState(ctx context.Context, p *tenantPlan) (tenantState, error) {
 	s := tenantState{revision: p.existing.Revision}
 	namesakes, err := r.from.Tenants(ctx, p.record.Name)
@@ -170,7 +181,7 @@ func (r *Rebuild) lastKnownState(ctx context.Context, p *tenantPlan) (tenantStat
 			s.revision = max(s.revision, c.Last())
 		}
 		if t.ClusterID == p.existing.Tenant.ClusterId {
-			s.config, _ = t.configAt(ctx, time.Time{}) // the warning covers a configuration that cannot be read
+			s.config, _ = t.configAt(ctx, time.Time{}) // ignore the error: the caller has already warned about the tenant's backup
 		}
 	}
 	return s, err

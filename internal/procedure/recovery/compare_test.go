@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestTenantWithOnlyUsersOrLeasesIsNotReplaced(t *testing.T) {
+func TestRebuildDoesNotReplaceTenantWithOnlyUsersOrLeases(t *testing.T) {
 	f := newFiles(t)
 	for _, c := range []fakeCluster{{authRev: 2}, {leases: []*pb.LeaseStatus{{ID: 1}}}} {
 		w, used := newWorld(t), newCluster("idle")
@@ -23,7 +23,7 @@ func TestTenantWithOnlyUsersOrLeasesIsNotReplaced(t *testing.T) {
 	}
 }
 
-func TestRestoreOfALaterDeletionDoesNotMatch(t *testing.T) {
+func TestRebuildRejectsTenantRestoredFromALaterRevision(t *testing.T) {
 	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
 	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
 	require.Error(t, w.rebuild(f, Rebuild{At: at(0)}))
@@ -37,7 +37,7 @@ func TestRebuildWarnsIfTheHostWasNotRestored(t *testing.T) {
 	require.Contains(t, w.said[0], "Warning: the host cluster is at revision 1, but the backup has revision 2")
 }
 
-func TestOnlyDoesNotBringBackSettingsThatARestoreRemoved(t *testing.T) {
+func TestSingleTenantRebuildDoesNotReapplyRolledBackSettings(t *testing.T) {
 	f, w, c := &files{t: t}, newWorld(t), newCluster("a")
 	record := &kvdpb.ArchiveTenant{Name: "a", ClusterId: 2, Limits: tenantspec.DefaultLimits()}
 	f.add("", 0, 300, []string{"host"}, &kvdpb.ArchiveConfig{AtMs: at(200).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{record}})

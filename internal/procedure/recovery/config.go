@@ -15,10 +15,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// hostLimit is the name under which a tenant lists the rate limit that its hosts impose.
+// hostLimit is the name of the rate limit that the host cluster imposes on a tenant, as it appears
+// in the tenant's own list of limits.
 const hostLimit = "tenant"
 
-// readConfig reads the settings and rate limits of a tenant, or of the cluster for "".
+// readConfig reads the settings and rate limits of a tenant, or of the host cluster if tenant is
+// empty.
 func readConfig(ctx context.Context, f provision.Fleet, tenant string) (*kvdpb.ArchiveConfig, error) {
 	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}}
 	return config, f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
@@ -42,8 +44,8 @@ func readConfig(ctx context.Context, f provision.Fleet, tenant string) (*kvdpb.A
 	})
 }
 
-// missingConfig returns the rate limits and settings of wanted that current lacks, except the
-// settings of the backup. current may be nil.
+// missingConfig returns the rate limits and settings in wanted that are missing or different in
+// current. It leaves out the backup-* settings. current may be nil.
 func missingConfig(current, wanted *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 	missing := &kvdpb.ArchiveConfig{Settings: map[string]string{}}
 	for name, value := range wanted.GetSettings() {
@@ -59,7 +61,7 @@ func missingConfig(current, wanted *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 	return missing
 }
 
-// describeConfig names what a configuration sets.
+// describeConfig returns one line of text for each setting and rate limit in config.
 func describeConfig(config *kvdpb.ArchiveConfig) (changes []string) {
 	for _, name := range slices.Sorted(maps.Keys(config.GetSettings())) {
 		changes = append(changes, fmt.Sprintf("settings.%s: %s", name, config.Settings[name]))
@@ -70,7 +72,8 @@ func describeConfig(config *kvdpb.ArchiveConfig) (changes []string) {
 	return changes
 }
 
-// applyConfig sets the settings and rate limits of a tenant, or of the cluster for "".
+// applyConfig sets the settings and rate limits of a tenant, or of the host cluster if tenant is
+// empty.
 func applyConfig(ctx context.Context, f provision.Fleet, tenant string, config *kvdpb.ArchiveConfig) error {
 	if len(describeConfig(config)) == 0 {
 		return nil
@@ -95,10 +98,12 @@ func applyConfig(ctx context.Context, f provision.Fleet, tenant string, config *
 	})
 }
 
-// backupOf returns the request that starts the backup of a configuration. Its target may be empty.
+// backupOf builds the request that starts a continuous backup with the backup-* settings in config.
+// The request's Target is empty if config has no backup.
 func backupOf(config *kvdpb.ArchiveConfig) *kvdpb.BackupChangeRequest {
 	s := config.GetSettings()
-	// Empty keys tell the members that a backup without encryption is intended.
+	// Always set EncryptTo. An explicit empty value tells the members that an unencrypted backup is
+	// intended.
 	req := &kvdpb.BackupChangeRequest{Target: s[targetSetting], EncryptTo: new(s[keysSetting])}
 	if days, err := strconv.ParseUint(s[keepSetting], 10, 32); err == nil {
 		req.KeepDays = new(uint32(days))
@@ -109,8 +114,9 @@ func backupOf(config *kvdpb.ArchiveConfig) *kvdpb.BackupChangeRequest {
 	return req
 }
 
-// KeepingConfig calls restore, which replaces a tenant, and gives the new tenant the settings, rate
-// limits and backup of the old one. Snapshots hold none of these.
+// KeepingConfig calls restore, which replaces the named tenant from a snapshot. It then gives the
+// new tenant the settings, rate limits and continuous backup of the old tenant, because snapshots
+// contain none of these.
 func KeepingConfig(ctx context.Context, f provision.Fleet, name string, note Printer, restore func() error) error {
 	config, unread := readConfig(ctx, f, name)
 	if err := restore(); err != nil {

@@ -12,16 +12,18 @@ import (
 	"github.com/kvd-io/kvd/internal/damage"
 )
 
-// markedFile is a file that a writer has marked as corrupt. Its path is relative to the target.
+// markedFile identifies a backup file that a member has marked as corrupt. Its path is relative to
+// the backup target.
 type markedFile struct {
 	path string
 	size int64
 }
 
-// markers is a set of marked files.
+// markers is the set of backup files that are marked as corrupt.
 type markers map[markedFile]bool
 
-// add ignores a file that is not a marker.
+// add parses f as a corruption marker, and adds the backup file that the marker names. It ignores
+// files that are not markers.
 func (all markers) add(f store.File) error {
 	if timeline, name, found := strings.Cut(f.Name, "/"+damage.Dir); found {
 		if m, ok := damage.Parse(damage.Dir + name); ok {
@@ -31,7 +33,8 @@ func (all markers) add(f store.File) error {
 	return nil
 }
 
-// markedFiles lists the markers of the cluster itself. Tenants lists those of the tenants.
+// markedFiles returns the files in the cluster's own backup that are marked as corrupt.
+// Backup.Tenants collects the marked files of the tenants.
 func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
 	marked := markers{}
 	for _, c := range b.Lines {
@@ -42,7 +45,8 @@ func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
 	return marked, nil
 }
 
-// part describes a backup without the files that are known to be corrupt.
+// part returns the time ranges that can be restored from b without the files that are known to be
+// corrupt, and lists those files.
 func (b *Backup) part(marked markers) Part {
 	part := Part{URL: b.Where.String(), Periods: []Period{}}
 	own, _ := b.Store.(view)
@@ -69,8 +73,9 @@ func periodsAvoiding(c *archive.Catalog, corrupt map[string]bool) (periods []Per
 	for _, w := range usable.Windows() {
 		periods = append(periods, Period{w.From.Time, w.To.Time})
 	}
-	// A file without revisions leaves no gap. Restores need it from the file before it until the
-	// next base, unless a merged file has its content.
+	// A corrupt log file without revisions causes no gap in the revisions, so exclude its time
+	// range here. Restores need such a file for all times from the previous log file until the next
+	// base snapshot, unless a merged file has its content.
 	for _, l := range c.Logs {
 		if !corrupt[l.Name()] || !l.Empty() || l.Run == archive.MergedRun ||
 			slices.Contains(usable.With([]archive.Log{l}, nil).Covered(), l) {

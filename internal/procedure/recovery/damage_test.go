@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/internal/damage"
 )
 
-func TestOverviewLeavesOutCorruptFiles(t *testing.T) {
+func TestRestorablePeriodsExcludeTimesThatNeedCorruptFiles(t *testing.T) {
 	mark := func(f *files, dir, name string, growth int64) {
 		require.NoError(t, f.List(t.Context(), dir+name, func(file store.File) error {
 			name = damage.Marker{Found: at(300), File: name, Size: file.Size + growth}.Name()
@@ -26,7 +26,8 @@ func TestOverviewLeavesOutCorruptFiles(t *testing.T) {
 	base, log := archive.Base{Revision: 1, Time: at(0)}.Name(), archive.Log{From: 2, To: 3, Time: at(300)}.Name()
 	for name, c := range map[string]struct {
 		harm func(*files)
-		// want has the periods of the host cluster, of tenant a, and of everything together.
+		// want holds the restorable time ranges, separated by "|": of the host cluster, of tenant
+		// a, and of the whole cluster with all tenants.
 		want string
 	}{
 		"host's base":    {func(f *files) { mark(f, host, base, 0) }, "| 0-300|"},

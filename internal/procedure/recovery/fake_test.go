@@ -43,12 +43,13 @@ type fakeCluster struct {
 	settings            map[string]string
 	limits              map[string]*kvdpb.Limit
 	revision, compacted int64
-	// values are all versions in the snapshot that it was restored from.
+	// values holds the values of all key versions in the snapshot that the tenant was restored
+	// from.
 	values  []string
 	sum     uint32
 	authRev uint64
 	leases  []*pb.LeaseStatus
-	// modified is the modification revision of its key.
+	// modified is the mod revision of the fake cluster's only key.
 	modified int64
 	restores int
 	flushed  bool
@@ -61,8 +62,8 @@ func newCluster(name string) *fakeCluster {
 	}
 }
 
-// world is a host cluster with tenants. From call number failAt on, every call fails. If
-// loseResponse is set, that first call is still applied.
+// world is a fake host cluster with tenants. From RPC number failAt on, every RPC fails. If
+// loseResponse is set, the first failing RPC still takes effect.
 type world struct {
 	dir string
 	sync.Mutex
@@ -70,11 +71,13 @@ type world struct {
 	retired       []uint32
 	calls, failAt int
 	loseResponse  bool
-	// down is a tenant that cannot be reached. old members do not know BackupAdmin.
+	// down names a tenant that is unreachable. old simulates members of an older release, which
+	// lack the BackupAdmin service.
 	down string
 	old  bool
 	said []string
-	// level rises with each status request, unless it is held back.
+	// level is the cluster compatibility level. It rises with each status request, unless heldBack
+	// is set.
 	level    uint32
 	heldBack string
 }
@@ -97,7 +100,9 @@ func (w *world) fleet() provision.Fleet {
 	}}
 }
 
-// interrupt runs a procedure in new worlds, with a failure at each of its calls in turn.
+// interrupt runs a procedure repeatedly, each time on a new fake cluster, and makes it fail at its
+// first RPC, then at its second, and so on. After each run, it passes the cluster to the callback
+// then.
 func interrupt(t *testing.T, setUp func() *world, procedure func(*world) error, then func(*world)) {
 	for _, lose := range []bool{false, true} {
 		for n := 1; ; n++ {
@@ -308,14 +313,14 @@ func (u *upload) RecvMsg(reply any) error {
 	return u.conn.Invoke(context.Background(), "", u.req, reply)
 }
 
-// at returns a time in the backups of these tests.
+// at converts a number of seconds to a time in the test backups.
 func at(second int) time.Time { return time.Date(2026, 12, 1, 0, 0, second, 0, time.UTC) }
 
-// files builds a backup.
+// files is an in-memory backup store, with helpers that add backup files to it.
 type files struct {
 	storetest.Memory
 	t *testing.T
-	// Files whose names contain unavailable cannot be read.
+	// If unavailable is not empty, reading a file whose name contains it fails.
 	unavailable string
 	lostState   func(error) error
 }
@@ -333,8 +338,9 @@ func (f *files) put(name string, content []byte) {
 	require.NoError(f.t, f.Put(f.t.Context(), name, bytes.NewReader(content), int64(len(content))))
 }
 
-// add stores a timeline that is restorable between two times. One key gets each value in turn at
-// the start. dir is empty for the host cluster.
+// add stores a timeline that is restorable between the seconds from and to. At its start, the key
+// "k" is set to each of the values in turn. dir is the tenant's directory, or empty for the host
+// cluster.
 func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb.ArchiveConfig) {
 	t, prefix := f.t, dir+line.Prefix()
 	base, err := etcdfile.Create(filepath.Join(t.TempDir(), "base"))

@@ -7,18 +7,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Finding the revision of a time reads files, unlike finding the newest one.
-func TestRepeatedRebuildToATimeFailsIfTheStorageDoes(t *testing.T) {
+// A rebuild to a point in time must read log files to find the revision, unlike a rebuild to the
+// newest state. A storage failure during that lookup must fail the tenant too.
+func TestRepeatedPointInTimeRebuildFailsOnStorageError(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	rebuild := Rebuild{At: at(100), NoBackup: true}
 	require.NoError(t, w.rebuild(f, rebuild))
-	clear(w.clusters["a"].limits) // as after an interruption
+	clear(w.clusters["a"].limits) // simulate a rebuild that was interrupted before it set the limits
 	f.unavailable = "kvd-tenants/a-"
 	require.ErrorContains(t, w.rebuild(f, rebuild), "1 of 3 tenants failed")
 }
 
-// A second attempt finds no backup, so only the first one can warn.
-func TestStopWarnsAlthoughItsLastResponseIsLost(t *testing.T) {
+// Stop must print its warnings even if the response to its last request is lost. A second run would
+// find no backup, and so could not warn.
+func TestBackupStopWarnsOfMissingChangesEvenIfResponseIsLost(t *testing.T) {
 	stop := func(failAt int) (*world, error) {
 		w := newWorld(t)
 		w.clusters[""].settings = map[string]string{targetSetting: "file:///a", tenantsSetting: "on"}

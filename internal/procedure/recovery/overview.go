@@ -19,21 +19,25 @@ type Period struct {
 	To   time.Time `json:"to"`
 }
 
-// Part is what can be restored of the cluster or of one tenant.
+// Part describes the restorable time ranges of one backup: the host cluster's or one tenant's.
 type Part struct {
-	// Tenant is empty for the cluster itself. Former is set if it did not exist in the end.
+	// Tenant is the tenant's name, or empty for the host cluster. Former is true if the tenant no
+	// longer existed at the end of the backup.
 	Tenant  string   `json:"tenant,omitempty"`
 	Former  bool     `json:"former,omitempty"`
 	URL     string   `json:"url"`
 	Periods []Period `json:"restorable"`
-	// Corrupt names the files below URL that are known to be corrupt. Periods needs none of them.
+	// Corrupt lists the files under URL that are known to be corrupt. The time ranges in Periods
+	// can be restored without these files.
 	Corrupt []string `json:"corrupt,omitempty"`
 }
 
-// Overview is what a backup can restore.
+// Overview lists the time ranges that a backup can restore, for the host cluster and for each
+// tenant.
 type Overview struct {
 	Parts []Part `json:"parts"`
-	// Complete are the periods in which the cluster and all its tenants of the time can be rebuilt.
+	// Complete lists the time ranges for which the host cluster can be rebuilt together with all
+	// tenants that existed at that time.
 	Complete []Period `json:"complete"`
 }
 
@@ -42,15 +46,16 @@ type tenantID struct {
 	id   uint64
 }
 
-// census is the tenants of a cluster from a time on.
+// census is the list of tenants that a cluster had, starting at a given time.
 type census struct {
 	at      time.Time
 	tenants []tenantID
 }
 
-// Overview reads the cluster's log, but no snapshot and none of the tenants' files. The periods
-// come from the files' names, sizes and damage markers; only Verify checks the content. If some
-// files cannot be read, it returns both a result and an error.
+// Overview returns the restorable time ranges of the host cluster and its tenants. It reads the
+// host cluster's log files, but no snapshots and none of the tenants' files. The ranges are derived
+// from file names, sizes and corruption markers; only verification checks the content. If some
+// files cannot be read, Overview returns both a result and an error.
 func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	tenants, err := b.Tenants(ctx, "")
 	if err != nil {
@@ -64,7 +69,7 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	if len(history) > 0 {
 		last = history[len(history)-1]
 	} else {
-		o.Complete = []Period{} // a rebuild needs a record of the settings
+		o.Complete = []Period{} // no rebuild is possible without a recorded configuration
 	}
 	restorable := map[tenantID][]Period{}
 	for _, t := range tenants {
@@ -88,7 +93,7 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 			span.To = history[i+1].at.Add(-time.Millisecond)
 		}
 		if i == 0 {
-			span.From = time.Time{} // as in archive.ReadConfig
+			span.From = time.Time{} // the first record also applies to earlier times, as in archive.ReadConfig
 		}
 		for _, id := range c.tenants {
 			o.Complete = without(o.Complete, without([]Period{span}, restorable[id]))
@@ -118,7 +123,8 @@ func without(periods, holes []Period) []Period {
 	return periods
 }
 
-// censuses returns each change of the set of tenants, oldest first, and the first error.
+// censuses reads the backup's log files, and returns one entry for each change to the set of
+// tenants, oldest first. It continues after unreadable files, and returns the first error too.
 func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
 	for _, c := range b.Lines {
 		covered := map[archive.Log]bool{}
@@ -149,7 +155,7 @@ func (b *Backup) readConfigs(ctx context.Context, line archive.Line, l archive.L
 	name := line.Prefix() + l.Name()
 	content, err := b.Get(ctx, name)
 	if l.Empty() && errors.Is(err, store.ErrMissing) {
-		return nil, nil // the writer has replaced its heartbeat file
+		return nil, nil // the backup writer has replaced this heartbeat file with a newer one
 	}
 	if err != nil {
 		return nil, err

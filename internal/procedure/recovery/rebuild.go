@@ -20,18 +20,21 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Rebuild makes a cluster match a backup: its settings, rate limits and tenants.
+// Rebuild restores a cluster's settings, rate limits and tenants from a continuous backup.
 type Rebuild struct {
 	Fleet provision.Fleet
-	// Open opens the backup. own is the id of the backup that the cluster is writing, or 0.
+	// Open opens the backup to restore from. own is the ID of the backup that the cluster is
+	// currently writing, or 0 if there is none.
 	Open func(own uint64) (*Backup, error)
-	// At is the point in time, or zero for the newest state.
+	// At is the point in time to restore, or zero for the newest state.
 	At time.Time
-	// Only restores these tenants and changes nothing else. Except leaves tenants out.
+	// Only, if not empty, names the tenants to restore, and nothing else is changed. Except names
+	// tenants to skip.
 	Only, Except []string
-	// Replace allows replacing tenants that have other data.
+	// Replace allows replacing existing tenants whose data differs from the backup.
 	Replace, DryRun bool
-	// NoBackup restarts no backup. Target and Keys, if set, replace those of the cluster's backup.
+	// NoBackup prevents the rebuild from restarting any continuous backup. Target and Keys, if set,
+	// override the URL and the encryption keys of the cluster's restarted backup.
 	NoBackup bool
 	Target   string
 	Keys     *string
@@ -41,9 +44,9 @@ type Rebuild struct {
 	from *Backup
 }
 
-// Run returns nil only if the settings and tenants match the backup, or would in a dry run. Without
-// Only, a tenant also matches if its clients have changed it since it was restored; Run then prints
-// a warning.
+// Run executes the rebuild. It returns nil only if the settings and tenants match the backup
+// afterward, or in a dry run, if they would. Unless Only is set, a tenant that clients have changed
+// since it was restored still counts as matching, and Run prints a warning for it.
 func (r *Rebuild) Run(ctx context.Context) error {
 	now, err := stateOf(ctx, r.Fleet, "")
 	if err != nil {
@@ -71,7 +74,7 @@ func (r *Rebuild) Run(ctx context.Context) error {
 	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
 		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
 	}
-	if err := r.retire(ctx, p.retired); err != nil { // an earlier run may have been below level 5
+	if err := r.retire(ctx, p.retired); err != nil { // an earlier run could not do this below compatibility level 5
 		return err
 	}
 	for _, t := range p.tenants {
@@ -84,13 +87,15 @@ func (r *Rebuild) Run(ctx context.Context) error {
 	return nil
 }
 
-// plan is the difference between a backup and a cluster.
+// plan lists the changes that make a cluster match its backup.
 type plan struct {
 	config  *kvdpb.ArchiveConfig
 	tenants []*tenantPlan
-	// retired are the positions of ports that former tenants had.
+	// retired lists the tenant ports, by position in the port range, that must not be assigned to
+	// new tenants because former tenants used them.
 	retired []uint32
-	// backup is nil if no backup is to be started.
+	// backup is the request that restarts the cluster's continuous backup, or nil if none is to be
+	// started.
 	backup *kvdpb.BackupChangeRequest
 }
 
@@ -145,8 +150,9 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 	return p, r.planTenants(ctx, p.tenants)
 }
 
-// checkHostKeys warns if the host cluster cannot have been restored from the wanted revision. A
-// rebuild does not restore the host cluster's keys, and some operators want only the tenants.
+// checkHostKeys prints a warning if the host cluster's revision is below the backup's, which means
+// that its keys were not restored. A rebuild does not restore those keys itself. This is not an
+// error, because some operators want only the tenants back.
 func (r *Rebuild) checkHostKeys(ctx context.Context, wanted int64) error {
 	return r.Fleet.In(ctx, "", func(ctx context.Context, conn provision.Conn) error {
 		resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, CountOnly: true})
@@ -161,15 +167,16 @@ func (r *Rebuild) checkHostKeys(ctx context.Context, wanted int64) error {
 const uncertainConfig = "settings or tenants may have changed near that time, but the backup does not record when; " +
 	"check them, because the nearest record is used"
 
-// newestConfig returns the last configuration in a backup. After an error it returns the given one.
+// newestConfig returns the last configuration that backup b recorded. If that cannot be read, it
+// returns config together with the error.
 func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
 	all := *b
 	if v, ok := b.Store.(view); ok {
-		v.lostState = nil // the lost file may have retired a key
+		v.lostState = nil // tolerate no lost file, because it may have retired an encryption key
 		all.Store = v
 	}
 	var err error
-	if b.chosen { // keys may have been replaced in a later timeline
+	if b.chosen { // read all timelines, because a later one may have replaced the encryption keys
 		all.Lines, err = archive.LinesOf(ctx, b.Store, b.ID())
 		slices.Reverse(all.Lines)
 	}
@@ -182,8 +189,9 @@ func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.Arc
 	return config, fmt.Errorf("cannot tell which encryption keys the backup had last: %w", err)
 }
 
-// resumed returns the backup to start, or nil. It has the newest settings whatever the point in
-// time, because keys may have been retired since.
+// resumed returns the request that restarts the continuous backup, or nil if none is to be started.
+// The request uses the newest recorded backup settings even when an earlier time is restored,
+// because encryption keys may have been retired since.
 func (r *Rebuild) resumed(config, newest *kvdpb.ArchiveConfig, target string) *kvdpb.BackupChangeRequest {
 	req := backupOf(newest)
 	if r.NoBackup || target == "" && config.Settings[targetSetting] == "" {
@@ -193,12 +201,15 @@ func (r *Rebuild) resumed(config, newest *kvdpb.ArchiveConfig, target string) *k
 	return req
 }
 
-// retiredPorts includes the ports of tenants that were created later: their clients exist too.
-// Older releases recorded no retired ports, so those are taken from the tenants that have files.
+// retiredPorts returns the positions of all ports that tenants have used, so that no new tenant
+// gets one. It includes tenants that were created after the restore point, because their clients
+// may still connect. Older releases did not record retired ports, so for their backups the ports
+// are taken from the tenants that have backup files.
 func (r *Rebuild) retiredPorts(ctx context.Context, config, newest *kvdpb.ArchiveConfig, stored []*Tenant) []uint32 {
 	all, records := slices.Concat(config.RetiredPorts, newest.RetiredPorts), slices.Concat(config.Tenants, newest.Tenants)
 	for _, t := range stored {
-		// A tenant that began after the host cluster's last file has no record.
+		// Skip tenants whose port is already known. Also skip a tenant that was created after the
+		// host cluster's last backup file, because the backup has no record of its port.
 		if len(newest.RetiredPorts) > 0 || slices.ContainsFunc(records, t.is) || t.begin().After(r.from.End()) {
 			continue
 		}
@@ -259,8 +270,8 @@ func (r *Rebuild) apply(ctx context.Context, p *plan) error {
 // levelTimeout is how long a restored cluster may take to raise its compatibility level.
 const levelTimeout = 20 * time.Second
 
-// awaitLevel waits until the cluster has the level at which it remembers retired ports. Below that
-// level, RetirePorts succeeds without effect.
+// awaitLevel waits until the cluster reaches compatibility level 5, at which it stores the retired
+// ports of former tenants. Below that level, RetirePorts succeeds but has no effect.
 func (r *Rebuild) awaitLevel(ctx context.Context) error {
 	for began := time.Now(); ; {
 		var now *kvdpb.StatusResponse

@@ -20,17 +20,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// tenantPlan is the difference between a tenant in the backup and in the cluster.
+// tenantPlan holds the changes that make one tenant in the cluster match its backup.
 type tenantPlan struct {
 	record *kvdpb.ArchiveTenant
-	// from is nil if the backup has no files of the tenant. excluded is set if it was not meant to.
+	// from is the tenant's backup, or nil if the backup has no files for the tenant. excluded is
+	// set if the backup was not configured to include tenants.
 	from     *Tenant
 	excluded bool
-	// named is set if the operator has asked for this tenant in particular.
+	// named is set if the operator has selected this tenant with --only.
 	named bool
 	// existing is nil if the cluster has no tenant of this name.
 	existing *kvdpb.TenantStatus
-	// predecessor is set if an interrupted rebuild has restored the existing tenant from it.
+	// predecessor is the backup of the earlier tenant with the same name, if an interrupted rebuild
+	// restored the existing tenant from that backup. Otherwise it is nil.
 	predecessor *Tenant
 	// changed says how the data of the existing tenant has changed since it was restored, or is
 	// empty.
@@ -38,7 +40,8 @@ type tenantPlan struct {
 
 	step   *provision.Step
 	wanted archive.Wanted
-	// bump is what a restore adds to the revision, or 0 if the data is not to be restored.
+	// bump is the amount by which the restore raises the tenant's revision, or 0 if the tenant's
+	// data is not to be restored.
 	bump   uint64
 	config *kvdpb.ArchiveConfig
 	backup *kvdpb.BackupChangeRequest
@@ -46,7 +49,8 @@ type tenantPlan struct {
 	urls, warnings []string
 }
 
-// changes describes everything except the data.
+// changes returns descriptions of the planned changes to the tenant's definition, settings, rate
+// limits and own backup. It does not cover the tenant's data.
 func (p *tenantPlan) changes() (all []string) {
 	for _, d := range p.step.Differences {
 		all = append(all, d.Field+": "+strings.TrimPrefix(d.From+" -> "+d.To, " -> "))
@@ -65,7 +69,8 @@ func (p *tenantPlan) warn(text string) {
 	}
 }
 
-// planTenants gives each tenant a step, which has an error if the tenant cannot be restored.
+// planTenants computes the provisioning step for each tenant in all. If a tenant cannot be
+// restored, its step has an Error.
 func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	serving, _, err := r.Fleet.List(ctx)
 	if err != nil {
@@ -73,7 +78,8 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	}
 	var current provision.Current
 	existing, plans := map[string]*kvdpb.TenantStatus{}, map[string]*tenantPlan{}
-	// Definitions have port numbers, but only the position of a port is the same on all members.
+	// Tenant definitions use port numbers, but only a port's position in the port range is the same
+	// on all members. Find the first port of this member's range, to convert positions to numbers.
 	firstPort := uint32(0)
 	for _, s := range serving {
 		existing[s.Tenant.Name], current.Tenants = s, append(current.Tenants, tenantspec.FromStatus(s))
@@ -92,7 +98,7 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 		p.existing, p.step = existing[t.Name], &provision.Step{Action: provision.Change, Name: t.Name}
 		plans[t.Name], names, wanted = p, append(names, t.Name), append(wanted, tenantspec.FromStatus(s))
 	}
-	steps, _ := provision.Plan(current, wanted, false) // the steps have the errors
+	steps, _ := provision.Plan(current, wanted, false) // each failed step carries its own error
 	for _, step := range steps {
 		if plans[step.Name].step = step; step.Change.Record.GetPort() {
 			step.Change.Record.PortNumber, step.Change.Record.PortPosition = nil, plans[step.Name].record.PortPosition
@@ -104,7 +110,8 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	return ctx.Err()
 }
 
-// planTenant compares a tenant's data, settings and rate limits.
+// planTenant compares one tenant's data, settings and rate limits with its backup, and records the
+// necessary changes in p.
 func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	name := p.record.Name
 	config, err := r.readTenant(ctx, p)
@@ -112,7 +119,8 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 		if p.existing == nil || p.named || ctx.Err() != nil || !p.existing.Tenant.Restored && !p.excluded || !p.unrestorable(err) {
 			return err
 		}
-		// The operator has brought it back in another way.
+		// The backup cannot restore this tenant, but the operator has already brought it back in
+		// another way, so only warn.
 		p.warn(fmt.Sprintf("its data was not compared with the backup: %v", err))
 		return nil
 	}
@@ -153,8 +161,9 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	return nil
 }
 
-// unrestorable reports whether an error of readTenant is about the backup's content. Otherwise the
-// storage has failed, and another attempt may succeed.
+// unrestorable reports whether an error from readTenant is permanent, because the tenant's backup
+// is corrupt or lacks the requested state. Other errors are storage failures, after which a retry
+// may succeed.
 func (p *tenantPlan) unrestorable(err error) bool {
 	return p.wanted.Catalog == nil && !storageFailed(err) || errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
 }
@@ -164,8 +173,10 @@ func storageFailed(err error) bool {
 	return errors.As(err, &readError{}) || errors.As(err, new(*os.PathError)) || damage.IsOutage(err)
 }
 
-// ownBackup returns the request that starts a tenant's own backup, or nil. current is nil if the
-// tenant does not exist. A backup that is running continues as it is.
+// ownBackup returns the request that starts the tenant's own continuous backup, which is separate
+// from the host cluster's, or nil if none is needed. current is the existing tenant's
+// configuration, or nil if the tenant does not exist. A backup that is already running keeps its
+// settings.
 func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config *kvdpb.ArchiveConfig) (*kvdpb.BackupChangeRequest, error) {
 	switch running := current.GetSettings()[targetSetting] != ""; {
 	case r.NoBackup, running && p.bump == 0, !running && config.Settings[targetSetting] == "":
@@ -182,7 +193,8 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 	if r.At.IsZero() {
 		return r.resumed(config, newest, ""), nil
 	}
-	// A later restore has carried the backup over, and its keys may have been retired since.
+	// If the tenant was restored again after the requested time, its successor continued the same
+	// backup and may have retired encryption keys. Use the successor's backup settings.
 	namesakes, err := r.from.Tenants(ctx, p.record.Name)
 	if err != nil {
 		return nil, err
@@ -193,7 +205,7 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 		}
 		later, err := r.newestConfig(ctx, &t.Backup, config)
 		if errors.Is(err, archive.ErrNoConfig) && !slices.ContainsFunc(t.Lines, func(c *archive.Catalog) bool { return len(c.Logs) > 0 }) {
-			continue // it ended before its first log file
+			continue // this tenant's backup ended before its first log file
 		}
 		if err != nil {
 			return nil, err
@@ -205,8 +217,9 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 	return r.resumed(config, newest, ""), nil
 }
 
-// readTenant finds the point in time in a tenant's backup, and returns its configuration then. That
-// is nil if the backup lacks it, and the operator has accepted the loss.
+// readTenant resolves the restore point in a tenant's backup, and returns the tenant's
+// configuration at that point. It returns nil if the backup has no configuration and the operator
+// has accepted that loss.
 func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.ArchiveConfig, err error) {
 	if p.from == nil {
 		return nil, errNotIncluded
@@ -231,7 +244,8 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	return config, err
 }
 
-// withSnapshot calls use with a temporary snapshot file of a tenant's wanted state.
+// withSnapshot writes the tenant's state at the restore point to a temporary snapshot file, and
+// passes that file to the callback use.
 func (r *Rebuild) withSnapshot(ctx context.Context, p *tenantPlan, use func(file string, done archive.Restored) error) error {
 	dir, err := os.MkdirTemp(r.TempDir, "kvctl-")
 	if err != nil {
@@ -248,7 +262,8 @@ func (r *Rebuild) withSnapshot(ctx context.Context, p *tenantPlan, use func(file
 
 func (r *Rebuild) upload(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSettings, file string, done archive.Restored) (*kvdpb.TenantResponse, error) {
 	p.warn(done.Warnings)
-	// A tenant that had exceeded its quota would be refused, so it gets the quota afterwards.
+	// The cluster would reject a snapshot that exceeds the tenant's quota. In that case, raise the
+	// quota for the upload and set the original quota afterward.
 	quota := p.record.Limits.GetBytes()
 	lifted := quota != 0 && uint64(done.Bytes) > quota
 	if s = proto.CloneOf(cmp.Or(s, &kvdpb.TenantSettings{})); lifted {
@@ -292,7 +307,8 @@ func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
 	return nil
 }
 
-// describeChanged explains why a tenant does not match the backup although its step has succeeded.
+// describeChanged returns the error message for a tenant whose settings were handled successfully,
+// but whose data has changed since it was restored.
 func (r *Rebuild) describeChanged(p *tenantPlan) string {
 	settings := "Its settings match the backup"
 	if changes := strings.Join(p.changes(), "; "); changes != "" && r.DryRun {

@@ -15,9 +15,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestReplaceReversesAMistakenTenantRestore(t *testing.T) {
+func TestRebuildWithReplaceUndoesMistakenTenantRestore(t *testing.T) {
 	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
-	// `tenant restore` has replaced revision 3, the last one in the backup, with other data.
+	// Simulate a mistaken `kvctl tenant restore`, which replaced the tenant with other data at
+	// revision 3, the last revision in the backup.
 	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
 	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
 	require.Contains(t, strings.Join(w.said, "\n"), "has other data than the backup")
@@ -26,9 +27,9 @@ func TestReplaceReversesAMistakenTenantRestore(t *testing.T) {
 	require.Greater(t, w.clusters["idle"].revision, c.revision)
 }
 
-func TestReplacedTenantKeepsItsOwnBackup(t *testing.T) {
+func TestTenantReplacedByRebuildKeepsItsBackupSettings(t *testing.T) {
 	f := newFiles(t)
-	for _, name := range []string{"a", "idle"} { // with another backup at that time, and with none
+	for _, name := range []string{"a", "idle"} { // at the restore point, a had another backup target and idle had none
 		w := newWorld(t)
 		w.clusters[name] = newCluster(name)
 		w.clusters[name].settings = map[string]string{targetSetting: "file:///present", keysSetting: "present"}
@@ -38,7 +39,7 @@ func TestReplacedTenantKeepsItsOwnBackup(t *testing.T) {
 	}
 }
 
-func TestOwnBackupResumesWithTheKeysOfALaterRestore(t *testing.T) {
+func TestRebuiltTenantResumesBackupWithNewestEncryptionKeys(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	own := func(second int, target, keys string) *kvdpb.ArchiveConfig {
 		return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Settings: map[string]string{targetSetting: target, keysSetting: keys}}
@@ -49,7 +50,7 @@ func TestOwnBackupResumesWithTheKeysOfALaterRestore(t *testing.T) {
 	require.Subset(t, w.clusters["a"].settings, map[string]string{targetSetting: "file:///own", keysSetting: "new"})
 }
 
-func TestLostStateDoesNotBringBackARetiredKey(t *testing.T) {
+func TestRebuildRequiresEncryptionKeysIfNewestConfigIsCorrupt(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	f.put(line.Prefix()+archive.Log{From: 3, To: 2, Time: at(310)}.Name(), corruptStateFile(t))
 	f.lostState = func(error) error { return nil }
@@ -67,10 +68,10 @@ func corruptStateFile(t *testing.T) []byte {
 	return content
 }
 
-func TestRepeatedRebuildFailsIfTheStorageDoes(t *testing.T) {
+func TestRepeatedRebuildFailsOnStorageError(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	require.NoError(t, w.rebuild(f, Rebuild{NoBackup: true}))
-	clear(w.clusters["a"].limits) // as after an interruption
+	clear(w.clusters["a"].limits) // simulate a rebuild that was interrupted before it set the limits
 	f.unavailable = "kvd-tenants/a-"
 	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "1 of 3 tenants failed")
 	f.unavailable = ""
@@ -79,7 +80,7 @@ func TestRepeatedRebuildFailsIfTheStorageDoes(t *testing.T) {
 	require.ErrorContains(t, w.rebuild(f, Rebuild{Keys: new("other")}), "use kvctl backup start")
 }
 
-func TestNamedFindsThePresentTenant(t *testing.T) {
+func TestBackupLookupByNameFindsCurrentTenantAmongSameNames(t *testing.T) {
 	f := newFiles(t)
 	present := func() uint64 {
 		b, err := f.open(0)
@@ -94,8 +95,9 @@ func TestNamedFindsThePresentTenant(t *testing.T) {
 	require.EqualValues(t, 9, present(), "the host has not stored this restore yet")
 }
 
-// Older releases could store a base before the first log file.
-func TestRebuildOfATenantThatHasOnlyABase(t *testing.T) {
+// Older releases could store a base snapshot before the first log file, so a tenant's backup may
+// have no recorded settings.
+func TestRebuildFromSnapshotWithoutLogNeedsLossToBeAccepted(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	log := archive.Log{From: 2, To: 3, Time: at(250)}
 	require.NoError(t, f.Remove(t.Context(), "kvd-tenants/idle-0000000000000002/"+line.Prefix()+log.Name()))
@@ -109,14 +111,15 @@ func TestRebuildOfATenantThatHasOnlyABase(t *testing.T) {
 	require.Equal(t, map[string]string{"merge-small": "on"}, w.clusters["idle"].settings)
 }
 
-// clientChanges are what clients can do to a restored tenant before a rebuild is repeated.
+// clientChanges lists the ways in which clients can change a restored tenant before a rebuild is
+// repeated.
 var clientChanges = map[string]func(*fakeCluster){
 	"keys":           func(c *fakeCluster) { c.revision++ },
 	"users or roles": func(c *fakeCluster) { c.authRev = 5 },
 	"leases":         func(c *fakeCluster) { c.leases = []*pb.LeaseStatus{{ID: 1}} },
 }
 
-func TestRepeatedRebuildCompletesAChangedTenantAndKeepsItsData(t *testing.T) {
+func TestRepeatedRebuildAppliesMissingLimitsAndKeepsClientChanges(t *testing.T) {
 	f := newFiles(t)
 	for what, change := range clientChanges {
 		for _, r := range []Rebuild{{Only: []string{"idle"}}, {NoBackup: true}} {
@@ -126,7 +129,7 @@ func TestRepeatedRebuildCompletesAChangedTenantAndKeepsItsData(t *testing.T) {
 			require.NoError(t, w.rebuild(f, r))
 			require.Contains(t, w.said, "Tenant idle: already exists, skipped")
 
-			clear(w.clusters["idle"].limits) // as after an interruption
+			clear(w.clusters["idle"].limits) // simulate a rebuild that was interrupted before it set the limits
 			change(w.clusters["idle"])
 			for _, r.DryRun = range []bool{true, false} {
 				err := w.rebuild(f, r)
@@ -142,8 +145,8 @@ func TestRepeatedRebuildCompletesAChangedTenantAndKeepsItsData(t *testing.T) {
 	}
 }
 
-func TestRebuildLeavesAnotherTenantWithTheSameNameAlone(t *testing.T) {
-	const start = 3 + provision.RestoreBump // where a rebuild would have left it
+func TestRebuildDoesNotModifySameNamedTenantWithOtherData(t *testing.T) {
+	const start = 3 + provision.RestoreBump // the revision of a tenant that a rebuild has just restored
 	f := newFiles(t)
 	for name, c := range map[string]fakeCluster{
 		"same revision":               {revision: 3, sum: 1},
@@ -165,8 +168,9 @@ func TestRebuildLeavesAnotherTenantWithTheSameNameAlone(t *testing.T) {
 	}
 }
 
-// Kubernetes compacts every five minutes.
-func TestRepeatedRebuildCompletesACompactedTenant(t *testing.T) {
+// A restored tenant may be compacted before the rebuild is repeated. Kubernetes, for example,
+// compacts every five minutes.
+func TestRepeatedRebuildAppliesMissingLimitsToCompactedTenant(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	require.NoError(t, w.rebuild(f, Rebuild{NoBackup: true}))
 	c := w.clusters["idle"]
@@ -178,7 +182,7 @@ func TestRepeatedRebuildCompletesACompactedTenant(t *testing.T) {
 	w.requireTenant(t, "idle", 2)
 }
 
-func TestRepeatedOnlyFindsTheSettingsOfThePredecessor(t *testing.T) {
+func TestInterruptedTenantRebuildResumesWithPreviousSettings(t *testing.T) {
 	for _, finished := range []bool{false, true} {
 		f, w, only := &files{t: t}, newWorld(t), Rebuild{Only: []string{"a"}}
 		config := func(second int) *kvdpb.ArchiveConfig {
@@ -191,18 +195,18 @@ func TestRepeatedOnlyFindsTheSettingsOfThePredecessor(t *testing.T) {
 			record := &kvdpb.ArchiveTenant{Name: "a", ClusterId: id, Limits: tenantspec.DefaultLimits()}
 			return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{record}}
 		}
-		hosts := []*kvdpb.ArchiveConfig{tenants(0, 1)} // it has yet to record the restored tenant
+		hosts := []*kvdpb.ArchiveConfig{tenants(0, 1)} // the host's backup does not list the restored tenant yet
 		if finished {
 			hosts = append(hosts, tenants(200, 2))
 		}
 		f.add("", 0, 300, []string{"host"}, hosts...)
 		f.add("kvd-tenants/a-0000000000000001/", 0, 100, []string{"old", "a"}, config(0))
-		// The restored tenant is part of the backup already, and has no settings.
+		// Simulate a restored tenant that already writes its backup, but has no settings.
 		c := newCluster("a")
 		c.record.Restored, c.record.ClusterId, w.clusters["a"] = true, 2, c
 		c.revision, c.compacted = 3+provision.RestoreBump, 3+provision.RestoreBump
 		recorded := []*kvdpb.ArchiveConfig{{AtMs: at(250).UnixMilli()}}
-		if finished { // it had them, and the operator has removed them
+		if finished { // the tenant had the settings, and the operator removed them later
 			recorded = slices.Insert(recorded, 0, config(200))
 		}
 		f.add("kvd-tenants/a-0000000000000002/", 200, 300, []string{"a"}, recorded...)
@@ -218,7 +222,7 @@ func TestRepeatedOnlyFindsTheSettingsOfThePredecessor(t *testing.T) {
 	}
 }
 
-func TestReplaceAnUnreachableTenant(t *testing.T) {
+func TestRebuildReplacesUnreachableTenantOnlyWithReplaceFlag(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	dir := "kvd-tenants/idle-0000000000000008/"
 	f.add(dir, 260, 300, []string{"later"},
@@ -234,8 +238,9 @@ func TestReplaceAnUnreachableTenant(t *testing.T) {
 	require.Subset(t, w.clusters["idle"].settings, map[string]string{targetSetting: "file:///present", keysSetting: "present"})
 }
 
-// Older releases did not record retired ports.
-func TestPortsOfFormerTenantsAreRetiredWithoutAList(t *testing.T) {
+// Older releases did not record the list of retired ports, so the rebuild must derive it from the
+// former tenants in the backup.
+func TestRebuildFromOldBackupReservesPortsOfFormerTenants(t *testing.T) {
 	f, w := &files{t: t}, newWorld(t)
 	f.add("kvd-tenants/gone-0000000000000003/", 0, 100, []string{"gone"})
 	f.add("", 0, 300, []string{"host"},
@@ -245,7 +250,7 @@ func TestPortsOfFormerTenantsAreRetiredWithoutAList(t *testing.T) {
 	require.Equal(t, []uint32{5}, w.retired)
 }
 
-func TestPortsAreRetiredOnceTheLevelHasRisen(t *testing.T) {
+func TestRebuildWaitsForCompatibilityLevelToReserveOldPorts(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	w.level = 2
 	require.NoError(t, w.rebuild(f, Rebuild{}))

@@ -63,7 +63,7 @@ func TestRebuildCanBeRepeatedAfterAnyFailure(t *testing.T) {
 	run := func(w *world) error { return w.rebuild(f, Rebuild{At: at(100)}) }
 	interrupt(t, func() *world {
 		w := newWorld(t)
-		w.clusters["idle"] = newCluster("idle") // a pipeline has created it, with the port of tenant a
+		w.clusters["idle"] = newCluster("idle") // an empty tenant already exists, and uses the port of tenant a
 		w.clusters["idle"].record.Port = 1
 		return w
 	}, run, func(w *world) {
@@ -80,7 +80,7 @@ func TestRebuildCanBeRepeatedAfterAnyFailure(t *testing.T) {
 	})
 }
 
-func TestRebuildFailsUnlessEverythingMatches(t *testing.T) {
+func TestRebuildFailsUnlessAllTenantsMatchTheBackup(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	require.NoError(t, w.rebuild(f, Rebuild{DryRun: true}))
 	require.Len(t, w.clusters, 1)
@@ -101,14 +101,14 @@ func TestRebuildFailsUnlessEverythingMatches(t *testing.T) {
 	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "not a newly restored one")
 }
 
-func TestRebuildAfterTheLastFileOfAnIdleTenant(t *testing.T) {
+func TestRebuildPastIdleTenantsLastBackupRestoresItWithWarning(t *testing.T) {
 	w := newWorld(t)
 	require.NoError(t, w.rebuild(newFiles(t), Rebuild{At: at(290)}))
 	w.requireTenant(t, "idle", 2)
 	require.Regexp(t, `idle: restored .*Warning: its backup ends 40s before`, strings.Join(w.said, "\n"))
 }
 
-func TestRebuildOfOnePurgedTenant(t *testing.T) {
+func TestSingleTenantRebuildRestoresPurgedTenant(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	w.clusters[""].settings[targetSetting] = "file:///backup"
 	require.ErrorContains(t, w.rebuild(f, Rebuild{Only: []string{"gon"}}), "no files of tenant gon")
@@ -118,7 +118,7 @@ func TestRebuildOfOnePurgedTenant(t *testing.T) {
 	require.Len(t, w.clusters[""].settings, 1)
 }
 
-func TestOverviewLeavesOutTimesThatLackATenant(t *testing.T) {
+func TestFullyRestorablePeriodsExcludeTimesWithoutATenantBackup(t *testing.T) {
 	b, err := newFiles(t).open(0)
 	require.NoError(t, err)
 	o, err := b.Overview(t.Context())
@@ -133,7 +133,7 @@ func TestOverviewLeavesOutTimesThatLackATenant(t *testing.T) {
 	require.Equal(t, []string{" false", "a false", "gone true", "idle false", "young false", "0s to 3m20s", "3m40s to 5m0s"}, got)
 }
 
-func TestVerifyReportsEveryTenant(t *testing.T) {
+func TestBackupVerifyReportsProblemsOfEveryTenant(t *testing.T) {
 	f := newFiles(t)
 	v := Verifier{TempDir: t.TempDir(), Say: t.Logf, Verified: func(*archive.Verified) {}}
 	b, err := f.open(0)
@@ -149,7 +149,7 @@ func TestVerifyReportsEveryTenant(t *testing.T) {
 	require.Regexp(t, `(?s)damaged.*tenant idle: revisions 4 to 9 are missing.*tenant gone in file`, err.Error())
 }
 
-func TestInterruptedStartLeavesTheOldOrTheNewBackup(t *testing.T) {
+func TestInterruptedBackupStartLeavesOldOrNewSettings(t *testing.T) {
 	before := map[string]string{targetSetting: "file:///a", keysSetting: "", keepSetting: "30"}
 	after := map[string]string{targetSetting: "file:///b", keysSetting: "key", keepSetting: "1", tenantsSetting: "on"}
 	run := func(w *world) error {
@@ -174,7 +174,7 @@ func TestInterruptedStartLeavesTheOldOrTheNewBackup(t *testing.T) {
 	}
 }
 
-func TestStopFlushesEveryTenant(t *testing.T) {
+func TestBackupStopFlushesEveryReachableTenant(t *testing.T) {
 	w := newWorld(t)
 	w.clusters[""].settings = map[string]string{targetSetting: "file:///a", tenantsSetting: "on"}
 	w.clusters["a"], w.clusters["b"], w.down = newCluster("a"), newCluster("b"), "a"
@@ -184,7 +184,7 @@ func TestStopFlushesEveryTenant(t *testing.T) {
 	require.Empty(t, w.clusters[""].settings[targetSetting])
 }
 
-func TestApplyContinuesAfterAnUnreachableTenant(t *testing.T) {
+func TestTenantApplyContinuesAfterAnUnreachableTenant(t *testing.T) {
 	w := newWorld(t)
 	w.clusters["a"], w.clusters["b"], w.down = newCluster("a"), newCluster("b"), "a"
 	current, err := w.fleet().Read(t.Context(), func(string) bool { return true })

@@ -17,7 +17,7 @@ import (
 //	tenant create gone; tenant create a --writes 500 --bytes 10MB; put k old in a; the backup starts
 //	gone is purged; the host cluster and a set history-seconds
 //	a gets the rate limit batch, a user and a lease; put k new in a
-func TestRebuildFromBackupOfEarlierRelease(t *testing.T) {
+func TestRebuildRestoresBackupWrittenByEarlierRelease(t *testing.T) {
 	dir, err := filepath.Abs("testdata/level-5")
 	require.NoError(t, err)
 	keys, err := seal.ReadIdentities([]string{"testdata/level-5-test.key"}, nil)

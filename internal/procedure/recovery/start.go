@@ -20,12 +20,13 @@ import (
 const (
 	// startTimeout is how long Start waits for the first snapshot.
 	startTimeout = 30 * time.Second
-	// startFailures is how many polls must show an error before Start fails.
+	// startFailures is how many status polls must report a backup error before Start fails.
 	startFailures = 4
 )
 
-// Start starts or changes the backup, and waits until it works. If it does not, a previous backup
-// is put back. name is the cluster in suggested commands.
+// Start starts or reconfigures the continuous backup, and waits until the members write it. If they
+// cannot write to a new target, Start switches back to the previous backup, if there was one. name
+// identifies the cluster in the commands that messages suggest.
 func Start(ctx context.Context, f provision.Fleet, name suggest.Cluster, req *kvdpb.BackupChangeRequest, say Printer) error {
 	old, err := stateOf(ctx, f, "")
 	if err != nil {
@@ -57,7 +58,7 @@ func Start(ctx context.Context, f provision.Fleet, name suggest.Cluster, req *kv
 	return fmt.Errorf("%w\nThe previous backup to %s continues", err, old.Target)
 }
 
-// changeBackup changes the settings of the backup of a tenant, or of the cluster for "".
+// changeBackup changes the backup settings of a tenant, or of the host cluster if tenant is empty.
 func changeBackup(ctx context.Context, f provision.Fleet, tenant string, req *kvdpb.BackupChangeRequest, say Printer) error {
 	return f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
 		resp, err := kvdpb.NewBackupAdminClient(conn).Change(ctx, req)
@@ -80,8 +81,9 @@ func changeBackup(ctx context.Context, f provision.Fleet, tenant string, req *kv
 	})
 }
 
-// changesTo lists the requests that make a change on a member of an older release. Their order
-// ensures that no target is written with the keys or the retention period of another one.
+// changesTo converts req to single-setting changes, for a member of an older release that cannot
+// change all backup settings at once. The changes are ordered so that no backup target is ever
+// written with the encryption keys or the retention period of another target.
 func (s Settings) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.ChangeSettingRequest) {
 	if req.Tenants != nil && *req.Tenants != s.Tenants {
 		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: tenantsSetting, Value: strconv.FormatBool(*req.Tenants)})
@@ -99,7 +101,7 @@ func (s Settings) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.Ch
 	return append(changes, &kvdpb.ChangeSettingRequest{Name: targetSetting, Value: req.Target})
 }
 
-// notWorking is the error of a backup that the members cannot write.
+// notWorking wraps an error that means that the members cannot write to the backup target.
 type notWorking struct{ error }
 
 // awaitBackup waits until the backup has stored its first snapshot, or reports why it cannot.
@@ -111,7 +113,7 @@ func awaitBackup(ctx context.Context, f provision.Fleet, name suggest.Cluster, w
 			return err
 		}
 		w := s.writer(false)
-		// Older releases report neither a timeline nor when they stored a file.
+		// Older releases report neither Line nor StoredMs, so require StoredMs only if Line is set.
 		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && (w.StoredMs > 0 || w.Line == "")
 		switch late := time.Now().After(until); {
 		case stores && w.BaseRevision > 0:

@@ -23,14 +23,15 @@ type Settings struct {
 	Tenants      bool
 }
 
-// State is what a running cluster reports about its backup.
+// State holds the backup settings and the backup status that a running cluster reports.
 type State struct {
 	Settings
-	// Members have the reports of their archivers.
+	// Members holds each member's status, which includes the report of its backup writer
+	// (archiver).
 	Members []*kvdpb.MemberStatus
 }
 
-// ReadState queries a cluster or a tenant.
+// ReadState reads the backup settings and the members' status from a cluster or a tenant.
 func ReadState(ctx context.Context, conn provision.Conn) (*State, error) {
 	admin := kvdpb.NewShardAdminClient(conn)
 	settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
@@ -63,13 +64,15 @@ func stateOf(ctx context.Context, f provision.Fleet, tenant string) (s *State, e
 	return s, err
 }
 
-// writer is the member that writes a backup. The report is nil if none does.
+// writer identifies the member that is writing a backup, with that member's report. The report is
+// nil if no member is writing the backup.
 type writer struct {
 	*kvdpb.ArchiverReport
 	member string
 }
 
-// consider chooses the writer with the least lag.
+// consider replaces w with the given member if that member is writing the backup and has less lag.
+// included selects the kind of backup, as in State.writer.
 func (w *writer) consider(member string, r *kvdpb.ArchiverReport, included bool) {
 	for ; r != nil; r = r.AlsoIncluded {
 		if r.Writing && r.Included == included && (w.ArchiverReport == nil || r.BehindSeconds < w.BehindSeconds) {
@@ -78,7 +81,8 @@ func (w *writer) consider(member string, r *kvdpb.ArchiverReport, included bool)
 	}
 }
 
-// writer returns the writer of the cluster's own backup, or of a tenant's part of its host's.
+// writer returns the member that is writing the cluster's own backup. If included is true, it
+// instead returns the member that is writing this tenant's part of the host cluster's backup.
 func (s *State) writer(included bool) (w writer) {
 	for _, m := range s.Members {
 		w.consider(m.Name, m.Report.GetArchiver(), included)
@@ -86,7 +90,8 @@ func (s *State) writer(included bool) (w writer) {
 	return w
 }
 
-// includedTarget returns the target of a tenant's part of its host cluster's backup, or "".
+// includedTarget returns the URL at which this tenant is backed up as part of its host cluster's
+// backup, or "" if it is not.
 func (s *State) includedTarget() string {
 	for _, m := range s.Members {
 		for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {

@@ -15,11 +15,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// stopTimeout is how long Stop waits for the last changes of the cluster or of one tenant.
+// stopTimeout is how long Stop waits for the last changes of the cluster, or of one tenant, to be
+// stored in the backup.
 const stopTimeout = 15 * time.Second
 
-// Stop waits until everything that the cluster and its tenants have written is stored, and then
-// ends the backup. It warns about what could not be stored.
+// Stop waits until the backup has stored all changes of the cluster and its tenants, and then ends
+// the continuous backup. It prints a warning for any changes that could not be stored.
 func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 	s, err := stateOf(ctx, f, "")
 	if err != nil {
@@ -35,8 +36,8 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 			return err
 		}
 	}
-	// Warn even after a failure: a second attempt may find no backup, and cannot report what is
-	// missing.
+	// Print the warnings even if the request below fails. The backup may have stopped anyway, and a
+	// second run could then no longer report which changes are missing.
 	defer func() {
 		for _, warning := range missing {
 			say("Warning: %v.", warning)
@@ -55,13 +56,15 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 	return nil
 }
 
-// flushAll returns a summary if the cluster's own changes are stored, and an error in missing for
-// the cluster and each tenant whose changes are not.
+// flushAll makes the backup store the latest changes of the cluster and, if withTenants is set, of
+// its tenants. summary is a message for the operator, and is empty unless the cluster's own changes
+// were stored. missing has one error for the cluster and for each tenant whose changes were not
+// stored.
 func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary string, missing []error, _ error) {
 	var names []string
 	if withTenants {
 		tenants, _, err := f.List(ctx)
-		if err != nil && status.Code(err) != codes.Unimplemented { // a tenant has no tenants
+		if err != nil && status.Code(err) != codes.Unimplemented { // Unimplemented means that this cluster is itself a tenant
 			return "", nil, err
 		}
 		for _, t := range tenants {
@@ -85,7 +88,8 @@ func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary
 	return summary, missing, ctx.Err()
 }
 
-// flush stores the last changes of a tenant, or of the cluster for "".
+// flush makes the backup store the latest changes of a tenant, or of the host cluster if tenant is
+// empty. It returns the last stored revision.
 func flush(ctx context.Context, f provision.Fleet, tenant string) (revision int64, _ error) {
 	f.Timeout += stopTimeout
 	var missing error
@@ -98,7 +102,8 @@ func flush(ctx context.Context, f provision.Fleet, tenant string) (revision int6
 		waiting, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		resp, failure := kvdpb.NewBackupAdminClient(conn).Flush(waiting, &kvdpb.BackupFlushRequest{Included: included})
-		// An older release cannot flush, so wait for its next file.
+		// An older release has no Flush call, so poll until it has stored the current revision with
+		// its next regular backup file.
 		old := status.Code(failure) == codes.Unimplemented
 		for revision = resp.GetRevision(); failure != nil; {
 			s, err := ReadState(ctx, conn)

@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// summary identifies the data of a snapshot file or of a running tenant.
+// summary is a fingerprint of the keys, auth state and leases in a snapshot file or a running
+// tenant. It is used to compare the two.
 type summary struct {
 	// keys is the hash that HashKV computes.
 	keys         uint32

@@ -18,13 +18,14 @@ import (
 )
 
 const (
-	// idleGrace is how long before the end of its host cluster's backup that of a healthy tenant
-	// can end: an idle cluster stores one file per minute.
+	// idleGrace is how much earlier a healthy tenant's backup may end than its host cluster's
+	// backup. An idle tenant stores only one backup file per minute.
 	idleGrace  = 75 * time.Second
 	timeFormat = "2006-01-02 15:04:05 MST"
 )
 
-// Tenant is a tenant's part of its host cluster's backup. A restore or a rename begins another.
+// Tenant is one tenant's part of its host cluster's backup. Restoring or renaming a tenant starts a
+// new part, so several Tenant values can have the same name.
 type Tenant struct {
 	Backup
 	Name      string
@@ -36,8 +37,8 @@ type Tenant struct {
 // errNotIncluded means that a host cluster's backup has no files of a tenant.
 var errNotIncluded = errors.New("it is not in this backup: its files are missing, or the backup did not include tenants")
 
-// Tenants lists the present and former tenants with a name, or all for "". They are sorted by
-// name, and then newest first.
+// Tenants returns the backups of all present and former tenants with the given name, or of all
+// tenants if name is empty. They are sorted by name, and then newest first.
 func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err error) {
 	marked := markers{}
 	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name, marked}, b.ID(), nil)
@@ -60,7 +61,8 @@ func parseTenantDir(dir string) (name string, id uint64, ok bool) {
 	return dir[:max(i, 0)], id, i > 0 && err == nil
 }
 
-// narrowed lists only the files that continue a prefix with a name, and collects their markers.
+// narrowed is a store.Store whose List appends a tenant name to the requested prefix, so that it
+// skips most other tenants' files. It also collects the corruption markers that it lists.
 type narrowed struct {
 	store.Store
 	name   string
@@ -72,7 +74,8 @@ func (n narrowed) List(ctx context.Context, prefix string, fn func(store.File) e
 	return n.Store.List(ctx, prefix+n.name, func(f store.File) error { return cmp.Or(n.marked.add(f), fn(f)) })
 }
 
-// begin returns the first restorable time, or the end if there is none.
+// begin returns the first time that can be restored from the tenant's backup. If nothing can be
+// restored, it returns the time at which the backup ends.
 func (t *Tenant) begin() time.Time {
 	if windows := t.Windows(); len(windows) > 0 {
 		return windows[0].From.Time
@@ -98,8 +101,9 @@ func recordNamed(config *kvdpb.ArchiveConfig, name string) *kvdpb.ArchiveTenant 
 	return nil
 }
 
-// Resolve finds a point in a tenant's backup. For a time shortly after its end, which the host
-// cluster's backup covers, it returns the newest state and a warning.
+// Resolve finds the timeline and the revision for a restore point in the tenant's backup. If the
+// time is shortly after the tenant's backup ends, but still within the host cluster's backup, it
+// returns the tenant's newest state and a warning.
 func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted, warning string, err error) {
 	if late := p.Time.Sub(t.End()); late > 0 && late <= idleGrace && !p.Time.After(t.host.End()) {
 		p.Time, warning = time.Time{}, fmt.Sprintf("its backup ends %s before that time, so this is its last stored state. "+
@@ -110,8 +114,9 @@ func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted
 	return w, warning, err
 }
 
-// Named returns the tenant that had a name at a time, or the last one for the zero time. It
-// returns nil if the backup may be that tenant's own, and not that of a host cluster.
+// Named returns the backup of the tenant that had the given name at the given time, or of the last
+// such tenant if the time is zero. It returns nil if b shows no sign of including tenants, because
+// b may then be that tenant's own backup.
 func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant, error) {
 	all, err := b.Tenants(ctx, name)
 	if err != nil {
@@ -127,7 +132,9 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
 		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. List its tenants with: kvctl backup list", b.Where, name)
 	case record != nil && (!at.IsZero() || all[0].begin().UnixMilli() <= config.AtMs):
-		// An undeleted tenant is not the newest. A newer one that the host has yet to record is.
+		// Use the tenant that the host cluster's configuration names. It need not have the newest
+		// backup, because an older tenant may have been undeleted. The exception, handled below, is
+		// a tenant whose backup began after that configuration was recorded.
 		return findTenant(all, record), nil
 	}
 	i := slices.IndexFunc(all, func(t *Tenant) bool { return at.IsZero() || !t.begin().After(at) })
@@ -136,8 +143,8 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 
 var errNoRecord = errors.New("the host cluster's backup has no record of its port, client CA and limits at that time")
 
-// record returns a tenant's port, client CA and limits at a time, or the last ones for the zero
-// time.
+// record returns the tenant's port, client CA and limits at the given time, from the host cluster's
+// backup. For the zero time, it returns the last recorded values.
 func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant, error) {
 	if at.IsZero() {
 		at = t.End().Add(idleGrace)
@@ -158,8 +165,9 @@ func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant
 	}
 }
 
-// Namesakes describes where the other tenants with the same name are stored, if the backup is that
-// of a tenant. The text is empty, or begins with a line break.
+// Namesakes returns a hint for error messages if b is a tenant's part of a host cluster's backup.
+// The hint lists the backups of other tenants that had the same name. It is either empty or begins
+// with a newline.
 func (b *Backup) Namesakes(ctx context.Context) string {
 	name, id, ok := parseTenantDir(b.Where.Directory + b.Where.Prefix)
 	if !ok || !archive.IsTenantTarget(b.Where.String()) {
@@ -170,7 +178,7 @@ func (b *Backup) Namesakes(ctx context.Context) string {
 	if host.Store, err = store.Open(ctx, host.Where); err != nil {
 		return ""
 	}
-	all, _ := host.Tenants(ctx, name) // this is only advice
+	all, _ := host.Tenants(ctx, name) // ignore the error, because the result is only a hint
 	text := ""
 	for _, t := range all {
 		for _, w := range t.Windows() {
@@ -185,7 +193,8 @@ func (b *Backup) Namesakes(ctx context.Context) string {
 	return fmt.Sprintf("\nOther states of a tenant named %s, for example from before it was restored, are in:%s", name, text)
 }
 
-// hostTarget is the inverse of archive.TenantTarget.
+// hostTarget returns the host cluster's backup target, given the target of one of its tenants. It
+// is the inverse of archive.TenantTarget.
 func hostTarget(t target.Target) target.Target {
 	if t.Directory != "" {
 		t.Directory = path.Dir(path.Dir(t.Directory))
@@ -195,8 +204,8 @@ func hostTarget(t target.Target) target.Target {
 	return t
 }
 
-// AsTenant returns the URL of the host cluster's backup and the tenant's name, if the backup is a
-// tenant's part of one.
+// AsTenant checks whether b is a tenant's part of a host cluster's backup. If so, it returns the
+// URL of the host cluster's backup and the tenant's name.
 func (b *Backup) AsTenant() (host, name string, ok bool) {
 	name, _, ok = parseTenantDir(b.Where.Directory + b.Where.Prefix)
 	return hostTarget(b.Where).String(), name, ok && archive.IsTenantTarget(b.Where.String())

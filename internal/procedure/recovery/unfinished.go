@@ -16,12 +16,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A restored tenant starts its part of the backup at once. If the rebuild is interrupted before the
-// tenant has its settings, the newest state in the backup is that of the unfinished tenant. This
-// file lets a repeated rebuild find the settings in the backup of the tenant's predecessor.
+// This file lets a repeated rebuild finish a tenant restore that was interrupted. A restored tenant
+// starts writing its backup immediately. If the rebuild stops before it has applied the tenant's
+// settings, the newest state in the backup therefore lacks them. The repeated rebuild takes the
+// settings from the backup of the tenant's predecessor, the earlier tenant with the same name.
 
-// recordOf returns a tenant's port, client CA and limits. The host cluster's backup has them only
-// some seconds after a restore, so until then they are taken from the serving tenant.
+// recordOf returns a tenant's port, client CA and limits. The host cluster's backup records them
+// only some seconds after the tenant is restored. Until then, recordOf reads them from the running
+// tenant's status.
 func (r *Rebuild) recordOf(ctx context.Context, t *Tenant) (*kvdpb.ArchiveTenant, error) {
 	record, unread := t.record(ctx, r.At)
 	if !r.At.IsZero() || !errors.Is(unread, errNoRecord) {
@@ -38,8 +40,9 @@ func (r *Rebuild) recordOf(ctx context.Context, t *Tenant) (*kvdpb.ArchiveTenant
 	return nil, cmp.Or(err, unread)
 }
 
-// completeConfig returns config with the settings and rate limits that an interrupted rebuild has
-// not applied. It sets p.predecessor if there are any.
+// completeConfig returns config plus the settings and rate limits that an interrupted rebuild
+// failed to apply to the tenant. It takes them from the backup of the previous tenant with the same
+// name, and then sets p.predecessor to that backup.
 func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
 	if own := p.existing.GetTenant(); !p.named || !r.At.IsZero() || config == nil || !own.GetRestored() || own.ClusterId != p.from.ClusterID {
 		return config, nil
@@ -51,7 +54,7 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 	}
 	source := &tenantPlan{record: p.record, existing: p.existing, from: namesakes[i], named: true}
 	if source.wanted, _, err = source.from.Resolve(ctx, archive.Point{}); err != nil {
-		return config, nil // no rebuild can have restored that state
+		return config, nil // the predecessor's backup is unusable, so no rebuild restored from it
 	}
 	s, err := r.queryTenant(ctx, source)
 	if err != nil && !r.Replace {
@@ -88,8 +91,9 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 var errUnclearRestore = errors.New("it lacks the last settings or rate limits of the tenant that it replaced, " +
 	"so its restore was either interrupted or went back to an earlier time")
 
-// ruleOutEarlierRestore fails if a tenant may be a complete restore of an earlier state of its
-// source. Settings change without a revision, so the revision does not tell those states apart.
+// ruleOutEarlierRestore returns an error if tenant t may lack settings on purpose, because it was
+// fully restored from an earlier state of source. The revision cannot distinguish that case from an
+// interrupted restore, because settings change without a new revision.
 func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, config *kvdpb.ArchiveConfig) error {
 	for {
 		before := time.UnixMilli(config.AtMs - 1)
@@ -110,8 +114,8 @@ func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, c
 	}
 }
 
-// everHad reports whether a backup has recorded a configuration with every setting and rate limit
-// that wanted names. Any that are absent later were removed on purpose.
+// everHad reports whether the backup ever recorded a configuration that has every setting and rate
+// limit named in wanted. If so, any that are missing later were removed on purpose.
 func (b *Backup) everHad(ctx context.Context, wanted *kvdpb.ArchiveConfig) (bool, error) {
 	hasAll := func(config *kvdpb.ArchiveConfig) bool {
 		for name := range wanted.Settings {
@@ -131,7 +135,7 @@ func (b *Backup) everHad(ctx context.Context, wanted *kvdpb.ArchiveConfig) (bool
 	return false, nil
 }
 
-// absentLimits returns the rate limits of wanted whose names config lacks.
+// absentLimits returns the rate limits in wanted for which config has no limit with the same name.
 func absentLimits(config, wanted *kvdpb.ArchiveConfig) []*kvdpb.Limit {
 	return slices.DeleteFunc(slices.Clone(wanted.Limits), func(l *kvdpb.Limit) bool {
 		return slices.ContainsFunc(config.Limits, func(have *kvdpb.Limit) bool { return have.Name == l.Name })

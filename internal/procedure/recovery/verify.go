@@ -27,7 +27,8 @@ type Verifier struct {
 	Verified func(*archive.Verified)
 }
 
-// live is what the running cluster has reported before the files were listed.
+// live holds the backup status that the running cluster and its tenants reported before the
+// backup's files were listed. It is empty if no running cluster is compared.
 type live struct {
 	fleet   provision.Fleet
 	host    writer
@@ -37,8 +38,9 @@ type live struct {
 // Backup verifies a backup with all its present and former tenants.
 func (v Verifier) Backup(ctx context.Context, b *Backup) error { return v.all(ctx, b, &live{}) }
 
-// Live verifies the backup that a cluster is writing, and compares its end with the cluster and
-// with each tenant. open opens the backup with an id at a URL.
+// Live verifies the backup that a running cluster is writing. It also compares the backup's last
+// revision with the live data of the cluster and of each tenant. The function open must open the
+// backup with the given ID at the given URL.
 func (v Verifier) Live(ctx context.Context, f provision.Fleet, open func(url string, id uint64) (*Backup, error)) error {
 	s, err := stateOf(ctx, f, "")
 	if err != nil {
@@ -71,7 +73,7 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 	tenants, unlisted := b.Tenants(ctx, "")
 	config, unread := b.configAt(ctx, time.Time{})
 	if errors.Is(unread, archive.ErrNoConfig) || err != nil {
-		unread = nil // a bad file has been reported
+		unread = nil // the configuration is optional, or its corrupt file is already reported in err
 	}
 	failures := []error{err, unlisted, unread}
 	var expected []*kvdpb.ArchiveTenant
@@ -100,7 +102,8 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 	return cmp.Or(ctx.Err(), errors.Join(failures...))
 }
 
-// present verifies a tenant that exists. t is nil if it has no files.
+// present verifies the backup of a tenant that still exists. t is nil if the backup has no files
+// for the tenant.
 func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.ArchiveTenant, t *Tenant, f provision.Fleet, w writer) error {
 	if (t == nil || len(t.Windows()) == 0) && w.GetBaseRevision() == 0 && host.newlyIncluded(ctx, record) {
 		v.Say("Warning: its backup is just starting, and cannot be restored yet.")
@@ -120,7 +123,8 @@ func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.Archi
 	return err
 }
 
-// newlyIncluded reports whether a tenant became part of the backup within its last minute.
+// newlyIncluded reports whether the tenant was added to the backup less than a minute before the
+// backup ends.
 func (b *Backup) newlyIncluded(ctx context.Context, t *kvdpb.ArchiveTenant) bool {
 	at := b.End().Add(-time.Minute)
 	before, err := b.configAt(ctx, at)
@@ -128,8 +132,9 @@ func (b *Backup) newlyIncluded(ctx context.Context, t *kvdpb.ArchiveTenant) bool
 		recordNamed(before, t.Name).GetClusterId() != t.ClusterId
 }
 
-// lines verifies every timeline. It returns the result for the named one, or else the newest, or
-// nil if that could not be read to its end.
+// lines verifies every timeline of b. It returns the result for the timeline named current, or for
+// the newest timeline if none has that name. The result is nil if that timeline failed
+// verification.
 func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
 	var failures []error
 	for i, c := range b.Lines {
@@ -157,8 +162,9 @@ func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *ar
 	return end, errors.Join(failures...)
 }
 
-// compare compares the end of a backup with what its writer has stored, and with the state of the
-// cluster or tenant at that revision.
+// compare checks that the verified backup reaches the last revision that its writer reports as
+// stored. It then compares the backup's hash with that of the live cluster or tenant at the
+// backup's last revision.
 func (v Verifier) compare(ctx context.Context, f provision.Fleet, tenant string, w writer, end *archive.Verified) error {
 	if end.To < w.GetRevision() {
 		return fmt.Errorf("revisions %d to %d are missing in the backup, although %s has stored them", end.To+1, w.Revision, w.member)
