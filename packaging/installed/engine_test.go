@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// engine is a container engine whose images and volumes lie in a folder of the test, and whose
-// networks and published ports lie in a network that has loopback only. It asks for no more limits
-// than a host without special rights can give.
+// engine runs podman in isolation. Its images and volumes are stored in the test's temporary
+// directory. Its networks and published ports are in a network namespace that has only a loopback
+// interface. It uses ulimits that an unprivileged host can grant.
 type engine struct {
 	t       *testing.T
 	environ []string
-	// network is the file of the engine's network.
+	// network is the path of the engine's network namespace file.
 	network string
 }
 
@@ -55,7 +55,8 @@ network_config_dir = %q
 	return e
 }
 
-// ownNetwork makes a network that lasts as long as the test.
+// ownNetwork creates a network namespace that exists until the test ends, and returns the path of
+// its namespace file.
 func ownNetwork(t *testing.T) string {
 	holder := exec.Command("unshare", "--net", "sh", "-c", "ip link set lo up && echo up && exec cat")
 	hold, err := holder.StdinPipe()
@@ -73,8 +74,8 @@ func ownNetwork(t *testing.T) string {
 	return fmt.Sprintf("/proc/%d/ns/net", holder.Process.Pid)
 }
 
-// run runs a command in the engine's network with the engine's folders, and answers what it printed
-// to standard output.
+// run runs a command in the engine's network namespace with the engine's podman configuration, and
+// returns the command's standard output.
 func (e *engine) run(command ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -87,7 +88,7 @@ func (e *engine) run(command ...string) (string, error) {
 	return string(output), err
 }
 
-// must is run for a command that has to succeed.
+// must is like run, but fails the test if the command fails.
 func (e *engine) must(command ...string) string {
 	e.t.Helper()
 	output, err := e.run(command...)
@@ -95,7 +96,7 @@ func (e *engine) must(command ...string) string {
 	return output
 }
 
-// load takes the image of a release and answers its name.
+// load loads a container image from the archive at path, and returns the image's name.
 func (e *engine) load(path string) string {
 	e.t.Helper()
 	loaded := strings.Fields(e.must("podman", "load", "--quiet", "--input", path))

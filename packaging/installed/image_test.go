@@ -11,8 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestImage: the image serves at once on a published port, without root, and another container goes
-// on with its volume.
+// TestImage checks that the container image serves on a published port without any configuration,
+// and runs as a non-root user. A second container with the same volume must still have the data.
 func TestImage(t *testing.T) {
 	e := newEngine(t)
 	image := e.load(made(t, "KVD_TEST_IMAGE"))
@@ -40,7 +40,8 @@ func TestImage(t *testing.T) {
 	require.Equal(t, "hello\nworld\n", outside(start(), "get", "hello"))
 }
 
-// TestCompose: the members of the compose file find each other, and say that they are healthy.
+// TestCompose checks that the three members in the Compose file form a cluster and pass their
+// health checks.
 func TestCompose(t *testing.T) {
 	e := newEngine(t)
 	e.environ = append(e.environ, "KVD_IMAGE="+e.load(made(t, "KVD_TEST_IMAGE")))

@@ -14,10 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience is how long a single step may take on a busy machine.
+// patience is the timeout for a single test step. It is generous enough for a busy machine.
 const patience = time.Minute
 
-// made names a file that `make test-packages` has built.
+// made returns the path of a release artifact that `make test-packages` has built, from the given
+// environment variable. It skips the test if the variable is not set.
 func made(t *testing.T, variable string) string {
 	path := os.Getenv(variable)
 	if path == "" {
@@ -26,16 +27,17 @@ func made(t *testing.T, variable string) string {
 	return path
 }
 
-// machine is a clean Debian with systemd as its first process, in a network that has loopback only.
+// machine is a clean Debian system in a systemd-nspawn container, with systemd as PID 1 and only a
+// loopback network interface.
 type machine struct {
 	t    *testing.T
 	root string
-	// leader is systemd's process, as the host sees it.
+	// leader is the host PID of the container's systemd process.
 	leader string
 }
 
-// boot starts a machine whose files are those of the archive, and ends it with the test. Options
-// are those of systemd-nspawn.
+// boot starts a container whose root file system is unpacked from the tar archive, and powers it
+// off when the test ends. options are passed to systemd-nspawn.
 func boot(t *testing.T, archive string, options ...string) *machine {
 	m := &machine{t: t, root: t.TempDir()}
 	unpacked, err := exec.Command("tar", "--extract", "--file", archive, "--directory", m.root, "--exclude", "./dev/*").CombinedOutput()
@@ -76,14 +78,14 @@ func boot(t *testing.T, archive string, options ...string) *machine {
 	return m
 }
 
-// in is the machine as a part of a test sees it.
+// in returns a copy of m that reports failures to the subtest t.
 func (m *machine) in(t *testing.T) *machine {
 	part := *m
 	part.t = t
 	return &part
 }
 
-// run runs a command in the machine and answers what it printed.
+// run runs a command in the container, and returns its combined standard output and standard error.
 func (m *machine) run(command ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -91,7 +93,7 @@ func (m *machine) run(command ...string) (string, error) {
 	return string(output), err
 }
 
-// command is one that will run in the machine.
+// command returns an exec.Cmd that runs the command inside the container.
 func (m *machine) command(ctx context.Context, command ...string) *exec.Cmd {
 	enter := exec.CommandContext(ctx, "nsenter", append([]string{"--target", m.leader,
 		"--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--"}, command...)...)
@@ -99,7 +101,7 @@ func (m *machine) command(ctx context.Context, command ...string) *exec.Cmd {
 	return enter
 }
 
-// must is run for a command that has to succeed.
+// must is like run, but fails the test if the command fails.
 func (m *machine) must(command ...string) string {
 	m.t.Helper()
 	output, err := m.run(command...)
@@ -110,7 +112,7 @@ func (m *machine) must(command ...string) string {
 	return output
 }
 
-// install installs a package that lies on the host.
+// install copies a Debian package from the host into the container, and installs it.
 func (m *machine) install(path string) string {
 	m.t.Helper()
 	content, err := os.ReadFile(path)
@@ -120,7 +122,7 @@ func (m *machine) install(path string) string {
 	return m.must("dpkg", "--install", "/"+name)
 }
 
-// property is what systemd says of kvd's service.
+// property returns the value of a systemd property of the kvd service.
 func (m *machine) property(name string) string {
 	m.t.Helper()
 	return strings.TrimSpace(m.must("systemctl", "show", "--property", name, "--value", "kvd"))

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestDebianPackage goes through the life of an installation: first put, crash, upgrade, removal.
+// TestDebianPackage tests the lifecycle of the Debian package: installation and first put, restart
+// after a crash, upgrade, and removal.
 func TestDebianPackage(t *testing.T) {
 	first, next := made(t, "KVD_TEST_DEB"), made(t, "KVD_TEST_NEXT_DEB")
 	m := boot(t, made(t, "KVD_TEST_CLEAN_ROOT"))

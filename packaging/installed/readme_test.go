@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// clone is where the newcomer has the sources.
+// clone is the directory in the test container to which the repository is copied.
 const clone = "/root/kvd"
 
 // TestReadme runs the commands of the README and of the cluster and TLS guides on a clean machine
@@ -43,11 +43,13 @@ func TestReadme(t *testing.T) {
 	})
 
 	t.Run("test", func(t *testing.T) {
-		// It takes minutes, so only check that CI runs it.
+		// Running `make test` takes minutes, so only check that the CI script runs the README's
+		// command.
 		script, err := os.ReadFile(filepath.Join("..", "..", ".ci", "run"))
 		require.NoError(t, err)
 		require.Contains(t, string(script), "\nstep "+block(t, "README.md", "make test")+" ")
-		// It does without a C compiler, and says at once what the race detector lacks.
+		// `make test` must not need a C compiler. With RACE=1, it must fail before building
+		// anything, and say that the race detector needs gcc.
 		m := m.in(t)
 		require.NotContains(t, m.must("bash", "-c", exports+"\nmake --dry-run test"), "-race")
 		said, err := m.run("bash", "-c", exports+"\nmake test RACE=1")

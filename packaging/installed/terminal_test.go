@@ -14,7 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// terminal is a shell in a machine, into which lines are typed one after the other.
+// terminal is a shell in the test container. Tests send it commands line by line, as a user would
+// type them.
 type terminal struct {
 	keys  io.WriteCloser
 	ended chan error
@@ -39,7 +40,7 @@ func (m *machine) terminal(t *testing.T, lines ...string) *terminal {
 	return s
 }
 
-// Write shows what the commands print.
+// Write implements io.Writer. It appends the shell's output to s.screen.
 func (s *terminal) Write(text []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,7 +61,7 @@ func (s *terminal) enter(t *testing.T, lines ...string) {
 	}
 }
 
-// await waits until a text was printed so many times.
+// await waits until the shell's output contains text at least the given number of times.
 func (s *terminal) await(t *testing.T, text string, times int) {
 	t.Helper()
 	deadline, tick := time.After(3*patience), time.NewTicker(50*time.Millisecond)
@@ -76,7 +77,7 @@ func (s *terminal) await(t *testing.T, text string, times int) {
 	}
 }
 
-// end closes the terminal, and answers what it has shown.
+// end closes the shell's input, waits for the shell to exit, and returns all its output.
 func (s *terminal) end(t *testing.T) string {
 	t.Helper()
 	require.NoError(t, s.keys.Close())
@@ -84,8 +85,8 @@ func (s *terminal) end(t *testing.T) string {
 	return s.shows()
 }
 
-// block returns the first sh block of a page that contains text. A block in a list keeps its
-// indentation, which the shell ignores.
+// block returns the first sh code block that contains text in the Markdown file page. A block
+// inside a list keeps its indentation, which the shell ignores.
 func block(t *testing.T, page, text string) string {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join("..", "..", page))
