@@ -17,7 +17,8 @@ func main() {
 	}
 }
 
-// dashboard lays the panels out, figures small and graphs three in a line, and returns the file.
+// dashboard returns the Grafana dashboard as JSON. It lays out single-value panels as small tiles,
+// and graphs three to a line.
 func dashboard() []byte {
 	const width, figureWidth, figureHeight, graphWidth, graphHeight = 24, 4, 4, 8, 8
 	var panels []object

@@ -13,14 +13,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// served are the names of the manual's page, which a test of server/metrics keeps complete, and
-// those of tenants, the scrape, the process and Kubernetes.
+// served returns the metric names that dashboards and alerts may use. Most come from
+// docs/monitoring.md, which a test in server/metrics keeps complete. The rest are the tenant
+// metrics, Prometheus's "up", and the process and Kubernetes metrics.
 func served(t *testing.T) map[string]bool {
 	page, err := os.ReadFile("../../docs/monitoring.md")
 	require.NoError(t, err)
 	names := map[string]bool{
 		"up": true, "process_cpu_seconds_total": true, "process_resident_memory_bytes": true,
-		// Those of kube-state-metrics.
+		// These metrics come from kube-state-metrics.
 		"kube_pod_status_phase": true, "kube_pod_container_resource_requests": true, "kube_cronjob_next_schedule_time": true,
 		"kube_cronjob_status_last_schedule_time": true, "kube_cronjob_status_last_successful_time": true,
 	}
@@ -39,7 +40,8 @@ func served(t *testing.T) map[string]bool {
 	return names
 }
 
-// check fails for an expression that cannot be read, or that asks for what no member serves.
+// check fails the test if a PromQL expression does not parse, or uses a metric that is not in
+// names.
 func check(t *testing.T, names map[string]bool, expr string) {
 	expr = strings.NewReplacer("$__rate_interval", "1m", "$__range", "1h").Replace(expr)
 	parsed, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
@@ -76,7 +78,7 @@ type alert struct {
 	Labels, Annotations map[string]string
 }
 
-// alerts are those of the file, by name.
+// alerts returns the alerting rules in kvd-alerts.yaml, by name.
 func alerts(t *testing.T) map[string]alert {
 	t.Helper()
 	b, err := os.ReadFile("kvd-alerts.yaml")

@@ -1,19 +1,20 @@
 package main
 
-// row is a heading of the dashboard and what stands below it.
+// row is one section of the dashboard: a heading and the panels below it.
 type row struct {
 	title  string
 	panels []panel
 }
 
-// panel is one graph, or one figure, of the dashboard.
+// panel is one graph or single-value display in the dashboard.
 type panel struct {
 	title, help string
-	// unit is Grafana's name of it.
+	// unit is Grafana's identifier for the unit of the values, such as "bytes".
 	unit string
-	// kind is Grafana's: timeseries, or stat for the last value alone.
+	// kind is the Grafana panel type: "timeseries" for a graph, or "stat" for only the latest
+	// value.
 	kind string
-	// queries map an expression to what its lines are called.
+	// queries holds the panel's PromQL expressions, each with the legend for its series.
 	queries []query
 }
 
@@ -23,17 +24,20 @@ const (
 	graph  = "timeseries"
 	figure = "stat"
 
-	// chosen selects the members that the dashboard's variables name.
+	// chosen is the PromQL label selector for the members that are selected in the dashboard's
+	// variables.
 	chosen = `job=~"$job",instance=~"$instance"`
 	member = "{{instance}}"
 )
 
-// quantile is a bound that the given share of a histogram's values stays below, for each member.
+// quantile returns a PromQL expression for a quantile of a histogram, per member. share is the
+// quantile, such as "0.99".
 func quantile(share, histogram string) string {
 	return "histogram_quantile(" + share + ", sum by (le, instance) (rate(" + histogram + "_bucket{" + chosen + "}[$__rate_interval])))"
 }
 
-// rate is what a counter gained in a second, summed over all but the given labels.
+// rate returns a PromQL expression for a counter's per-second rate, summed by the labels in by.
+// labels holds extra label matchers.
 func rate(by, counter, labels string) string {
 	return "sum by (" + by + ") (rate(" + counter + "{" + chosen + labels + "}[$__rate_interval]))"
 }

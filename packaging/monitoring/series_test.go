@@ -12,8 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// collected is what Prometheus has collected, once a minute from its first moment on: lines with a
-// series and its values, such as up{instance="a"} 1x60 0x60. A _ stands for nothing.
+// collected returns a fake Prometheus storage with one sample per minute, starting at time 0. Each
+// line of text holds a series and its values in promtool's notation, such as up{instance="a"} 1x60
+// 0x60. An underscore stands for a missing sample.
 func collected(t *testing.T, text string) storage.Queryable {
 	t.Helper()
 	var all list
@@ -44,7 +45,7 @@ func collected(t *testing.T, text string) storage.Queryable {
 
 type list []storage.Series
 
-// found hands out series one after the other.
+// found is a storage.SeriesSet that iterates over a list of series.
 type found struct {
 	list
 	storage.SeriesSet // without errors or warnings

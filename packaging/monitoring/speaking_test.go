@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// speaks tells whether an alert is raised at a time after the series began.
+// speaks reports whether the named alert is firing for the given series. It evaluates the alert at
+// the offset after from the start of the series.
 func speaks(t *testing.T, alert, series string, after time.Duration) bool {
 	t.Helper()
 	rule, ok := alerts(t)[alert]
@@ -41,7 +42,7 @@ func speaks(t *testing.T, alert, series string, after time.Duration) bool {
 	return false
 }
 
-// A member that went after an hour, as the two others and Prometheus see it.
+// memberWent holds the series of a three-member cluster in which member c goes down after an hour.
 const memberWent = `
   up{job="kvd", instance="a"} 1x10000
   up{job="kvd", instance="c"} 1x60 0x10000
@@ -56,10 +57,12 @@ const memberWent = `
   etcd_network_known_peers{job="kvd", instance="a", Local="1", Remote="3"} 1x9999
 `
 
-// The member is removed an hour after it went down, and Prometheus keeps scraping its address.
+// memberRemoved is like memberWent, but the member is removed from the cluster an hour after it
+// went down. Prometheus keeps scraping its address.
 var memberRemoved = strings.Replace(memberWent, "1x9999", "1x120", 1)
 
-// A new member then runs at that address for an hour, and goes down too.
+// replacementWent extends memberRemoved: a new member runs at the removed member's address for an
+// hour, and then goes down too.
 var replacementWent = memberRemoved + `
   etcd_server_id{job="kvd", instance="c", server_id="4"} _x180 1x60
   etcd_network_known_peers{job="kvd", instance="a", Local="1", Remote="4"} _x180 1x10000
@@ -70,7 +73,8 @@ var clusterWent = strings.ReplaceAll(memberRemoved, `Remote="2"} 1x10000`, `Remo
   etcd_network_known_peers{job="kvd", instance="x", Local="8", Remote="9"} 1x10000
 `
 
-// Series of kube-state-metrics: a pod that no node has room for, and one that runs.
+// podPends holds kube-state-metrics series for two pods: one that is Pending because no node has
+// capacity for it, and one that is running.
 const podPends = `
   kube_pod_status_phase{namespace="data", pod="store-kvd-2", phase="Pending"} 1x10000
   kube_pod_status_phase{namespace="data", pod="store-kvd-1", phase="Pending"} 0x10000
@@ -79,8 +83,8 @@ const podPends = `
   kube_pod_container_resource_requests{namespace="data", pod="store-kvd-1", container="kvd", node="n", resource="cpu", unit="core"} 0.5x10000
 `
 
-// Two seats of a tenant. One loses its leader after an hour, the other after two; the tenant grows
-// by a hundredth of its quota in a minute.
+// tenantSeats holds the series of a tenant with two members. One member loses its leader after one
+// hour, and the other after two hours. The tenant's size grows by 1% of its quota per minute.
 const tenantSeats = `
   kvd_tenant_writable{job="kvd", instance="a", tenant="team-a"} 1x60 0x200
   kvd_tenant_writable{job="kvd", instance="b", tenant="team-a"} 1x120 0x140
@@ -90,11 +94,12 @@ const tenantSeats = `
   kvd_tenant_memory_share_used_ratio{job="kvd", instance="a", tenant="team-a"} 0+0.01x260
 `
 
-// A client CA that expires after 15 days.
+// tenantCA is the series of a tenant's client CA certificate that expires after 15 days.
 const tenantCA = `kvd_tenant_certificate_expiry_timestamp_seconds{job="kvd", tenant="team-a", certificate="client-ca"} 1296000x10000`
 
-// backups has the times of a cron job, in seconds: at which its last job was due, at which one last
-// succeeded, and at which the next one is due.
+// backups returns the kube-state-metrics series of a backup CronJob. The arguments are series of
+// timestamps in seconds: when the last job was scheduled, when a job last succeeded, and when the
+// next job is scheduled.
 func backups(due, succeeded, next string) string {
 	const labels = `{namespace="data", cronjob="store-kvd-backup"} `
 	series := "\n  kube_cronjob_next_schedule_time" + labels + next
