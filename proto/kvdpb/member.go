@@ -2,8 +2,8 @@ package kvdpb
 
 import "slices"
 
-// Publishes reports whether the record already has the name, client URLs and zone that the member
-// publishes at startup.
+// Publishes reports whether the member record m already has the given name, client URLs and zone,
+// which a member publishes to the cluster at startup.
 func (m *Member) Publishes(name string, clientURLs []string, zone string) bool {
 	return m.Name == name && slices.Equal(m.ClientUrls, clientURLs) && m.Zone == zone
 }
