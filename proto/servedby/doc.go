@@ -5,5 +5,5 @@
 // not support the header still handle the request. The trailer reports what actually happened, not
 // a cached view of shards and owners.
 //
-// It must never make a request fail.
+// Asking for this information must never make a request fail.
 package servedby

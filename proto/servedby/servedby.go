@@ -13,20 +13,22 @@ import (
 const (
 	question = "kvd-served-by"
 	answer   = "kvd-served-by-bin"
-	// maxBytes limits the size of the reply, because gRPC fails a call whose trailer is too large.
+	// maxBytes limits the size of the shard boundary keys in the response trailer, because gRPC
+	// fails a call whose trailer is too large.
 	maxBytes = 4 << 10
 )
 
 // Question returns the metadata with which a client asks which member executes its call.
 func Question() metadata.MD { return metadata.MD{question: {"1"}} }
 
-// Asked reports whether a call carries the metadata from Question.
+// Asked reports whether the client of an incoming call has asked which member executes it, by
+// sending the metadata from [Question].
 func Asked(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, question)) > 0
 }
 
-// Answer sets the reply as the call's trailer. If the shard's boundary keys are too long, the reply
-// names only the member that received the call.
+// Answer sends m, which says which member executed the call, in the call's gRPC trailer. If the
+// shard's boundary keys are too long, the trailer names only the member that received the call.
 func Answer(ctx context.Context, m *kvdpb.ServedBy) {
 	if len(m.Start)+len(m.End) > maxBytes {
 		m = &kvdpb.ServedBy{GatewayMemberId: m.GatewayMemberId}
@@ -37,7 +39,8 @@ func Answer(ctx context.Context, m *kvdpb.ServedBy) {
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(answer, string(b)))
 }
 
-// Answered returns the reply in a call's trailer, or nil if there is none.
+// Answered decodes the ServedBy message from a call's gRPC trailer. It returns nil if the trailer
+// has none.
 func Answered(trailer metadata.MD) *kvdpb.ServedBy {
 	v := trailer.Get(answer)
 	if len(v) == 0 {
