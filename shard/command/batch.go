@@ -9,39 +9,46 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// Version1 is the first byte of a batch, Version2 of one that holds commits of cross-shard
-// transactions, Version3 of one that holds a standby's history. Version4 lists the writers, and
-// then holds a batch of one of the earlier versions. Version5 precedes a batch of an earlier
-// version that holds bulk deletes. As protobuf tags they would be field 0, which does not exist.
+// The first byte of an encoded batch is its format version:
+//   - Version1 is a plain batch of writes.
+//   - Version2 is a batch that holds commits of cross-shard transactions.
+//   - Version3 is a batch that a standby has copied from its source cluster.
+//   - Version4 starts a list of the clients that made the writes. A batch of an earlier version
+//     follows.
+//   - Version5 precedes a batch of an earlier version that holds bulk deletes.
+//
+// No protobuf message starts with one of these bytes: as tags they would denote field 0, which does
+// not exist.
 const (
 	Version1 = 0x01
 	Version2 = 0x02
-	// Version3 exists since level 2.
+	// Version3 requires cluster compatibility level 2.
 	Version3 = 0x03
-	// Version4 exists since level 3.
+	// Version4 requires cluster compatibility level 3.
 	Version4 = 0x04
-	// Version5 exists since level 5.
+	// Version5 requires cluster compatibility level 5.
 	Version5 = 0x05
 )
 
 // ErrMalformed is wrapped by every error of Decode.
 var ErrMalformed = errors.New("malformed batch of writes")
 
-// Batch is a decoded or yet to be encoded batch.
+// Batch is the decoded form of a raft command that holds write transactions.
 type Batch struct {
 	// Epoch is the ownership epoch in which the writes were evaluated. Seq is the batch's sequence
 	// number within that epoch.
 	Epoch, Seq uint64
 	// Txns in increasing order of their revisions.
 	Txns []Txn
-	// History means that the writes come from a standby's source, with its revisions. All effects
-	// are numbered, and the numbers may have gaps.
+	// History means that a standby has copied the writes from its source cluster, with the source's
+	// revisions. Every effect then has an explicit sub-revision, and the sub-revisions may have
+	// gaps.
 	History bool
 
 	// effects backs the Effects of decoded transactions.
 	effects []mvcc.Effect
 	subs    []int64
-	// runs holds the writers of the transactions, run-length encoded.
+	// runs records which client wrote each transaction, run-length encoded.
 	runs []run
 }
 
@@ -71,12 +78,14 @@ const (
 	flagCreate
 	flagLease
 	flagDetach
-	// flagEnded marks a deletion of a key that the same transaction has put. The put is encoded
-	// next. Since level 1.
+	// flagEnded marks the deletion of a key that the same transaction has put. The encoded put
+	// follows. The flag requires cluster compatibility level 1.
 	flagEnded
-	// flagGap is allowed only in a history.
+	// flagGap encodes mvcc.Effect.Gap: earlier changes of the key are missing. It is allowed only
+	// in a batch that has History set.
 	flagGap
-	// flagBulk marks a bulk delete. It is allowed after Version5 only.
+	// flagBulk marks a bulk delete. It is allowed only in a batch that starts with the Version5
+	// byte.
 	flagBulk
 
 	flagsKnown = flagTombstone | flagCreate | flagLease | flagDetach | flagEnded
@@ -93,7 +102,8 @@ func IsBatch(cmd []byte) bool {
 	return len(cmd) > 0 && cmd[0] >= Version1 && cmd[0] <= Version5
 }
 
-// HasBulkDeletes reports whether applying a batch reads the store.
+// HasBulkDeletes reports whether an encoded batch contains bulk deletes. Applying such a batch has
+// to read the store.
 func HasBulkDeletes(cmd []byte) bool { return len(cmd) > 0 && cmd[0] == Version5 }
 
 // EffectSize bounds the bytes that an effect takes in a batch.
@@ -266,7 +276,8 @@ func (b *Batch) Decode(cmd []byte) error {
 				b.subs = append(b.subs, d.int64())
 			}
 		}
-		// b.effects may still be reallocated, so only the length matters here.
+		// A later append may reallocate b.effects, so only the length of Effects matters here. The
+		// slices are set again below.
 		b.Txns = append(b.Txns, Txn{Revision: last, Effects: b.effects[first:], Record: record})
 	}
 	if d.err == nil && len(d.rest) > 0 {

@@ -42,7 +42,7 @@ func TestBatchSurvivesEncoding(t *testing.T) {
 	require.Empty(t, got.Txns[2].Effects)
 }
 
-func TestCommitSurvivesEncoding(t *testing.T) {
+func TestBatchWithCrossShardCommitSurvivesEncoding(t *testing.T) {
 	b := sample()
 	b.Txns[1].Record, b.Txns[1].Subs = []byte("record"), []int64{7, 9}
 	b.Txns[2].Record = []byte("no effects")
@@ -62,7 +62,7 @@ func TestCommitSurvivesEncoding(t *testing.T) {
 	}
 }
 
-func TestHistorySurvivesEncoding(t *testing.T) {
+func TestBatchCopiedFromSourceClusterSurvivesEncoding(t *testing.T) {
 	b := sample()
 	b.History = true
 	b.Txns[0].Subs, b.Txns[1].Subs = []int64{3, 8}, []int64{0, 1}
@@ -82,7 +82,7 @@ func TestHistorySurvivesEncoding(t *testing.T) {
 	require.False(t, got.History)
 }
 
-func TestBatchIsNoShardCommand(t *testing.T) {
+func TestEncodedBatchIsDistinguishableFromProtobufCommands(t *testing.T) {
 	for _, c := range []*kvdpb.ShardCommand{
 		{},
 		{Command: &kvdpb.ShardCommand_Init{Init: &kvdpb.ShardInit{}}},
@@ -95,7 +95,7 @@ func TestBatchIsNoShardCommand(t *testing.T) {
 	require.Error(t, proto.Unmarshal(sample().Encode(), &kvdpb.ShardCommand{}))
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsMalformedBatches(t *testing.T) {
 	good := sample().Encode()
 	var b Batch
 	for n := range good {
@@ -118,8 +118,8 @@ func TestDecodeRefuses(t *testing.T) {
 	}
 }
 
-// Decoding into a used batch gives what decoding into a fresh one gives.
-func TestDecodeReusesSlices(t *testing.T) {
+// Decoding into a Batch that was used before gives the same result as decoding into a new Batch.
+func TestDecodeIntoReusedBatchGivesSameResult(t *testing.T) {
 	effect := rapid.Custom(func(t *rapid.T) mvcc.Effect {
 		key := append([]byte{1}, rapid.SliceOf(rapid.Byte()).Draw(t, "key")...)
 		if rapid.Bool().Draw(t, "tombstone") {
@@ -190,7 +190,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func TestWritersSurviveEncoding(t *testing.T) {
+func TestClientIdentitiesInBatchSurviveEncoding(t *testing.T) {
 	for version, b := range map[byte]*Batch{Version1: sample(), Version2: sample(), Version3: sample()} {
 		switch version {
 		case Version2:

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// run is a sequence of consecutive transactions with the same writer.
+// run is a sequence of consecutive transactions that the same client (writer) sent.
 type run struct {
 	txns   int
 	writer []byte
@@ -15,7 +15,8 @@ type run struct {
 // minRunSize is the minimum encoded size of a run.
 const minRunSize = 2
 
-// findRuns computes the runs of writers. There are none if no writer is known.
+// findRuns groups consecutive transactions with the same Writer into b.runs. It leaves b.runs empty
+// if no transaction has a Writer.
 func (b *Batch) findRuns() {
 	b.runs = b.runs[:0]
 	known := false
@@ -74,8 +75,8 @@ func (b *Batch) decodeRuns(cmd []byte) (rest []byte, err error) {
 	return d.rest, d.err
 }
 
-// nameWriters assigns the writers to the transactions. It returns false if there are runs but they
-// do not match the transactions.
+// nameWriters sets each transaction's Writer from the run-length encoded b.runs. It returns false
+// if there are runs but they do not cover exactly the batch's transactions.
 func (b *Batch) nameWriters() bool {
 	at := 0
 	for _, r := range b.runs {
