@@ -10,17 +10,19 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// BulkDeleter is a Reader that can delete many keys without naming them (mvcc.BulkDelete).
+// BulkDeleter is a Reader that can delete a key range as one effect (mvcc.BulkDelete), instead of
+// one effect per key.
 type BulkDeleter interface {
-	// CanBulkDelete reports whether the cluster's level allows bulk deletes.
+	// CanBulkDelete reports whether the cluster compatibility level allows bulk deletes.
 	CanBulkDelete() bool
 	// PlanBulkDelete returns the bulk deletes of all live keys of span: one for each shard that has
 	// such keys, in key order.
 	PlanBulkDelete(ctx context.Context, span keyspace.Span) ([]mvcc.Effect, error)
 }
 
-// bulkFrom is how many bytes of keys a request deletes by name before it switches to bulk deletes,
-// which every replica has to read. The bytes are counted as in mvcc.BulkDeleteSize.
+// bulkFrom is how many bytes of keys a request deletes one by one before it switches to bulk
+// deletes. A bulk delete keeps the log entry small, but every replica has to read the deleted keys
+// from its store. The bytes are counted as in mvcc.BulkDeleteSize.
 const bulkFrom = 4 << 20
 
 func (ev *evaluation) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
@@ -60,8 +62,9 @@ func (d *deletion) key(key []byte) error {
 	return d.remove(key, head.Lease, nil)
 }
 
-// span deletes keys by name at first, and then in bulk between the keys that the request has
-// changed.
+// span deletes all keys in rest. It deletes them one by one until the request has used up
+// [bulkFrom]. After that, it uses bulk deletes for the ranges between the keys that the request has
+// already changed.
 func (d *deletion) span(rest keyspace.Span) error {
 	deleter, canBulk := d.ev.Reader.(BulkDeleter)
 	canBulk = canBulk && deleter.CanBulkDelete()
@@ -122,7 +125,7 @@ func (d *deletion) removeAll(deleter BulkDeleter, span keyspace.Span) error {
 	return err
 }
 
-// report adds a deleted key to the response if the client asked for it.
+// report adds a deleted key and its value to the response, if the request has PrevKv set.
 func (d *deletion) report(prev *mvccpb.KeyValue) error {
 	if !d.prevKv {
 		return nil

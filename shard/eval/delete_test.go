@@ -47,9 +47,9 @@ func (h twoShards) expand(effects []mvcc.Effect) (all []mvcc.Effect) {
 	return all
 }
 
-// Wherever a transaction switches to bulk deletes, its response and its expanded effects stay the
-// same.
-func TestBulkDeletesEqualNamedDeletes(t *testing.T) {
+// A transaction's response and its effects, with bulk deletes expanded, do not depend on the point
+// at which it switches from single-key deletes to bulk deletes.
+func TestBulkDeleteMatchesKeyByKeyDelete(t *testing.T) {
 	keys := []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"}
 	key, end := rapid.SampledFrom(keys), rapid.SampledFrom(append([]string{"", "\x00", "\x00"}, keys...))
 	op := rapid.Custom(func(t *rapid.T) *pb.RequestOp {
@@ -114,8 +114,9 @@ func TestWholeResponseCountsTowardMemoryBudget(t *testing.T) {
 	require.NoError(t, run(firsts), "keys that the limit drops do not add up")
 }
 
-// A request that reads many keys is large even if it returns none of them.
-func TestSkippedKeysAreCounted(t *testing.T) {
+// Keys that a request reads but does not return are reported to the memory budget as skipped, and
+// can make the request fail.
+func TestKeysReadButNotReturnedCountTowardReadLimit(t *testing.T) {
 	h := newHistory()
 	for i := range byte(40) {
 		h.apply([]mvcc.Effect{{Key: keyspace.User([]byte{'k', i}), Value: make([]byte, 10<<10), Version: 1}})

@@ -14,22 +14,24 @@ import (
 
 // effectIndex finds the effects that a request has had so far, by key.
 type effectIndex struct {
-	// keys covers the first indexed effects, without bulk deletes. It is built on demand.
+	// keys indexes Effects[:indexed] by key, except for bulk deletes. It is built on demand.
 	keys    *btree.BTreeG[keyEffects]
 	indexed int
-	// greatest is the greatest key of the first compared effects.
+	// greatest is the greatest key in Effects[:compared].
 	greatest []byte
 	compared int
-	// bulks are the positions of the bulk deletes, in key order. Their spans do not overlap.
+	// bulks holds the indexes of the bulk deletes in Effects, sorted by key. Their spans do not
+	// overlap.
 	bulks []int
 }
 
 // keyEffects summarizes the effects on one key.
 type keyEffects struct {
 	key []byte
-	// last is the position of the last effect.
+	// last is the index in Effects of the last effect on the key.
 	last int
-	// live is how the effects change the number of live keys.
+	// live is the net change in the number of live keys that the effects on this key cause: -1, 0
+	// or 1.
 	live int64
 }
 
@@ -61,13 +63,14 @@ func (ev *evaluation) sorted() *btree.BTreeG[keyEffects] {
 	return x.keys
 }
 
-// ascend visits the keys of span that have effects of their own, in order.
+// ascend visits, in order, the keys of span that the request has put or deleted individually. It
+// skips bulk deletes.
 func (ev *evaluation) ascend(span keyspace.Span, fn func(keyEffects) bool) {
 	ev.sorted().AscendRange(keyEffects{key: span.Start}, keyEffects{key: span.End}, fn)
 }
 
-// afterAll reports whether key is greater than the keys of all effects. A range delete adds its
-// keys in order, and so never needs the index.
+// afterAll reports whether key is greater than the keys of all effects so far. This is a fast path
+// for range deletes, which add their keys in order and so never need the B-tree index.
 func (ev *evaluation) afterAll(key []byte) bool {
 	x := &ev.index
 	for ; x.compared < len(ev.res.Effects); x.compared++ {
@@ -78,7 +81,7 @@ func (ev *evaluation) afterAll(key []byte) bool {
 	return bytes.Compare(key, x.greatest) > 0
 }
 
-// lastOn returns the position of the last effect that names key, or -1.
+// lastOn returns the index of the last single-key effect on key, or -1 if there is none.
 func (ev *evaluation) lastOn(key []byte) int {
 	if len(ev.res.Effects) >= indexFrom {
 		if ev.afterAll(key) {
@@ -156,8 +159,8 @@ func (ev *evaluation) subOf(position int) int64 {
 	return sub
 }
 
-// addEffect records an effect on one key. A key gets at most a deletion, a put and a deletion, in
-// this order (package mvcc, repeated_changes.go).
+// addEffect records an effect on one key. Within one request, a key gets at most a deletion, a put
+// and another deletion, in this order (see mvcc/repeated_changes.go).
 func (ev *evaluation) addEffect(e mvcc.Effect) error {
 	if at := ev.lastOn(e.Key); at >= 0 {
 		switch before := &ev.res.Effects[at]; {

@@ -61,17 +61,18 @@ type Result struct {
 	Delete *pb.DeleteRangeResponse
 	Txn    *pb.TxnResponse
 
-	// before and after are the headers of the operations that ran before and after the first
-	// effect. Headers in before get the previous revision, and headers in after get the request's
-	// revision.
+	// before and after are the response headers of the operations that ran before and after the
+	// request's first write. Finish sets the headers in before to the preceding revision, and those
+	// in after to the request's own revision.
 	before, after []*pb.ResponseHeader
 	// own holds the KeyValues in the response that this request wrote, whose revisions Finish fills
 	// in.
 	own []*mvccpb.KeyValue
 }
 
-// pending is a placeholder for the request's revision in the values that it wrote. Like the real
-// revision, it is larger than any other that the request sees, so filters and sorting work.
+// pending is a placeholder for the request's own revision in the key-values that the request has
+// written. Like the real revision, it is larger than every other revision that the request sees, so
+// revision filters and sorting work.
 const pending = math.MaxInt64
 
 // Finish fills in the response's revisions. rev is the revision assigned to the effects or, if
@@ -140,8 +141,8 @@ func DeleteRange(ctx context.Context, r Reader, req *pb.DeleteRangeRequest) (*Re
 	return res, nil
 }
 
-// NeedsBounds reports whether a transaction names revisions, so that its evaluation depends on the
-// current and the compaction revision.
+// NeedsBounds reports whether a transaction has a range that reads at an explicit revision.
+// Evaluating such a transaction needs the current revision and the compaction revision ([Bounds]).
 func NeedsBounds(req *pb.TxnRequest) bool {
 	for _, ops := range [][]*pb.RequestOp{req.Success, req.Failure} {
 		for _, op := range ops {

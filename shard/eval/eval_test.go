@@ -154,7 +154,7 @@ func mustTxn(t *testing.T, h *history, r *pb.TxnRequest) *pb.TxnResponse {
 	return res.Txn
 }
 
-func TestPutKeepsCreateAndRaisesVersion(t *testing.T) {
+func TestPutKeepsCreateRevisionAndIncrementsVersion(t *testing.T) {
 	h := newHistory()
 	require.EqualValues(t, 2, mustPut(t, h, put("a", "1")).Header.Revision)
 	r := put("a", "2")
@@ -169,7 +169,7 @@ func TestPutKeepsCreateAndRaisesVersion(t *testing.T) {
 	require.EqualValues(t, 2, kv.Version)
 }
 
-func TestIgnoreValueAndLease(t *testing.T) {
+func TestPutHonorsIgnoreValueAndRejectsUnknownLease(t *testing.T) {
 	h := newHistory()
 	_, err := Put(h, &pb.PutRequest{Key: []byte("a"), IgnoreValue: true})
 	require.Equal(t, rpctypes.ErrGRPCKeyNotFound, err)
@@ -232,7 +232,7 @@ func TestFailedCompareHasNoEffects(t *testing.T) {
 	require.False(t, res.Txn.Succeeded)
 }
 
-func TestComparesOfSingleKeysAndRanges(t *testing.T) {
+func TestTxnEvaluatesComparesOnSingleKeysAndRanges(t *testing.T) {
 	h := newHistory()
 	mustPut(t, h, put("a", "1"))
 	mustPut(t, h, put("b", "1"))
@@ -429,7 +429,7 @@ func TestRangeMatchesReferenceModel(t *testing.T) {
 	})
 }
 
-func TestSpansCoverEveryBranch(t *testing.T) {
+func TestTxnKeySpansIncludeComparesAndBothBranches(t *testing.T) {
 	touches := Spans(&pb.TxnRequest{
 		Compare: []*pb.Compare{versionIs("a", 0)},
 		Success: []*pb.RequestOp{opPut(put("b", "")), opRange(&pb.RangeRequest{Key: []byte("c"), RangeEnd: []byte("d")})},

@@ -22,7 +22,8 @@ func Range(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64) (*pb.
 	return readRange(ctx, r, req, rev, &reading)
 }
 
-// readRange is Range with the Reading that counts the keys of a scan.
+// readRange implements [Range]. It charges the scanned keys and values to reading, which enforces
+// the request's memory budget.
 func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, reading *room.Reading) (*pb.RangeResponse, error) {
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	if len(req.RangeEnd) == 0 && !req.CountOnly {
@@ -158,7 +159,8 @@ func (ev *evaluation) txnRange(req *pb.RangeRequest) (*pb.RangeResponse, error) 
 	}
 	scan := room.Read(ev.context())
 	resp, err := readRange(ev.context(), r, req, req.Revision, &scan)
-	// The transaction keeps only what is left after sorting and the limit.
+	// Return the memory that the scan reserved. Only the keys that remain after sorting and the
+	// limit are charged to the transaction, below.
 	scan.GiveUp()
 	if err != nil {
 		return nil, err

@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Past is one revision of a standby's source.
+// Past is one revision of the source cluster that a standby follows, converted to effects on the
+// standby's store.
 type Past struct {
 	Revision int64
 	Effects  []mvcc.Effect
@@ -38,9 +39,9 @@ func (e *HistoryError) GRPCStatus() *status.Status {
 	return status.New(codes.FailedPrecondition, "kvd: "+e.Error())
 }
 
-// History converts the ordered events of a standby's source into effects on the newest state of r.
-// Up to revision exact, the history may have gaps from compaction. Each later event must follow
-// from the state before it, which also verifies the local data.
+// History converts the ordered events of a standby's source cluster into effects on the newest
+// state of r. Up to the revision exact, compaction may have removed some events. Each later event
+// must be consistent with the state before it, which also verifies the local data.
 func History(r Reader, events []*kvdpb.HistoryEvent, exact int64) ([]Past, error) {
 	h := pastRun{reader: r, exact: exact, heads: make(map[string]pastHead, len(events))}
 	for _, e := range events {

@@ -182,9 +182,10 @@ type evaluation struct {
 	res    *Result
 	bounds Bounds
 	index  effectIndex
-	// kept counts the keys and values of the response.
+	// kept charges the keys and values of the response to the request's memory budget.
 	kept room.Reading
-	// namedLeft is how many more bytes of keys the request deletes by name.
+	// namedLeft is how many more bytes of keys the request may delete one by one, before it
+	// switches to bulk deletes (see [bulkFrom]).
 	namedLeft int64
 }
 
@@ -311,7 +312,8 @@ func (ev *evaluation) put(req *pb.PutRequest) (*pb.PutResponse, error) {
 	return resp, nil
 }
 
-// detached returns the lease that a key is detached from when its lease changes. 0 means no lease.
+// detached returns the lease that a key must be detached from when its lease ID changes from one
+// value to another. It returns 0 if the lease stays the same or the key had none.
 func detached(from, to int64) int64 {
 	if from == to {
 		return 0
