@@ -13,7 +13,8 @@ type absorption struct {
 	launched bool
 }
 
-// Absorb queues an Absorb. It returns false if the tenure no longer accepts work.
+// Absorb queues the Absorb command, which completes a merge. It returns false if the pipeline has
+// stopped.
 func (p *Pipeline) Absorb(attempt uint64) bool {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -33,9 +34,9 @@ func (p *Pipeline) absorbsLocked() bool {
 	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
 }
 
-// launchAbsorb puts a queued Absorb in flight when its turn has come, with the epoch's next
-// sequence number. It holds the queue for the rest of the tenure, which ends when the Absorb
-// applies.
+// launchAbsorb puts a queued Absorb command in flight with the epoch's next sequence number, once
+// no transaction is undecided. It returns nil otherwise. From then on, no queued write gets a
+// revision in this epoch, which ends when the Absorb applies.
 func (p *Pipeline) launchAbsorb() *batch {
 	p.mu.Lock()
 	defer p.mu.Unlock()

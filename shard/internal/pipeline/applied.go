@@ -8,14 +8,15 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// barrier waits until every batch with a ticket up to upto has applied, failed, or got no revision.
+// barrier is a pending call of [Pipeline.Barrier]. It waits until every batch whose number (ticket)
+// is at most upto has applied, has failed, or got no revisions.
 type barrier struct {
 	upto uint64
 	done func(ok bool)
 }
 
-// Applied is called by the apply goroutine when a batch of the tenure's epoch was applied or
-// rejected.
+// Applied is called by the apply goroutine when a batch of this pipeline's epoch was applied or
+// rejected. It completes or fails the batch's writes.
 func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uint64, began time.Time) {
 	p.mu.Lock()
 	if len(p.mu.inflight) == 0 || p.mu.inflight[0].seq != seq || rejection == shardstate.OutOfSequence {
@@ -41,8 +42,8 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 		p.stepsApplied(b)
 		return
 	}
-	// Update heads and release latches before the barriers, so that their waiters find the batch
-	// complete.
+	// Let the senders update the key cache and release their latches first, so that the callers
+	// waiting in Barrier find the batch complete.
 	for _, w := range b.writes {
 		w.Sender.Applied()
 	}
@@ -78,7 +79,8 @@ func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
 	}
 }
 
-// settleLocked keeps the proposal of a finished batch until its outcome has been counted.
+// settleLocked marks a batch as finished. It keeps the batch's raft proposal in mu.settling until
+// poll has collected the proposal's outcome.
 func (p *Pipeline) settleLocked(b *batch) {
 	b.over = true
 	if b.proposal != nil {
@@ -87,8 +89,9 @@ func (p *Pipeline) settleLocked(b *batch) {
 	}
 }
 
-// failBatch fails a batch that can never apply, and ends the tenure, because no later batch of the
-// epoch can apply either. The next claim proposes those again.
+// failBatch fails a batch that can never apply. It also ends the ownership, because no later batch
+// of the epoch can apply either. If this process claims the next epoch, it proposes those later
+// batches again.
 func (p *Pipeline) failBatch(b *batch) {
 	p.mu.Lock()
 	p.mu.inflight = slices.DeleteFunc(p.mu.inflight, func(o *batch) bool { return o == b })
@@ -131,8 +134,8 @@ func (p *Pipeline) Stop() {
 	}
 }
 
-// Barrier calls done once every write that has requested a revision by now has finished, or with
-// false if the tenure ends first.
+// Barrier calls done(true) once every write that has requested a revision by now has finished. It
+// calls done(false) if the ownership ends first.
 func (p *Pipeline) Barrier(done func(ok bool)) {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -150,8 +153,8 @@ func (p *Pipeline) Barrier(done func(ok bool)) {
 	p.Hurry()
 }
 
-// oldestTicketLocked returns the smallest unfinished ticket, or an unissued ticket if all have
-// finished.
+// oldestTicketLocked returns the number (ticket) of the oldest unfinished batch or undecided
+// Prepare. If all have finished, it returns the next unused number.
 func (p *Pipeline) oldestTicketLocked() uint64 {
 	oldest := p.mu.ticket + 1
 	if len(p.mu.inflight) > 0 {
@@ -165,7 +168,7 @@ func (p *Pipeline) oldestTicketLocked() uint64 {
 	return oldest
 }
 
-// wakeBarriersLocked releases the barriers that wait for nothing more.
+// wakeBarriersLocked completes the pending [Pipeline.Barrier] calls whose writes have all finished.
 func (p *Pipeline) wakeBarriersLocked() {
 	if len(p.mu.waiting) == 0 {
 		return

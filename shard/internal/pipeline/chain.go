@@ -2,15 +2,17 @@ package pipeline
 
 import "math"
 
-// firstProvisional is above every revision that a sequencer can reach.
+// firstProvisional is the first placeholder revision (see [Provisional]). It is above every
+// revision that a sequencer can assign.
 const firstProvisional = math.MaxInt64 - 1<<32
 
-// Provisional stands for the revision of the i-th write of a chain until the chain has its
-// revisions. Like the real ones, provisional revisions ascend and are above all applied revisions.
+// Provisional returns a placeholder for the revision of the i-th write in a [Write.Chain], for use
+// until the chain has its real revisions. Like real revisions, the placeholders ascend and are
+// above all applied revisions.
 func Provisional(i int) int64 { return firstProvisional + int64(i) }
 
-// Resolve replaces a provisional revision of w's chain with the assigned one. It leaves any other
-// value unchanged.
+// Resolve replaces a placeholder revision (see [Provisional]) of a write in w.Chain with the
+// assigned revision. It leaves any other value unchanged.
 func (w *Write) Resolve(revision *int64) {
 	if *revision >= firstProvisional && *revision < Provisional(len(w.Chain)) {
 		*revision = w.Txn.Revision + (*revision - firstProvisional)
@@ -42,7 +44,8 @@ func (w *Write) assign(first int64) {
 	}
 }
 
-// expandChains returns the writes with each chain replaced by its elements.
+// expandChains returns the writes, with each write that has a Chain replaced by the writes in that
+// Chain.
 func expandChains(writes []*Write) []*Write {
 	var expanded []*Write
 	copied := 0

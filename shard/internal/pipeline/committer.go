@@ -13,12 +13,13 @@ import (
 
 // GroupCommitter proposes the writes of all shards of a member together (group commit).
 //
-// An entry is cheap. The cost is in what comes with it: a request to the sequencer, wakeups of
+// A raft entry itself is cheap. The cost is its overhead: a request to the sequencer, wakeups of
 // raft's workers on three members, a log sync and network writes. Any number of shards can share
 // these if their entries come at the same time. So pipelines do not propose on their own
 // goroutines. A pipeline with queued writes joins the committer, which requests the revisions for
 // all of them at once and proposes their entries in a row. These entries are stepped, synced, sent,
-// acknowledged and applied together, so their clients also return together for the next round.
+// acknowledged and applied together, so their clients also return together. One such group commit
+// is called a round.
 //
 // There is no timer: a round starts as soon as a pipeline has joined, with all that have joined by
 // then. Pipelines that join during the sequencer request form the next round. If CPU is scarce and
@@ -26,15 +27,15 @@ import (
 //
 // # Invariants
 //
-//   - A pipeline's turn is held from the moment its writes leave the queue until they are proposed.
-//     So revisions, sequence and log order are the same order.
-//   - No pipeline waits for a tenure that has ended: its sequencer request is canceled, and the
-//     other pipelines ask again. As with any lost owner, that may skip revisions.
+//   - A pipeline's turn mutex is held from the moment its writes leave the queue until they are
+//     proposed. So revision order, sequence order and log order are the same.
+//   - No pipeline waits for a shard whose ownership has ended. The shared sequencer request is
+//     canceled, and the other pipelines ask again. As with any lost owner, that may skip revisions.
 //   - The outcomes of proposals are polled (poll). Apply reports the successful ones, so only the
 //     rare failures wait for the poll.
 type GroupCommitter struct {
-	// arrived counts the writes since the last round. usual is the size of recent rounds, which
-	// only the running goroutine uses.
+	// arrived counts the writes queued since the last group commit. usual is the typical number of
+	// writes in recent group commits. Only the committer's goroutine uses usual.
 	arrived atomic.Int64
 	usual   int64
 	// busy is the length of mu.proposed.
@@ -46,13 +47,13 @@ type GroupCommitter struct {
 		waiting []*Pipeline
 		running bool
 		// cross holds the waiting cross-shard writes, in order of arrival. recheck makes the
-		// goroutine check them even if no pipeline is waiting. expiring is true while their timer
-		// runs.
+		// committer's goroutine check them even if no pipeline is waiting. expiring is true while
+		// the timer that checks them periodically is running.
 		cross             []*CrossWrite
 		recheck, expiring bool
 		delay             decisionDelay
-		// cancelRequest cancels the running sequencer request, and is nil if there is none. The
-		// pipelines that share the request have asks set.
+		// cancelRequest cancels the running sequencer request, and is nil if there is none.
+		// Pipeline.asks is set in each pipeline that shares the request.
 		cancelRequest context.CancelFunc
 		// proposed are the pipelines with unknown proposal outcomes. polling is true while the poll
 		// timer runs.
@@ -62,14 +63,15 @@ type GroupCommitter struct {
 }
 
 const (
-	// yields limits how often the committer yields before a round. With 100 clients on 8 shards and
-	// three members, three is better than one and as good as ten.
+	// yields limits how often the committer yields the CPU before a group commit, to let more
+	// writes arrive. With 100 clients on 8 shards and three members, yielding 3 times is better
+	// than once and as good as 10 times.
 	yields = 3
 	// pollInterval is how often the outcomes of proposals are polled.
 	pollInterval = 20 * time.Millisecond
 )
 
-// participant is a pipeline's part in one round.
+// participant holds the writes that one pipeline contributes to a group commit.
 type participant struct {
 	p      *Pipeline
 	writes []*Write
@@ -77,7 +79,7 @@ type participant struct {
 	batch  *batch
 }
 
-// join adds a pipeline to the next round.
+// join adds a pipeline to the next group commit.
 func (c *GroupCommitter) join(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +102,7 @@ func (c *GroupCommitter) startLocked() {
 	}
 }
 
-// run runs rounds until no pipeline is waiting.
+// run performs one group commit after another until no pipeline is waiting.
 func (c *GroupCommitter) run() {
 	var all []*Pipeline
 	var participants []participant
@@ -124,9 +126,9 @@ func (c *GroupCommitter) run() {
 }
 
 // yield lets other goroutines and processes run while fewer writes than usual have arrived, because
-// the last round's clients are about to send more. If CPU is scarce, which is when the cost of an
-// entry matters, this makes entries larger. Otherwise nothing else is runnable and it takes no
-// time.
+// the clients of the last group commit are about to send more. If CPU is scarce, this makes raft
+// entries larger, and that is when the cost per entry matters. Otherwise nothing else is runnable,
+// and yielding takes no time.
 func (c *GroupCommitter) yield() {
 	for range yields {
 		if c.usual < 2 || c.arrived.Load() >= c.usual {
@@ -136,14 +138,16 @@ func (c *GroupCommitter) yield() {
 	}
 }
 
-// noteRoundSize updates the usual size with the writes of a round.
+// noteRoundSize updates c.usual, a decaying maximum of the number of writes per group commit, and
+// resets the count of new writes.
 func (c *GroupCommitter) noteRoundSize(writes int) {
 	c.usual = max(int64(writes), c.usual*7/8)
 	c.arrived.Store(0)
 }
 
-// runRound proposes what the pipelines have ready: single-shard writes, then a group of cross-shard
-// writes if there are any, then the decisions that are due and found no entry to go with.
+// runRound performs one group commit. It proposes the pipelines' single-shard writes, then a group
+// of cross-shard writes if there are any, and finally the transaction decisions that are due and
+// were not sent along with those entries.
 func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, cross bool) []participant {
 	var due []*Pipeline
 	count := 0
@@ -176,9 +180,10 @@ func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, c
 	return participants
 }
 
-// shareable returns how many of the first participants can share a sequencer request. They must
-// have the same auth version and need at most maxAllocate revisions. A standby's history already
-// has its revisions.
+// shareable returns how many participants, from the start of the slice, can share one sequencer
+// request. They must have the same auth version and need at most maxAllocate revisions in total.
+// Writes that a standby copies from its source are never combined, because they already have their
+// revisions.
 func shareable(participants []participant) (n int) {
 	count := 0
 	for i := range participants {
@@ -227,8 +232,9 @@ func (c *GroupCommitter) requestRevisions(participants []participant) {
 	}
 }
 
-// begin returns the context of a sequencer request, which ends with any participant's tenure, and
-// its cleanup function.
+// begin returns the context for a sequencer request that the participants share, and a function to
+// call when the request is done. The context is canceled if the ownership of any participant's
+// shard ends.
 func (c *GroupCommitter) begin(participants []participant) (context.Context, func()) {
 	if len(participants) == 1 {
 		return participants[0].p.env.Ctx, func() {}
@@ -241,7 +247,7 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 	}
 	c.mu.Unlock()
 	for i := range participants {
-		// A tenure that ended before it was marked did not cancel the request.
+		// If the ownership ended before asks was set above, nothing has canceled the request yet.
 		if participants[i].p.env.Over() {
 			cancel()
 		}
@@ -257,7 +263,8 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 	}
 }
 
-// ended cancels the sequencer request that an ended tenure is part of.
+// ended is called when the ownership of p's shard has ended. It cancels any shared sequencer
+// request that includes p, and rechecks the cross-shard writes that wait for p.
 func (c *GroupCommitter) ended(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -269,7 +276,7 @@ func (c *GroupCommitter) ended(p *Pipeline) {
 	}
 }
 
-// propose proposes the participants' entries and releases their turns.
+// propose proposes the participants' entries, and unlocks each participant's [Pipeline.turn].
 func (c *GroupCommitter) propose(participants []participant) {
 	for i := range participants {
 		a := &participants[i]
@@ -309,7 +316,8 @@ func (c *GroupCommitter) watchLocked(p *Pipeline) {
 	}
 }
 
-// poll polls the outcomes of proposals.
+// poll checks the outcomes of the pending raft proposals of all watched pipelines, and schedules
+// itself again while any are left.
 func (c *GroupCommitter) poll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

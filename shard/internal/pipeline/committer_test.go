@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// silent is a fake tenure whose proposals get no outcome until the test drops them.
+// silent is a fake [Tenure] whose proposals get no outcome until the test signals on the channel
+// lost.
 type silent struct {
 	Tenure
 	over atomic.Bool
@@ -28,9 +29,9 @@ func (s *silent) Outcome(multiraft.Signal) multiraft.Outcome {
 	return multiraft.Outcome{Kind: multiraft.Unknown}
 }
 
-// If a tenure ends with writes in flight, the committer polls it only until its proposals have
-// outcomes.
-func TestGroupCommitStopsPollingEndedTenure(t *testing.T) {
+// If an ownership ends with writes in flight, the committer polls its pipeline only until the
+// proposals have outcomes.
+func TestGroupCommitStopsPollingProposalsAfterOwnershipEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, tenure := &GroupCommitter{}, &silent{lost: make(chan multiraft.Signal)}
 		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})

@@ -9,18 +9,20 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// CrossWrite is an evaluated transaction that holds latches in several pipelines of one group
-// commit.
+// CrossWrite is an evaluated cross-shard transaction that holds latches in several shards, whose
+// pipelines share one [GroupCommitter].
 //
-// The committer takes the cross-shard writes whose pipelines are all open as one commit group. It
-// requests their revisions while it holds the turns of these pipelines, and proposes one Prepare in
-// each. Every Prepare holds its queue like any other, until its decision is queued. Package shard
-// decides the outcome (type commitGroup).
+// The committer combines into one commit group the cross-shard writes whose pipelines are all ready
+// to request revisions. It requests their revisions while it holds the turn mutex of each of these
+// pipelines, and proposes one Prepare in each. Like any other Prepare, it keeps the shard's queued
+// writes from requesting revisions, but only until its decision is queued. Package shard decides
+// the outcome (type commitGroup).
 //
-// A waiting CrossWrite never delays single-shard writes. It delays only later cross-shard writes
-// that share a pipeline with it, so that it cannot starve, and only for maxCrossWait.
+// A waiting CrossWrite never delays single-shard writes. To avoid starvation, it delays later
+// cross-shard writes that share a pipeline with it, for at most maxCrossWait.
 type CrossWrite struct {
-	// Sender is notified if the write is not staged. The write then has no revision in any log.
+	// Sender is notified if the write is dropped before it is proposed. The write then has no
+	// revision in any log.
 	Sender interface{ Abandon(error) }
 	// Ctx is the client's context, and Auth the auth version that the write was checked under.
 	Ctx   context.Context
@@ -32,33 +34,39 @@ type CrossWrite struct {
 	queued time.Time
 }
 
-// CrossPart is what a CrossWrite adds to one pipeline's entry.
+// CrossPart is the share of a [CrossWrite] in one shard: the shard's pipeline, and the bytes that
+// the write adds to its log entry.
 type CrossPart struct {
 	Pipeline *Pipeline
 	Bytes    int
 }
 
-// ErrNotStaged means that a CrossWrite could not be staged now. It had no effect.
+// ErrNotStaged means that the shards of a [CrossWrite] could not prepare it together now. The write
+// had no effect.
 var ErrNotStaged = errors.New("the shards cannot commit the transaction together now")
 
 const (
-	// MaxGroupShards limits the shards of a commit group, because each entry lists all of them.
+	// MaxGroupShards limits the number of shards in one parallel commit, because the log entry in
+	// each shard lists all of them.
 	MaxGroupShards = 64
-	// maxCrossWait limits how long a CrossWrite waits until all of its pipelines are open.
+	// maxCrossWait limits how long a CrossWrite waits until all of its pipelines are ready to
+	// request revisions.
 	maxCrossWait = 250 * time.Millisecond
 )
 
-// boarding is the state of a pipeline while the committer forms a commit group.
+// boarding is a pipeline's temporary state while the committer selects the cross-shard writes for
+// the next parallel commit (see formGroup).
 type boarding struct {
-	// locked means that the committer holds the turn, and open that further writes may use the
-	// pipeline.
+	// locked means that the committer holds the pipeline's turn mutex. open means that more
+	// cross-shard writes that need this pipeline may be added to the group.
 	locked, open  bool
 	writes, bytes int
 	// unavailable means that the writes that need the pipeline must be abandoned.
 	unavailable bool
 }
 
-// EnqueueCross adds a write to those that wait for a commit group.
+// EnqueueCross queues a cross-shard write, which the committer will commit in a group with other
+// such writes.
 func (c *GroupCommitter) EnqueueCross(w *CrossWrite) {
 	w.queued = time.Now()
 	for _, part := range w.Parts {
@@ -75,7 +83,8 @@ func (c *GroupCommitter) EnqueueCross(w *CrossWrite) {
 		held := p.heldLocked() && !p.mu.stopped
 		p.mu.Unlock()
 		if held {
-			// The pipeline joins the committer when it is open again.
+			// This pipeline is blocked by an undecided transaction. It wakes the committer itself
+			// once it is unblocked.
 			return
 		}
 	}
@@ -106,8 +115,9 @@ func (c *GroupCommitter) expireLaterLocked() {
 	})
 }
 
-// stageGroup forms one commit group and proposes its entries. plain is the number of single-shard
-// writes that the committer has just proposed.
+// stageGroup selects a group of waiting cross-shard writes, gets their revisions, and proposes a
+// Prepare in each of their shards. plain is the number of single-shard writes that the committer
+// has just proposed.
 func (c *GroupCommitter) stageGroup(plain int) {
 	group, participants := c.formGroup()
 	if len(group) == 0 {
@@ -140,14 +150,15 @@ func (c *GroupCommitter) stageGroup(plain int) {
 		a.p.env.Observe(grant.Stamp)
 		a.batch = a.p.launchStaged(steps[a.p], a.ticket)
 	}
-	// Do this before the proposal. Otherwise the group's own decision could be queued first, and
-	// would wait too long.
+	// Extend the delay of earlier groups' decisions before proposing. Otherwise this group's own
+	// decision could be queued first, and would be delayed too long.
 	c.extendDelay()
 	c.propose(participants)
 }
 
-// formGroup takes the writes that can be staged now, and abandons those that should wait no longer.
-// It returns with the turns of the group's pipelines, which are marked as requesting revisions.
+// formGroup selects the waiting cross-shard writes that can be proposed now, and fails those that
+// should wait no longer. On return, the turn mutex of each participant's pipeline is locked, and
+// the pipeline is marked as requesting revisions.
 func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []participant) {
 	c.mu.Lock()
 	waiting := c.mu.cross
@@ -210,15 +221,17 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 	return group, participants
 }
 
-// beginBoarding takes the turn. Single-shard writes that are ready go first: they have joined the
-// committer, and would otherwise starve behind one commit group after another.
+// beginBoarding locks p.turn and records whether the pipeline can join the next group of
+// cross-shard writes. It cannot if it has single-shard writes ready to send. Those go first,
+// because they would otherwise starve behind one group after another.
 func (p *Pipeline) beginBoarding() {
 	p.turn.Lock()
 	unavailable := !p.env.CanStage()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ownWorkLocked() {
-		// A Forget does not wake the pipeline when it is queued.
+		// Wake the pipeline, because queuing the removal of a transaction record (Forget) does not
+		// wake it.
 		p.Kick()
 	}
 	p.boarding = boarding{locked: true, open: p.env.Serves() && p.openLocked() && p.mu.absorb == nil && !p.writesReadyLocked()}
@@ -230,7 +243,8 @@ func (p *Pipeline) hasRoom(bytes int) bool {
 	return b.open && (b.writes == 0 || b.writes < l.BatchWrites && b.bytes+bytes <= l.BatchBytes)
 }
 
-// beginAsking makes barriers wait for the revisions that the committer is about to request.
+// beginAsking records that the committer is about to request revisions for this pipeline, so that
+// [Pipeline.Barrier] waits for those writes. It returns the number (ticket) of the new batch.
 func (p *Pipeline) beginAsking() (ticket uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -242,7 +256,7 @@ func (p *Pipeline) beginAsking() (ticket uint64) {
 	return p.mu.ticket
 }
 
-// notStaged ends a request for revisions that failed.
+// notStaged undoes beginAsking after the request for revisions has failed.
 func (p *Pipeline) notStaged() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -250,8 +264,9 @@ func (p *Pipeline) notStaged() {
 	p.wakeBarriersLocked()
 }
 
-// launchStaged puts a group's Prepare in flight, in one entry with the lazy steps. If the tenure
-// has ended, it fails the Prepare and returns nil.
+// launchStaged puts the Prepare of a parallel commit in flight, in one log entry with the queued
+// steps that were waiting for the next entry ([Step.Lazy]). If the ownership has ended, it fails
+// the Prepare and returns nil.
 func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 	p.mu.Lock()
 	p.mu.asking = 0
@@ -261,12 +276,13 @@ func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 		return nil
 	}
 	defer p.mu.Unlock()
-	// Count the part as an admitted write. Unhold releases that admission.
+	// Count the Prepare against the admission limit, like a write. Unhold undoes that.
 	p.mu.admitted++
 	return p.launchStepsLocked(append(p.takeStepsLocked(p.leadingLazyLocked()), prepare), ticket)
 }
 
-// drop abandons a write that was waiting, and opens the gates that may have closed for it.
+// drop fails a cross-shard write that was waiting for a group. It also releases the transactions
+// that [Pipeline.Gate] may have delayed for this write's sake.
 func (w *CrossWrite) drop() {
 	for _, part := range w.Parts {
 		p := part.Pipeline

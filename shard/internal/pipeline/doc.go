@@ -18,9 +18,9 @@
 //
 // # Invariants
 //
-//   - Only the holder of the turn requests revisions or proposes, so revision order, sequence order
-//     and log order are the same. The committer holds the turn for writes, and the pipeline's own
-//     goroutine holds it for everything else.
+//   - Only the goroutine that holds the mutex Pipeline.turn requests revisions or proposes, so
+//     revision order, sequence order and log order are the same. The committer holds that mutex for
+//     writes, and the pipeline's own goroutine holds it for everything else.
 //   - A write that has a revision keeps its latches until it is applied or can no longer apply.
 //   - A batch's command never changes within an epoch, so proposing it again is always harmless:
 //     the first copy that arrives in sequence applies, and all other copies are rejected as out of
@@ -58,6 +58,7 @@
 //
 // invariants.go asserts the turn, the order and number of batches in flight, and that no write gets
 // a revision while the queue is held. Package shard asserts that writes keep their latches. Its
-// story resend covers repeated proposals, and TestGroupCommitSkipsEndedTenure covers a tenure that
-// ends in a group commit.
+// test script testdata/resend covers repeated proposals, and
+// TestGroupCommitContinuesWhenOneShardLosesItsOwner covers an ownership that ends during a group
+// commit.
 package pipeline

@@ -17,19 +17,22 @@ import (
 // Env holds a pipeline's dependencies.
 type Env struct {
 	Tenure
-	// Ctx ends with the tenure.
+	// Ctx is canceled when the period of ownership ([Tenure]) ends.
 	Ctx   context.Context
 	Epoch uint64
-	// Pipelines that share a group commit share the sequencer.
+	// Pipelines that share a GroupCommitter must also share the Sequencer.
 	GroupCommitter *GroupCommitter
 	Sequencer      ownership.Sequencer
 	Limits         Limits
-	// Stage turns cross-shard writes that have their revisions into one Prepare step for each of
-	// their pipelines. The committer calls it while it holds the turns of these pipelines.
+	// Stage turns a group of cross-shard writes that have their revisions into one Prepare step for
+	// each of their pipelines. The committer calls it while it holds the turn mutex of each of
+	// these pipelines.
 	Stage func(group []*CrossWrite) map[*Pipeline]Step
-	// CanStage returns false if a commit group that includes this pipeline would stay undecided.
+	// CanStage returns false if a cross-shard commit that includes this shard could not finish now,
+	// for example because the shard lacks quorum.
 	CanStage func() bool
-	// CrossShard counts the cross-shard transactions that enter the log, by either protocol.
+	// CrossShard counts the cross-shard transactions that enter the log, whether they use the
+	// parallel commit or the coordinator-driven (anchor) commit.
 	CrossShard *atomic.Int64
 	// Go runs a task on some other goroutine.
 	Go  func(task func())
@@ -37,20 +40,21 @@ type Env struct {
 	Log *zap.Logger
 }
 
-// Tenure is the ownership that a pipeline belongs to.
+// Tenure is the period of ownership of a shard (one epoch) that a pipeline belongs to.
 type Tenure interface {
 	Serves() bool
 	Over() bool
-	// End ends the tenure and stops the pipeline.
+	// End ends the period of ownership and stops the pipeline.
 	End()
-	// NotOwner returns the error for a write that came too late and had no effect.
+	// NotOwner returns the error for a write that had no effect because this replica is no longer
+	// the owner.
 	NotOwner() error
 	// Level returns the compatibility level of the shard's log.
 	Level() version.Level
 	// Propose appends a command to the log. An error means that it was not appended.
 	Propose(cmd []byte) (Proposal, error)
-	// Observe is called with each sequencer reading, and Resent for each batch that is proposed
-	// again.
+	// Observe is called with the clock reading in each sequencer response. Resent is called for
+	// each batch that is proposed again.
 	Observe(ownership.Stamp)
 	Resent()
 }
@@ -87,7 +91,7 @@ type Write struct {
 	// their Txn and Writer are used.
 	Chain []*Write
 
-	// passed counts the smaller writes that went ahead of it in the queue.
+	// passed counts the smaller writes that have overtaken this write in the queue.
 	passed int
 }
 
@@ -104,8 +108,8 @@ type Sender interface {
 	Unsettled()
 }
 
-// Outcome reports which entry a write is in, and when that was proposed, began to apply, and was
-// answered.
+// Outcome describes an applied write: the index of its raft entry, when the entry was proposed,
+// when it began to apply, and when the response was sent.
 type Outcome struct {
 	Index                        uint64
 	Proposed, Applying, Answered time.Time

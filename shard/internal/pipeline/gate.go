@@ -4,23 +4,25 @@ import (
 	"time"
 )
 
-// gateAfter is how long cross-shard transactions may hold the queue before new ones must wait. It
-// is about the duration of one transaction.
+// gateAfter is how long undecided cross-shard transactions may block a shard's queued writes before
+// [Pipeline.Gate] delays new transactions. It is about the duration of one transaction.
 const gateAfter = 10 * time.Millisecond
 
-// Gate delays a transaction that is about to latch its part if the queue has been held for long.
-// Otherwise overlapping transactions would starve the queue, because one would always be prepared.
-// Gate returns false if there is no need to wait. Otherwise it calls pass on another goroutine once
-// the queue has moved or the tenure ends.
+// Gate delays a cross-shard transaction that is about to take latches in this shard, if undecided
+// transactions have blocked the queued writes for long. Otherwise overlapping transactions would
+// starve those writes, because some transaction would always be prepared. Gate returns false if
+// there is no need to wait. Otherwise it calls pass on another goroutine, once writes have left the
+// queue or the ownership ends.
 //
-// This cannot deadlock. Transactions that latched here before the gate closed are let through. The
-// queue waits only for those, and they wait only for latches, queues and gates of shards further
-// right. The last shard has none, so it makes progress, and by induction so do the others.
+// This cannot deadlock. Transactions that took their latches here before the gate closed are let
+// through. The queue waits only for those transactions, and they wait only for the latches, queues
+// and gates of shards with higher keys. The last shard has no such shards, so it makes progress,
+// and by induction so do the others.
 func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.absorb != nil && !p.mu.stopped {
-		// The queue moves once the prepared parts are decided.
+		// A merge is waiting for the prepared transactions to be decided, so delay new ones.
 		p.mu.gated = append(p.mu.gated, pass)
 		return true
 	}
@@ -38,7 +40,8 @@ func (p *Pipeline) Gate(pass func()) bool {
 	return true
 }
 
-// openGateLocked releases all gated transactions, because the queue has moved or never will.
+// openGateLocked releases all transactions that wait in [Pipeline.Gate]. It is called when the
+// waiting writes have left the queue, or never will.
 func (p *Pipeline) openGateLocked() {
 	p.mu.heldSince = time.Time{}
 	for _, pass := range p.mu.gated {

@@ -2,14 +2,16 @@ package pipeline
 
 import "github.com/kvd-io/kvd/shard/command"
 
-// Flight holds the writes of one command that was still in flight when its tenure ended.
+// Flight holds the writes of one raft command whose outcome was still unknown when the ownership
+// ended.
 type Flight struct {
 	Writes []*Write
 	cmd    []byte
 }
 
-// Take permanently removes all batches in flight and returns their writes. Steps fail with err, and
-// their senders retry. The caller of Absorb must check its outcome itself.
+// Take permanently removes all batches in flight and returns their writes. Transaction steps in
+// flight fail with err, and their senders retry. An Absorb in flight is not reported, so the caller
+// of [Pipeline.Absorb] must check its outcome itself.
 func (p *Pipeline) Take(err error) (flights []Flight) {
 	p.mu.Lock()
 	p.mu.handed = true
@@ -28,8 +30,8 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 	return flights
 }
 
-// Relaunch puts writes of the previous epoch in flight with this epoch's sequence numbers. The
-// writes must hold their latches in this tenure.
+// Relaunch puts writes of the previous epoch in flight again, with this epoch's sequence numbers.
+// The writes must already hold their latches in this epoch.
 func (p *Pipeline) Relaunch(f Flight) error {
 	// Use the effects from the command, because a client that got an ambiguous result may have
 	// reused its request.

@@ -2,13 +2,14 @@ package pipeline
 
 import "github.com/kvd-io/kvd/internal/invariants"
 
-// checkTurn asserts that the turn is taken. It cannot tell whether the caller is the one that took
-// it.
+// checkTurn asserts that the mutex p.turn is locked. It cannot tell whether the caller is the
+// goroutine that locked it.
 func (p *Pipeline) checkTurn() {
 	invariants.Assert(!p.turn.TryLock(), "pipeline: a batch is launched or proposed without the turn")
 }
 
-// checkLaunchLocked asserts the conditions under which the newest batch in flight was launched.
+// checkLaunchLocked asserts that the newest batch was allowed to be put in flight: it is in
+// sequence, and it overtakes no earlier write or transaction decision.
 func (p *Pipeline) checkLaunchLocked() {
 	p.checkTurn()
 	n := len(p.mu.inflight)
@@ -35,7 +36,8 @@ func (p *Pipeline) checkLaunchLocked() {
 	}
 }
 
-// checkAdmittedLocked asserts that no request was discharged twice, which would void the limits.
+// checkAdmittedLocked asserts that the counts of admitted writes are not negative. That would mean
+// that Discharge was called twice for a request, which would defeat the admission limits.
 func (p *Pipeline) checkAdmittedLocked() {
 	invariants.Assert(p.mu.stopped || p.mu.admitted >= 0 && p.mu.admittedBytes >= 0,
 		"pipeline: %d requests with %d bytes are admitted", p.mu.admitted, p.mu.admittedBytes)

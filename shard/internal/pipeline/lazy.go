@@ -2,39 +2,45 @@ package pipeline
 
 import "time"
 
-// The decision of a parallel commit, and the removal of its record, are lazy steps: no client waits
-// for them, so they wait for the shard's next entry and share its round of Raft. Every entry that
-// has revisions takes the lazy steps along, ahead of its own writes. Writes therefore need not wait
-// until a lazy decision is applied.
+// The commit decision of a parallel commit, and the removal of its record, are lazy steps: no
+// client waits for them, so they wait for the shard's next log entry and share its Raft round trip.
+// Every entry that has revisions is preceded by the queued lazy steps. Writes therefore need not
+// wait until a lazy decision is applied.
 //
-// The part's keys stay latched until then, and watches do not see its events. So a decision is sent
-// as soon as a request waits for a latch or a barrier, and otherwise after a short delay. A round
-// for decisions alone would hold up the next commit group. While groups follow each other, the
-// decisions of other shards therefore wait a little longer and leave together with a group.
+// Until the decision is applied, the transaction's keys stay latched, and watches do not see its
+// events. So a decision is sent as soon as a request waits for a latch or in Barrier, and otherwise
+// after a short delay. A Raft round trip for decisions alone would hold up the next group of
+// cross-shard writes. So while such groups follow each other, the decisions of other shards wait a
+// little longer and are sent together with a group.
 
 const (
-	// Lazy decisions are sent idleDecisionDelay after the last group has committed, or with the
-	// decisionGroups-th later group, and at the latest after maxDecisionDelay.
+	// The decision of a parallel commit waits for the shard's next log entry. If no entry comes,
+	// the decision is sent idleDecisionDelay after the last commit group has committed, or once
+	// decisionGroups more groups have been proposed, and at the latest after maxDecisionDelay.
 	idleDecisionDelay = 2 * time.Millisecond
 	decisionGroups    = 4
 	maxDecisionDelay  = 10 * time.Millisecond
-	// hurriedDecisions is how many decisions Hurry affects. A request can wait for the group that
-	// is in flight, or for the next group.
+	// hurriedDecisions is how many commit decisions are sent without delay after [Pipeline.Hurry].
+	// It is 2 because a request may be waiting for the parallel commit that is in flight, or for
+	// the next one.
 	hurriedDecisions = 2
 )
 
-// decisionDelay is the time during which a group commit's lazy decisions wait. GroupCommitter.mu
-// guards it.
+// decisionDelay tracks the period during which the commit decisions of parallel commits are held
+// back, so that they can be sent along with other log entries. GroupCommitter.mu guards it.
 type decisionDelay struct {
-	// pipelines got a lazy decision during the delay. The delay runs while there are any.
+	// pipelines are the pipelines that have queued a delayed decision during this period. The
+	// period lasts while the list is not empty.
 	pipelines []*Pipeline
-	// groups counts the commit groups that were staged during the delay.
+	// groups counts the groups of cross-shard writes that were proposed during this period.
 	groups   int
 	deadline time.Time
 	timer    *time.Timer
 }
 
-// Decided continues after EnqueueDecisions has queued a lazy decision. The caller holds no lock.
+// Decided must be called, without any lock held, after EnqueueDecisions has queued a decision that
+// has [Step.Lazy] set. It starts the timer that limits the decision's delay, and lets the queued
+// writes proceed.
 func (p *Pipeline) Decided() {
 	c := p.env.GroupCommitter
 	c.mu.Lock()
@@ -54,7 +60,9 @@ func (p *Pipeline) Decided() {
 	p.advance()
 }
 
-// extendDelay is called when a commit group has been launched.
+// extendDelay is called when another group of cross-shard writes is about to be proposed. It lets
+// the delayed commit decisions wait until their deadline, or sends them now if decisionGroups
+// groups have passed.
 func (c *GroupCommitter) extendDelay() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +80,8 @@ func (c *GroupCommitter) endDelay() {
 	c.endDelayLocked()
 }
 
-// endDelayLocked makes all lazy decisions due, so that they share one round.
+// endDelayLocked makes the delayed commit decisions of all pipelines due, so that they are proposed
+// together.
 func (c *GroupCommitter) endDelayLocked() {
 	for _, p := range c.mu.delay.pipelines {
 		p.delays = false
@@ -86,7 +95,8 @@ func (c *GroupCommitter) endDelayLocked() {
 	c.mu.delay.pipelines = nil
 }
 
-// Hurry reports that a request has begun to wait, possibly for a lazy decision.
+// Hurry reports that a request has begun to wait, possibly for a commit decision that is being
+// delayed ([Step.Lazy]). The pipeline then sends its next decisions without delay.
 func (p *Pipeline) Hurry() {
 	p.mu.Lock()
 	p.mu.eager = hurriedDecisions
@@ -99,7 +109,8 @@ func (p *Pipeline) Hurry() {
 
 func (p *Pipeline) decisionDueLocked() bool { return p.mu.lazyDecision && p.mu.eager > 0 }
 
-// sendDecisions proposes the lazy steps of pipelines whose decisions are still due.
+// sendDecisions proposes the delayed steps ([Step.Lazy]) of those pipelines that still have a
+// commit decision that must be sent now.
 func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 	var participants []participant
 	for _, p := range due {
@@ -112,7 +123,8 @@ func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 		}
 		p.mu.Unlock()
 		if a.batch == nil {
-			// A paused pipeline, or one with other steps ahead, sends them on its own goroutine.
+			// If the pipeline is backing off, or has other steps queued ahead of the decision, its
+			// own goroutine sends the decision.
 			p.turn.Unlock()
 			continue
 		}
@@ -123,8 +135,8 @@ func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 	}
 }
 
-// leadingLazyLocked counts the lazy steps at the head of the queue. These are all lazy steps that
-// were queued when the pipeline was last found open.
+// leadingLazyLocked counts the steps at the head of the queue that have [Step.Lazy] set. They
+// include all such steps that were queued when openLocked last returned true.
 func (p *Pipeline) leadingLazyLocked() (n int) {
 	for n < len(p.mu.steps) && p.mu.steps[n].Lazy {
 		n++
@@ -132,7 +144,8 @@ func (p *Pipeline) leadingLazyLocked() (n int) {
 	return n
 }
 
-// launchLazyLocked puts the leading lazy steps in flight. It returns nil if there are none.
+// launchLazyLocked puts the steps at the head of the queue that have [Step.Lazy] set in flight, as
+// one command. It returns nil if there are none.
 func (p *Pipeline) launchLazyLocked(ticket uint64) *batch {
 	n := p.leadingLazyLocked()
 	if n == 0 {

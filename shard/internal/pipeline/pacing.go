@@ -4,32 +4,35 @@ import "time"
 
 // Pacing
 //
-// With one batch in flight, a write waits for the previous commit and then for its own. That is
-// efficient while a commit mostly costs CPU time. Where it mostly waits for the network or a disk,
-// batches leave at even intervals instead, whether or not they are full.
+// With only one batch in flight, a write waits for the previous commit and then for its own. That
+// is efficient while a commit mostly costs CPU time. If commits mostly wait for the network or a
+// disk, the pipeline instead sends batches at even intervals, whether or not they are full.
 //
-// Pacing changes only when a batch leaves. Each batch carries its position in the epoch, so batches
-// apply in order or not at all.
+// Pacing changes only the time at which a batch is sent. Each batch carries its sequence number
+// within the epoch, so batches apply in order or not at all.
 
 const (
-	// minPacedCommit is the commit latency from which batches are paced.
+	// minPacedCommit is the commit latency from which batches are paced: they are sent at even
+	// intervals, without waiting for the previous commit.
 	minPacedCommit = 2 * time.Millisecond
-	// batchesPerCommit is how many batches leave in the time of one commit, at most. maxPacedDepth
-	// limits the batches in flight when commits slow down.
+	// batchesPerCommit is the maximum number of paced batches that are sent during the time that
+	// one commit takes. maxPacedDepth limits the batches in flight when commits slow down.
 	batchesPerCommit = 8
 	maxPacedDepth    = 2 * batchesPerCommit
-	// minEntryInterval limits the CPU cost: all pipelines of a member together pace at most one
-	// entry in this time.
+	// minEntryInterval limits the CPU cost of pacing: all pipelines of a member together send at
+	// most one paced batch in this time.
 	minEntryInterval = 500 * time.Microsecond
 
-	// The commit latency is the shortest of latencySamples commits. Only a batch of at most
-	// sampleWrites writes and sampleBytes is a sample, because larger ones also measure the CPU.
+	// The commit latency is estimated as the shortest of latencySamples commits. Only batches with
+	// at most sampleWrites writes and sampleBytes bytes are sampled, because the latency of larger
+	// batches also depends on the CPU.
 	latencySamples = 4
 	sampleWrites   = 16
 	sampleBytes    = 64 << 10
 )
 
-// pacer is a pipeline's state for pacing. Pipeline.mu guards it.
+// pacer estimates a pipeline's commit latency, in order to send batches at even intervals when
+// commits are slow. Pipeline.mu guards it.
 type pacer struct {
 	// latency is the commit latency, or 0 while it is unknown.
 	latency time.Duration
@@ -64,8 +67,9 @@ func (c *pacer) interval(busy int64) time.Duration {
 	return interval
 }
 
-// paceDueLocked reports whether a batch may follow those in flight. If it is only too early, it
-// sets a timer.
+// paceDueLocked reports whether pacing allows another batch to be sent while earlier batches are in
+// flight. If the only obstacle is that the interval has not passed yet, it sets a timer to check
+// again.
 func (p *Pipeline) paceDueLocked() bool {
 	c, l := &p.mu.pacer, &p.env.Limits
 	interval := c.interval(p.env.GroupCommitter.busy.Load())

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPacingFollowsTheLatencyOfSmallCommits(t *testing.T) {
+func TestBatchSendIntervalFollowsLatencyOfSmallCommits(t *testing.T) {
 	var c pacer
 	observe := func(took time.Duration, writes int) {
 		for range latencySamples {

@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 )
 
-// Pipeline carries one tenure's writes into its log.
+// Pipeline assigns revisions to the writes of a shard's owner and proposes them to the shard's raft
+// log. It exists for one period of ownership ([Tenure]).
 type Pipeline struct {
 	env Env
 	// wake wakes the pipeline's goroutine.
@@ -22,11 +23,12 @@ type Pipeline struct {
 	// turn is held by the goroutine that requests revisions or proposes. It is taken before all
 	// other locks, and no callee takes it.
 	turn sync.Mutex
-	// These flags belong to the committer, whose mutex guards them.
+	// These flags belong to the [GroupCommitter], whose mutex guards them.
 	joined, asks, watched, delays bool
 	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
 	crossWrites atomic.Int64
-	// boarding belongs to the committer's goroutine.
+	// boarding is used only by the committer's goroutine, while it forms a group of cross-shard
+	// writes.
 	boarding boarding
 
 	mu struct {
@@ -36,25 +38,29 @@ type Pipeline struct {
 		admitted, admittedBytes int
 		queue                   []*Write
 		queueBytes              int
-		// steps holds the queued transaction steps. lazy counts the lazy ones, and lazyDecision is
-		// set if one of those is a decision.
+		// steps holds the queued steps of cross-shard transactions. lazy counts the steps that may
+		// wait for the next log entry ([Step.Lazy]). lazyDecision is set if one of those steps is a
+		// commit decision.
 		steps        []Step
 		lazy         int
 		lazyDecision bool
-		// eager is how many of the next lazy decisions are sent without waiting for another entry.
+		// eager is how many of the next commit decisions are sent immediately, although they could
+		// wait for another log entry ([Step.Lazy]).
 		eager int
-		// passable counts the holds whose lazy decision is queued or in flight.
+		// passable counts the Prepares in held that no longer block writes, because their commit
+		// decision is already queued or in flight ahead of those writes.
 		passable int
-		// held has the tickets of the Prepares that are sent but undecided. heldSince is when a
-		// transaction first found the queue held. gated has the transactions that wait for the
-		// queue to move.
+		// held has the batch numbers (tickets) of the Prepares that are sent but undecided, which
+		// keep queued writes from requesting revisions. heldSince is when Gate first found the
+		// writes blocked. gated has the new transactions that Gate delays until the writes can
+		// proceed.
 		held      []uint64
 		heldSince time.Time
 		gated     []func()
-		// absorb is set once the right neighbor is to be absorbed.
+		// absorb is set once the command that merges the right neighbor into this shard is queued.
 		absorb *absorption
-		// stopped means that no more writes leave the queue. handed means that the batches in
-		// flight were passed to another tenure or have failed.
+		// stopped means that no more writes leave the queue. handed means that [Pipeline.Take] has
+		// removed the batches in flight, to pass them to the next epoch or to fail them.
 		stopped, handed bool
 		// drained is set by Drain, and new writes are rejected from then on. It is closed when the
 		// last admitted write has finished.
@@ -62,34 +68,39 @@ type Pipeline struct {
 		inflight []*batch
 		nextSeq  uint64
 		pacer    pacer
-		// settling has the proposals of finished batches whose outcomes have not been counted yet.
+		// settling has the raft proposals that no batch waits for any longer, until poll has
+		// collected their outcomes.
 		settling []Proposal
 		// paused means that the pipeline is backing off after a rejected or lost attempt. moved
 		// means that a batch has applied since the last pause.
 		paused, moved bool
 
-		// Each batch gets a ticket when it requests revisions. asking is the ticket of the running
-		// sequencer request, or 0.
+		// ticket is a counter that numbers the batches in the order in which they request
+		// revisions. asking is the number of the batch whose sequencer request is running, or 0.
 		ticket, asking uint64
 		waiting        []barrier
 	}
 }
 
-// batch is the content of one command: writes that have their revisions, or steps that need none.
+// batch is the content of one raft command: either writes that have their revisions, or steps of
+// cross-shard transactions, which need no revisions.
 type batch struct {
 	ticket, seq uint64
 	writes      []*Write
 	steps       []Step
 	cmd         []byte
-	// lazy has the lazy steps that were launched just ahead of these writes, if there were any.
+	// lazy is the batch of delayed transaction steps ([Step.Lazy]) that was put in flight just
+	// ahead of these writes, or nil.
 	lazy *batch
 	// proposal is nil if the batch has to be proposed, or proposed again. proposed is the time of
 	// the first proposal.
 	proposal Proposal
 	proposed time.Time
-	// launched is when the batch was put in flight, on Env.Now. It is set only for writes.
+	// launched is when the batch was put in flight, according to Env.Now. It is set only for
+	// batches of writes.
 	launched time.Time
-	// over means that the batch has applied or was passed to another tenure.
+	// over means that the batch is no longer in flight in this pipeline: it has applied, has
+	// failed, or was passed to the next epoch.
 	over bool
 }
 
@@ -125,7 +136,8 @@ func (p *Pipeline) Admit(size int) error {
 	return nil
 }
 
-// Discharge releases the admission of a finished write.
+// Discharge reverses [Pipeline.Admit] for a finished write, so that the write no longer counts
+// against the limits.
 func (p *Pipeline) Discharge(size int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,7 +156,7 @@ func (p *Pipeline) dischargeLocked(size int) {
 	}
 }
 
-// Enqueue adds an evaluated write to the queue. It returns false if the tenure has ended.
+// Enqueue adds an evaluated write to the queue. It returns false if the pipeline has stopped.
 func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -163,7 +175,8 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 }
 
 const (
-	// Smaller writes may overtake a write of at least largeWrite bytes, up to maxPassed of them.
+	// A queued write of at least largeWrite bytes may be overtaken by up to maxPassed smaller
+	// writes.
 	largeWrite = 64 << 10
 	maxPassed  = 1000
 )
@@ -184,7 +197,7 @@ func (p *Pipeline) placeLocked(w *Write) int {
 	return at
 }
 
-// next names the goroutine that does the next piece of work.
+// next identifies the goroutine that must be woken to send the pipeline's next entry.
 type next uint8
 
 const (
@@ -215,7 +228,8 @@ func (p *Pipeline) hand(n next) {
 	}
 }
 
-// advance triggers the next piece of work.
+// advance wakes the pipeline's goroutine or the committer, if either has an entry to send for this
+// pipeline.
 func (p *Pipeline) advance() {
 	p.mu.Lock()
 	next := p.nextLocked()
@@ -226,7 +240,8 @@ func (p *Pipeline) advance() {
 // ownWorkLocked reports whether the pipeline's goroutine has an entry to send.
 func (p *Pipeline) ownWorkLocked() bool { return p.absorbsLocked() || len(p.mu.steps) > p.mu.lazy }
 
-// heldLocked reports whether an undecided part keeps writes from requesting revisions.
+// heldLocked reports whether an undecided cross-shard transaction keeps the queued writes from
+// requesting revisions.
 func (p *Pipeline) heldLocked() bool { return len(p.mu.held) > p.mu.passable }
 
 // openLocked reports whether the committer may request revisions for this pipeline.
@@ -250,8 +265,8 @@ func (p *Pipeline) writesReadyLocked() bool {
 	return p.paceDueLocked()
 }
 
-// Run is the pipeline's goroutine. It returns once the tenure has ended and the committer no longer
-// uses the pipeline.
+// Run is the pipeline's goroutine. It returns once the ownership has ended and the committer no
+// longer uses the pipeline.
 func (p *Pipeline) Run() {
 	timer := time.NewTimer(0)
 	<-timer.C
@@ -310,10 +325,11 @@ func (p *Pipeline) unpause() {
 	p.mu.paused = false
 }
 
-// poll processes the outcomes of proposals, and reports whether to poll again. A batch that has
-// applied is no longer in flight. Any other batch with an outcome is proposed again after a delay,
-// because its entry was dropped, arrived out of sequence or has an unknown result. The batches
-// behind it go with it: until they are all back in sequence, every new batch would be rejected too.
+// poll processes the outcomes of raft proposals, and reports whether to poll again. A batch that
+// has applied is no longer in flight. So if the oldest batch in flight has an outcome, its entry
+// was dropped, arrived out of sequence or has an unknown result. That batch is proposed again after
+// a delay, together with all later batches in flight. Until they are all back in sequence, every
+// new batch would be rejected too.
 func (p *Pipeline) poll() (again bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -322,7 +338,7 @@ func (p *Pipeline) poll() (again bool) {
 		return over
 	})
 	if p.env.Over() {
-		// Only the next tenure may propose these batches again.
+		// This epoch has ended. Only the next epoch's pipeline may propose these batches again.
 		p.dropProposalsLocked()
 		return len(p.mu.settling) > 0
 	}

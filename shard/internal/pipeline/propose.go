@@ -38,8 +38,8 @@ func (p *Pipeline) send() {
 	p.advance()
 }
 
-// propose proposes a batch in flight and reports whether it did. If not, it is retried after a
-// while.
+// propose proposes a batch to raft, and reports whether raft accepted the proposal. If not, the
+// pipeline backs off and retries later.
 func (p *Pipeline) propose(b *batch) bool {
 	if invariants.Enabled {
 		p.checkTurn()
@@ -82,8 +82,9 @@ func (p *Pipeline) unproposed() *batch {
 	return nil
 }
 
-// gather takes the next batch off the queue, skipping canceled writes, and records that the batch
-// is requesting revisions. It also reports whether a lazy decision must be sent now.
+// gather takes the next batch of writes off the queue, skipping canceled writes, and records that
+// the batch is requesting revisions. It also reports whether a delayed commit decision
+// ([Step.Lazy]) must be sent now.
 func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	l := &p.env.Limits
 	var gone []*Write
@@ -119,13 +120,14 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	return writes, ticket, decisionDue
 }
 
-// launch puts writes in flight once they have their revisions. It returns nil if the tenure has
+// launch puts writes in flight once they have their revisions. It returns nil if the ownership has
 // ended.
 func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()
 	p.mu.asking = 0
-	// Stop has dropped the lazy decisions, without which the writes must not reach the log.
+	// If the pipeline has stopped while a transaction is undecided, fail the writes. Stop has
+	// dropped the queued commit decisions, and the writes must not reach the log without them.
 	stopped, handed := p.mu.stopped, p.mu.handed || p.mu.stopped && len(p.mu.held) > 0
 	if !handed {
 		b.lazy = p.launchLazyLocked(ticket)
@@ -140,7 +142,8 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 		}
 		return nil
 	case stopped:
-		// Like all writes in flight, these wait for the next claim to decide their outcome.
+		// Like all writes in flight, these writes are proposed again or failed when the next
+		// ownership claim applies.
 		for _, w := range writes {
 			w.Sender.Unsettled()
 		}
@@ -185,7 +188,8 @@ func txnsOf(writes []*Write) []command.Txn {
 	return txns
 }
 
-// nameWriters records the writer of each transaction.
+// nameWriters sets the Writer of each transaction to the encoded identity of the client that sent
+// it.
 func nameWriters(txns []command.Txn, writes []*Write) {
 	var names []byte
 	for i, w := range writes {
@@ -213,8 +217,8 @@ func (p *Pipeline) failOldAuth(writes []*Write) {
 }
 
 // requeue returns writes that got no revisions to the head of the queue, or fails them if the
-// tenure has ended. They are retried immediately if the request was canceled, and otherwise after a
-// delay.
+// ownership has ended. They are retried immediately if the sequencer request was canceled
+// (givenUp), and otherwise after a delay.
 func (p *Pipeline) requeue(writes []*Write, givenUp bool) {
 	p.mu.Lock()
 	p.mu.asking = 0

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// recording is a silent tenure that records its proposals.
+// recording is a fake [Tenure] like [silent] that also records its proposals.
 type recording struct {
 	silent
 	proposed chan []byte
@@ -28,9 +28,10 @@ func (r *recording) Propose(cmd []byte) (Proposal, error) {
 	return r, nil
 }
 
-// The batches behind a dropped one are out of sequence, and so is every new batch until all of them
-// are proposed again. If that happened one by one, a busy shard would never catch up.
-func TestBatchesBehindADroppedOneAreResentWithIt(t *testing.T) {
+// If raft drops a batch, the following batches are rejected as out of sequence, and so is every new
+// batch until all of them are proposed again. If they were proposed again one by one, a busy shard
+// would never catch up.
+func TestDroppedBatchIsResentTogetherWithLaterBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const depth = 3
 		tenure := &recording{silent: silent{lost: make(chan multiraft.Signal)}, proposed: make(chan []byte, 4*depth)}

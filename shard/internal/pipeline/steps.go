@@ -10,16 +10,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Step is a step of a cross-shard transaction that needs no revision: a Prepare with its Hold, a
-// Decision, an Abort or a Forget.
+// Step is a step of a cross-shard transaction that is logged without a new revision. It is one of:
+// a Prepare (with its Hold), the Decision on a prepared transaction, an Abort record, or a Forget,
+// which removes a transaction's record.
 type Step struct {
 	Prepare  *kvdpb.Prepared
 	Hold     *Hold
 	Decision *kvdpb.TxnDecision
 	Abort    *kvdpb.TxnRecord
 	Forget   []byte
-	// Lazy lets a Decision or Forget wait for the shard's next entry (lazy.go). A lazy Decision
-	// names the Hold of its part.
+	// Lazy lets a Decision or Forget wait until the shard proposes its next entry anyway (see
+	// lazy.go). If a Decision is lazy, Hold must be the Hold of the transaction's Prepare.
 	Lazy bool
 	// Done is called with nil on the apply goroutine once the step has applied. It gets an error if
 	// the step was not logged or its outcome is unknown.
@@ -29,7 +30,8 @@ type Step struct {
 // Hold represents a Prepare that keeps queued writes from requesting revisions until Unhold.
 type Hold struct {
 	ticket uint64
-	// passable means that writes may follow the part's decision without waiting for it to apply.
+	// passable means that the transaction's decision is queued, and that writes may follow it in
+	// the log without waiting for it to apply.
 	passable bool
 }
 
@@ -71,9 +73,10 @@ func (p *Pipeline) appendStepLocked(s Step) {
 	}
 }
 
-// EnqueueDecisions queues the decisions of prepared parts, all or none. Only a stopped pipeline
-// rejects them: the number of parts already bounds them, and a full pipeline needs them to drain.
-// After a lazy decision, the caller must call Decided.
+// EnqueueDecisions queues the commit or abort decisions of prepared transactions, all or none. No
+// limit applies, because the number of prepared transactions already bounds the decisions, and a
+// full pipeline cannot drain without them. Only a stopped pipeline fails them. If a decision has
+// Lazy set, the caller must call Decided afterward.
 func (p *Pipeline) EnqueueDecisions(due []Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,7 +120,7 @@ func (p *Pipeline) launchSteps() *batch {
 
 // takeStepsLocked removes the first n steps from the queue.
 func (p *Pipeline) takeStepsLocked(n int) []Step {
-	// Reserve capacity for the Prepare of a commit group.
+	// Reserve capacity for one more step, because launchStaged appends a Prepare.
 	steps := append(make([]Step, 0, n+1), p.mu.steps[:n]...)
 	p.mu.steps = slices.Delete(p.mu.steps, 0, n)
 	for _, s := range steps {
@@ -167,7 +170,8 @@ func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
 	return b
 }
 
-// Hold holds the queue for a part that was prepared before the tenure began.
+// Hold keeps queued writes from requesting revisions until Unhold. A new owner calls it for each
+// undecided transaction that was prepared in an earlier epoch.
 func (p *Pipeline) Hold(h *Hold) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,8 +181,9 @@ func (p *Pipeline) Hold(h *Hold) {
 	p.mu.held = append(p.mu.held, h.ticket)
 }
 
-// Unhold releases the hold and the admission of a part whose decision has applied. The decision's
-// Done calls it.
+// Unhold is called by a decision's Done, once the commit or abort of a prepared transaction has
+// applied. From then on, the transaction neither blocks the queued writes nor counts against the
+// admission limits.
 func (p *Pipeline) Unhold(h *Hold, size int) {
 	p.mu.Lock()
 	if i := slices.Index(p.mu.held, h.ticket); i >= 0 {
@@ -204,5 +209,5 @@ func (p *Pipeline) stepsApplied(b *batch) {
 	p.hand(next)
 }
 
-// maxStepBytes bounds the Prepares of one raft command.
+// maxStepBytes bounds the total size of the Prepares in one raft command.
 const maxStepBytes = 1 << 20
