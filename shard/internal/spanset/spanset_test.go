@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestSetMatchesLinearSearch(t *testing.T) {
+func TestSpanSetLookupsMatchLinearSearch(t *testing.T) {
 	const keys = 12
 	bound := rapid.ByteRange(0, keys)
 	span := rapid.Custom(func(t *rapid.T) keyspace.Span {
