@@ -28,7 +28,8 @@ func (m *Manager) Absorb(g *Guard, accept func(Waiter) bool) Waiter {
 		waiter := d.waiter
 		g.blocked = slices.Delete(g.blocked, i, i+1)
 		m.absorbLocked(g, d)
-		// A canceled request has no waiter. It is absorbed to reach the requests behind it.
+		// A canceled request has no waiter. Absorb it anyway and keep searching, to reach the
+		// requests that are queued behind it.
 		if waiter != nil {
 			return waiter
 		}

@@ -32,6 +32,6 @@
 // # How the invariants are checked
 //
 // Each grant asserts that no conflicting latch is held (invariants.go).
-// TestManagerMatchesReferenceModel checks the arrival order and that no request waits without a
-// conflict.
+// TestLatchManagerMatchesReferenceModel checks the arrival order and that no request waits without
+// a conflict.
 package latch

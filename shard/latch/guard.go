@@ -33,14 +33,15 @@ const (
 type Guard struct {
 	waiter Waiter
 	state  state
-	// inherited is a temporary mark of inheritBlocked.
+	// inherited is a temporary flag that inheritBlocked uses to find the guards that wait for both
+	// of its arguments.
 	inherited bool
 	blockers  int
 	// blocked lists the guards that wait for this one.
 	blocked []*Guard
 	points  []pointRef
 	ranges  []*ranged
-	// The list of all waiting guards.
+	// prev and next link the guard into the manager's list of all waiting guards.
 	prev, next *Guard
 
 	onePoint [1]pointRef

@@ -2,8 +2,9 @@ package latch
 
 import "github.com/kvd-io/kvd/internal/invariants"
 
-// checkGrantLocked asserts that no guard holds a latch that conflicts with one of g, which is about
-// to be granted. To keep the cost linear, it does not compare a wide request with range latches.
+// checkGrantLocked asserts that no guard holds a latch that conflicts with a latch of g, which is
+// about to be granted. To keep the cost linear, it skips range latches if g has wideFrom or more
+// latches.
 func (m *Manager) checkGrantLocked(g *Guard) {
 	checkPoint := func(p *point, write bool) {
 		invariants.Assert(p.holder == nil, "latch: %q is granted while a writer holds it", p.key)
@@ -51,8 +52,9 @@ func (m *Manager) countReadsLocked(g *Guard, delta int) {
 	}
 }
 
-// stallIfQueued runs when Acquire or WaitWriters has unlocked the manager. From then on, another
-// goroutine may continue with a queued request.
+// stallIfQueued may delay the caller of Acquire or WaitWriters if its request was queued, in order
+// to expose races in tests. It runs after the manager is unlocked, when another goroutine may
+// already continue with the request.
 func stallIfQueued(status *Status) {
 	if *status == Queued {
 		invariants.Stall()

@@ -62,7 +62,7 @@ func TestRangeReadConflictsWithPointWrite(t *testing.T) {
 	require.True(t, put.ok)
 }
 
-func TestRequestDoesNotConflictWithItself(t *testing.T) {
+func TestOverlappingLatchesOfOneRequestDoNotConflict(t *testing.T) {
 	m := New()
 	var txn, next recorder
 	require.Equal(t, Granted, txn.acquire(m,
@@ -76,7 +76,7 @@ func TestRequestDoesNotConflictWithItself(t *testing.T) {
 	require.Zero(t, m.writers.Load())
 }
 
-func TestCancelledWaiterKeepsTheOrder(t *testing.T) {
+func TestCancelingLatchRequestKeepsOrderOfOtherWaiters(t *testing.T) {
 	m := New()
 	var w1, w2, w3 recorder
 	require.Equal(t, Granted, w1.acquire(m, point1("a", true)))
@@ -118,7 +118,7 @@ func TestWaitWritersIgnoresQueuedWriters(t *testing.T) {
 	require.True(t, r3.ok)
 }
 
-func TestCloseCallsWaiters(t *testing.T) {
+func TestClosingLatchManagerFailsAllWaiters(t *testing.T) {
 	m := New()
 	var w1, w2, r recorder
 	require.Equal(t, Granted, w1.acquire(m, point1("a", true)))
@@ -190,13 +190,13 @@ func (t *twin) remove(r *twinRequest) {
 	}
 }
 
-// twinWait is a WaitWriters in progress.
+// twinWait is the reference model's record of a WaitWriters call that is still waiting.
 type twinWait struct {
 	recorder
 	holders map[*twinRequest]bool
 }
 
-func TestManagerMatchesReferenceModel(t *testing.T) {
+func TestLatchManagerMatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m, tw := New(), &twin{}
 		var waits []*twinWait
@@ -300,8 +300,9 @@ func TestManagerMatchesReferenceModel(t *testing.T) {
 	})
 }
 
-// Two requests with n overlapping ranges each must not cost n squared links.
-func TestWideRequestsAreLinkedOnce(t *testing.T) {
+// If two requests have n overlapping range latches each, the second request is queued behind the
+// first only once, not n squared times.
+func TestRequestWithManyLatchesIsQueuedOncePerBlocker(t *testing.T) {
 	m, latches := New(), slices.Repeat([]Latch{range1("a", "z", true)}, 1000)
 	var first, second recorder
 	require.Equal(t, Granted, first.acquire(m, latches...))

@@ -20,8 +20,8 @@ type Latch struct {
 
 // Manager holds a shard's latches for one period of ownership. It is safe for concurrent use.
 type Manager struct {
-	// writers counts the held write latches. It is raised before a writer
-	// learns that it holds them.
+	// writers counts the held write latches. It is incremented before a request learns that its
+	// write latches are granted.
 	writers atomic.Int64
 
 	mu struct {
@@ -33,7 +33,8 @@ type Manager struct {
 		ranges *btree.BTreeG[*ranged]
 		// waiting is the head of the list of waiting guards.
 		waiting *Guard
-		// free holds points for reuse. A point is released when no guard refers to it.
+		// free holds unused [point] structs for reuse. A point becomes unused when no guard refers
+		// to it.
 		free []*point
 		// heldReads counts the read latches held on each key. Only assertions use it.
 		heldReads map[*point]int
@@ -42,7 +43,7 @@ type Manager struct {
 
 const (
 	treeDegree = 16
-	// maxFree limits the points that are kept for reuse.
+	// maxFree limits the number of [point] structs that are kept for reuse.
 	maxFree = 1024
 )
 
@@ -218,8 +219,8 @@ func (m *Manager) blockLocked(g *Guard, l *Latch) {
 	})
 }
 
-// blockOnPointsLocked makes g wait for the earlier guards with a conflicting latch on one key of
-// span.
+// blockOnPointsLocked makes g wait for the earlier guards that have a conflicting single-key latch
+// within span.
 func (m *Manager) blockOnPointsLocked(g *Guard, span *keyspace.Span, write bool) {
 	if span.IsKey() {
 		if p := m.mu.points[string(span.Start)]; p != nil {

@@ -36,7 +36,8 @@ func (c Coverage) Writes(span keyspace.Span) bool { return c.written.ContainsSpa
 // WritesKey reports whether key is latched for writing.
 func (c Coverage) WritesKey(key []byte) bool { return c.written.Contains(key) }
 
-// blockWideLocked makes g wait for the earlier guards that conflict with a wide request.
+// blockWideLocked makes g, a request with many latches, wait for the earlier guards that conflict
+// with its merged latches c.
 func (m *Manager) blockWideLocked(g *Guard, c Coverage) {
 	for i := range c.all {
 		m.blockOnPointsLocked(g, &c.all[i], false)
