@@ -15,7 +15,8 @@ import (
 type split struct {
 	shard uint64
 	key   []byte
-	// ctx is the caller's context. Until the point of no return, CancelSplits also cancels it.
+	// ctx is derived from the caller's context. CancelSplits can also cancel it, until passSplit is
+	// called.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
@@ -44,7 +45,8 @@ func (m *Manager) endSplit(s *split) {
 	s.cancel(nil)
 }
 
-// passSplit moves a split past the point of no return. It fails if the split was canceled.
+// passSplit is called just before a split is proposed to the shard's log. From then on,
+// CancelSplits can no longer cancel the split. passSplit fails if the split was already canceled.
 func (m *Manager) passSplit(s *split) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -56,8 +58,8 @@ func (m *Manager) passSplit(s *split) error {
 }
 
 // CancelSplits cancels this process's running and queued splits of a shard that have not been
-// logged yet. It returns their encoded split keys, in order. Their reservations are released as
-// after a crash.
+// logged yet. It returns their encoded split keys, in order. A child shard that was already
+// reserved in the placement group is removed later, in the same way as after a crash.
 func (m *Manager) CancelSplits(shard uint64) (keys [][]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

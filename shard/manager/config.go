@@ -30,14 +30,16 @@ type Raft interface {
 
 // Placement is the manager's interface to this member's placement node.
 type Placement interface {
-	// Shards returns all descriptors, including those of split children that are still being
-	// seeded.
+	// Shards returns all descriptors, including those of new shards from a split whose initial
+	// stores are still being created.
 	Shards() []*kvdpb.Descriptor
 	// Sequencer returns the ID of the sequencer's member, or zero if it is unknown.
 	Sequencer() uint64
-	// OwnersFollow reports whether ownerships move to the sequencer's member.
+	// OwnersFollow reports whether the ownership of shards should move to the member that runs the
+	// sequencer.
 	OwnersFollow() bool
-	// Corrupt reports whether a member's replica of a shard has diverged. It is cheap if none has.
+	// Corrupt reports whether a member's replica of a shard is known to have diverged from the
+	// other replicas. The call is cheap if no replica has diverged.
 	Corrupt(shard, member uint64) bool
 	// Compacted is the cluster's compaction revision.
 	Compacted() int64
@@ -75,20 +77,23 @@ type Config struct {
 	// Leaves reports whether another member has announced that it is stopping, so that no shard is
 	// handed to it. It may be nil.
 	Leaves func(member uint64) bool
-	// Strained reports whether raft is so overloaded that a hand-over would fail and leave the
-	// shard without an owner. Hand-overs that are not urgent wait. It may be nil.
+	// Strained reports whether raft is so overloaded that an ownership transfer would fail and
+	// leave the shard without an owner. While it is, transfers that are not urgent are postponed.
+	// It may be nil.
 	Strained func() bool
 	// Fitness reports which members are able to own shards. If it is nil, all are.
 	Fitness Fitness
 	// Ask requests the status of a member's replica of a shard.
 	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// Fencing is called when a local replica is fenced because of corruption, and when the fence
-	// ends. It may be nil and must not block.
+	// Fencing is called when a local replica is found to be corrupt, and again when that replica
+	// has been replaced or removed. The result of [Manager.Fenced] may then have changed. Fencing
+	// may be nil and must not block.
 	Fencing func(shard uint64)
 	// Room returns an error if one of the members lacks the capacity for another shard. It may be
 	// nil.
 	Room func(ctx context.Context, members []uint64) error
-	// Seeds limits how many stores of new shards are created concurrently. Zero means defaultSeeds.
+	// Seeds limits how many initial stores for the child shards of splits are created concurrently.
+	// Zero means defaultSeeds.
 	Seeds int
 	// Changed is called when a shard with a local replica changes or loses its owner. It must not
 	// block.
@@ -99,7 +104,8 @@ type Config struct {
 	Logger   *zap.Logger
 }
 
-// defaultSeeds is above the concurrency seen in practice.
+// defaultSeeds is the default of [Config.Seeds]. It is above the number of concurrent splits seen
+// in practice.
 const defaultSeeds = 64
 
 // scaled adapts a timeout to the election timeout.

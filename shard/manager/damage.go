@@ -31,19 +31,22 @@ type damage struct {
 	err error
 	// seen means that Config.Fencing was called. Only the manager's main goroutine uses it.
 	seen bool
-	// again is when the next step may begin, as a monotime reading.
+	// again is the earliest time for the next attempt to replace the replica, on the monotonic
+	// clock of package monotime.
 	again atomic.Int64
-	// said is the last logged reason, which avoids repeats while the step is retried. Only the
-	// running step uses it.
+	// said is the last logged reason why the replica cannot be replaced, so that retries do not log
+	// it again. Only the running call of replace uses it.
 	said string
-	// tries counts leadership transfer attempts. Only the running step uses it.
+	// tries counts the attempts to transfer raft leadership away from the replica. Only the running
+	// call of replace uses it.
 	tries int
 }
 
 func (d *damage) pause(wait time.Duration) { d.again.Store(monotime.After(wait)) }
 
 const (
-	// repairPause is the delay after placement has rejected a replacement.
+	// repairPause is the delay before the next attempt to replace a corrupt replica, for example
+	// after the placement group has rejected the request.
 	repairPause = 200 * time.Millisecond
 	// repairFirst and maxRepairDelay bound the backoff between replacements of a shard's replica on
 	// this member, so that a failing disk does not keep the other members busy.
@@ -89,11 +92,12 @@ func (m *Manager) Damaged() int {
 	return n
 }
 
-// Fenced reports whether this member's replica of a shard is damaged, and others can serve in its
-// place.
+// Fenced reports whether this member's replica of a shard is corrupt and should not serve reads,
+// because enough other replicas are available to serve in its place.
 func (m *Manager) Fenced(id uint64) bool { return m.Harmed(id) && m.spared(id) }
 
-// spared reports whether more than half of a shard's other voters are alive.
+// spared reports whether the shard can do without this member's replica: more than half of its
+// other voters are alive and have not diverged.
 func (m *Manager) spared(id uint64) bool {
 	rest, up := 0, 0
 	for _, r := range m.described(id).GetReplicas() {
@@ -136,14 +140,16 @@ func (m *Manager) repair(now time.Time) {
 // leaves reports whether a replica is already being removed or rebuilt.
 func leaves(r *kvdpb.Replica) bool { return r.Leaving || r.Rebuild && !r.Joining }
 
-// leadsBroken reports whether a broken replica is its group's leader.
+// leadsBroken reports whether the replica is the raft leader although corruption has stopped it
+// from applying its log.
 func (m *Manager) leadsBroken(p replicaID) bool {
 	l := (*m.replicas.Load())[p.shard]
 	return l != nil && l.replica == p.replica && l.Broken() != nil && l.Leads()
 }
 
-// replace transfers a broken replica's leadership, and asks placement to replace a corrupt replica
-// unless that is in progress.
+// replace asks the placement group to replace a corrupt replica, unless that is already in
+// progress. If the replica is the raft leader and can no longer apply its log, replace first
+// transfers its leadership.
 func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 	d.pause(repairPause)
 	desc := m.described(p.shard)
@@ -172,7 +178,8 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 		return
 	}
 	if desc.PreferredOwner == m.cfg.Member {
-		// Otherwise the other members would keep handing the shard back to this one.
+		// Clear the shard's preferred owner. Otherwise the other members would keep handing the
+		// shard back to this member.
 		if err := m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 			PreferOwner: &kvdpb.PreferOwner{Shard: p.shard}}}); err != nil {
 			m.say(p, d, "a damaged replica is still the preferred owner of its shard", err)
@@ -188,8 +195,9 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err))
 }
 
-// replacement returns the command that replaces a replica. A replica that is still joining, or that
-// never got its seed, cannot be rebuilt. It is removed, and the scheduler adds a new one.
+// replacement returns the placement command that replaces a replica. Normally the replica is
+// rebuilt on the same member. That is impossible if it is still joining, or never got its initial
+// store from a split. It is then removed, and the scheduler adds a new replica.
 func replacement(d *kvdpb.Descriptor, r *kvdpb.Replica, member uint64) *kvdpb.PlacementCommand {
 	if r.Joining || d.Parent != 0 && !slices.Contains(d.Seeded, member) {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
@@ -239,7 +247,9 @@ func (m *Manager) waitsFor(id uint64, now time.Time) time.Duration {
 	return r.last.Add(backoff.Delay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
 }
 
-// lose publishes a replica that failed to start, so that its status shows the error.
+// lose handles a replica that cannot start because its data is corrupt or missing. It registers the
+// replica as broken, so that its status shows the error, and schedules its replacement. If the raft
+// log still exists, the replica keeps voting.
 func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
 	r.Break(err)
 	if m.cfg.Raft.HasReplica(p.shard, p.replica) {

@@ -17,9 +17,9 @@ func damagedManager(t *testing.T, alive func(uint64) bool, shards ...*kvdpb.Desc
 	return m, p
 }
 
-// A corrupt replica is rebuilt automatically if the others have a quorum. A replica that is still
-// joining or never got its seed is removed instead.
-func TestADamagedReplicaIsReplaced(t *testing.T) {
+// A corrupt replica is rebuilt automatically if the other replicas have a quorum. A replica that is
+// still joining, or never got its initial store from a split, is removed instead.
+func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 	joining := descriptor(5, 0, live)
 	joining.Replicas[1].Joining = true
 	gone := descriptor(6, 0, live)
@@ -53,7 +53,7 @@ func TestADamagedReplicaIsReplaced(t *testing.T) {
 }
 
 // A corrupt replica is kept if too few others are alive, and repeated replacements back off.
-func TestDamagedReplicaIsKeptWithoutQuorumOrDuringBackoff(t *testing.T) {
+func TestCorruptReplicaIsNotReplacedWithoutQuorumOrDuringBackoff(t *testing.T) {
 	up := map[uint64]bool{10: true}
 	m, p := damagedManager(t, func(id uint64) bool { return up[id] }, descriptor(2, 0, live))
 	m.harm(replicaID{2, 2}, errors.New("broke"))

@@ -10,21 +10,23 @@ import (
 type observed struct {
 	// running is set if the replica has been started.
 	running bool
-	// broken is set if the replica is corrupt and does not take part in its group. It is waiting to
-	// be replaced.
+	// broken is set if the replica is corrupt and can no longer apply its log. It is waiting to be
+	// replaced.
 	broken bool
 	// hasSeed is set if the replica's directory exists and has a complete store.
 	hasSeed bool
 	// hasLog is set if the replica has a Raft log.
 	hasLog bool
-	// started and removed are the durable marks of the replica (marks.go).
+	// started and removed are set if a marker file shows that this replica ID was started or
+	// removed before (see marks.go).
 	started, removed bool
 	// other is set if a different replica of the same shard is still running on this member.
 	other bool
 	// busy is set if a step of the shard is in progress. No other field is set then.
 	busy bool
 
-	// prepared is set once the parent's local store has been flushed for the split (see prepare).
+	// prepared is set once the local store of the parent shard has been flushed for the split that
+	// creates this shard (see prepare).
 	prepared bool
 
 	// The remaining fields are set only for a running replica.
@@ -35,8 +37,8 @@ type observed struct {
 	// ownership.
 	serving bool
 	epoch   uint64
-	// proposed is the child whose split this process proposed in epoch
-	// proposedIn, or is about to propose.
+	// proposed is the ID of the child shard in the last split that this process has proposed or is
+	// about to propose. proposedIn is the ownership epoch of that proposal.
 	proposed, proposedIn uint64
 }
 
@@ -45,22 +47,26 @@ type kind string
 
 const (
 	// prepare flushes the parent's store ahead of a split, so that little remains to be flushed
-	// while requests wait for the seed.
+	// while requests wait for the child's store to be created.
 	prepare kind = "prepare"
-	// seed builds the shard's initial store from its parent, and confirms it to placement.
+	// seed creates the initial store (the seed) of a split's child shard from the parent's data,
+	// and reports it to the placement group.
 	seed kind = "seed"
-	// confirm reports an existing seed to placement.
+	// confirm reports to the placement group that the initial store of a split's child shard exists
+	// on this member.
 	confirm kind = "confirm"
 	// start starts the replica.
 	start kind = "start"
-	// done logs SplitDone for the shard's pending child.
+	// done finishes a split: it logs SplitDone in the parent shard, which drops the child's keys
+	// there.
 	done kind = "done"
-	// abort cancels the reservation of a child whose split can no longer apply.
+	// abort removes from the placement group a child shard that was reserved for a split that can
+	// no longer apply.
 	abort kind = "abort"
 	// retire stops a replica that placement no longer lists, and removes its data.
 	retire kind = "retire"
-	// lost means that the replica cannot start, because its raft log, its store or the source of
-	// its seed is gone. It must be replaced.
+	// lost means that the replica cannot start, because its raft log or its store is gone, or the
+	// data from which its store would be created. The replica must be replaced.
 	lost kind = "lost"
 )
 
@@ -74,9 +80,11 @@ type action struct {
 	child uint64
 	// first is set for a replica's first start, which uses the shard's initial replica list.
 	first bool
-	// join is set if that first start joins a running group instead.
+	// join is set if the replica's first start joins a running raft group, instead of using the
+	// initial replica list.
 	join bool
-	// campaign is set if this member owned the parent, and so should lead the child.
+	// campaign is set if this member owns the parent of a split, so the child's replica should
+	// start an election immediately.
 	campaign bool
 }
 
@@ -104,7 +112,8 @@ type replicaID struct{ shard, replica uint64 }
 func decide(v situation) []action {
 	var actions []action
 	byID := make(map[uint64]*kvdpb.Descriptor, len(v.shards))
-	// orphans are the reserved children for which no member has a seed, by parent.
+	// orphans lists, by parent shard, the children reserved for a split whose initial store no
+	// member has created yet.
 	orphans := map[uint64][]uint64{}
 	for _, d := range v.shards {
 		byID[d.Shard] = d
@@ -176,7 +185,7 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 		// The restored data is missing here, and the log does not contain it.
 		return action{kind: lost, shard: d.Shard, replica: replica}, true
 	case joined:
-		// A replica that was removed before it started is not started.
+		// Start the joining replica, unless it is already being removed again.
 		return action{kind: start, shard: d.Shard, replica: replica, first: true, join: true}, !d.ReplicaByID(replica).Leaving
 	case d.Parent != 0 && !o.hasSeed:
 		switch parent := v.local[d.Parent]; {
@@ -187,7 +196,8 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 		case parent.running && !parent.serving && parent.pending == 0 && len(d.Seeded) == 0:
 			return action{kind: prepare, shard: d.Shard, replica: replica}, !o.prepared
 		}
-		// The seed cannot be built without the parent's frozen span.
+		// The child's initial store can be created only while the parent's local replica has this
+		// split pending.
 		return action{}, false
 	case !confirmed:
 		return action{kind: confirm, shard: d.Shard, replica: replica}, true

@@ -1,6 +1,6 @@
 // Package manager keeps this member's replicas in line with the placement group's descriptors. It
-// is the only code that starts, seeds, splits and stops replicas, and it runs one step per shard at
-// a time.
+// is the only code that starts, splits and stops replicas, and that creates the initial store (the
+// seed) of a split's child. It runs one step per shard at a time.
 //
 // Each decision is a pure function ([decide]) of the descriptors and the local state. A loop
 // carries out the decision and decides again whenever anything changes. After a failed step it also

@@ -16,9 +16,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// follow does the periodic work of this member's owners. They move to the sequencer's member, so
-// that getting a revision is a function call. They also log compactions, so that their replicas
-// garbage collect history.
+// follow does the periodic work for the shards that this member owns. It moves their ownership to
+// the sequencer's member, where getting a revision is a function call. It also logs compactions, so
+// that their replicas garbage collect history.
 func (m *Manager) follow() {
 	described := map[uint64]*kvdpb.Descriptor{}
 	for _, d := range m.cfg.Placement.Shards() {
@@ -60,9 +60,10 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && d.VoterOn(p.Sequencer()) != nil
 }
 
-// home returns the member that should own a shard, or zero for any: the preferred owner if it is
-// alive, otherwise the sequencer's member. asked means that the transfer should start without the
-// usual delay. A member whose replica has diverged is avoided, and so is a member that is stopping.
+// home returns the member that should own a shard, or zero if any member may. That is the preferred
+// owner if it is alive, and otherwise the sequencer's member. Members that are stopping, or whose
+// replica has diverged, are avoided. asked means that the ownership transfer should start without
+// the usual delay.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
 		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
@@ -88,8 +89,9 @@ func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	return 0, false
 }
 
-// away reports whether a shard's ownership should move, and to which replica. It stays during a
-// replica change or merge, unless the owner's own replica is being removed.
+// away reports whether a shard's ownership should move now, and to which replica. It never moves
+// ownership during a split, a merge or a replica change. If the owner's own replica is being
+// removed, reshape moves the ownership instead.
 func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.Replica, move bool) {
 	home, asked := m.home(d)
 	wait := handOverAfter
@@ -121,13 +123,14 @@ func (m *Manager) stays(id uint64, r *kvdpb.Replica) bool {
 }
 
 const (
-	// handOverFirst and maxHandOverDelay bound the backoff after a failed hand-over, because each
-	// attempt stalls the shard briefly.
+	// handOverFirst and maxHandOverDelay bound the backoff after a failed ownership transfer. The
+	// backoff is needed because each attempt stalls the shard briefly.
 	handOverFirst    = time.Second
 	maxHandOverDelay = time.Minute
 )
 
-// failedHandOver records the failed hand-overs to one replica.
+// failedHandOver holds the backoff state after failed attempts to transfer a shard's ownership to
+// one replica.
 type failedHandOver struct {
 	to    uint64
 	delay backoff.Backoff
@@ -162,7 +165,8 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 	})
 }
 
-// giveTo releases a shard to another replica, unless that replica lags or its member is stopping.
+// giveTo transfers a shard's ownership to another replica. It fails if that replica lags or its
+// member is stopping.
 func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replica) error {
 	if m.ask(ctx, r, to) != caughtUp {
 		return fmt.Errorf("replica %d on member %016x has not caught up", to.Replica, to.Member)
@@ -176,7 +180,8 @@ func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replic
 // releaseTimeout bounds the wait for the next owner to apply the Release.
 const releaseTimeout = 300 * time.Millisecond
 
-// release releases a shard to a replica, or to any replica if to is nil.
+// release gives up the ownership of a shard and transfers it to the replica to. If to is nil, any
+// replica may claim the shard.
 func (m *Manager) release(ctx context.Context, r *shard.Replica, to *kvdpb.Replica) error {
 	if to == nil {
 		return r.Release(ctx, 0, nil)
@@ -196,9 +201,9 @@ func (m *Manager) compact(id uint64, r *shard.Replica, revision int64) {
 	})
 }
 
-// CollectedRevision is the revision up to which every replica of this member has
-// removed compacted history. A replica that is just being started holds none. If no replica holds
-// history, the result is math.MaxInt64.
+// CollectedRevision returns the revision up to which every replica of this member has removed
+// compacted history. A replica that is still starting is ignored. If no replica holds history, the
+// result is math.MaxInt64.
 func (m *Manager) CollectedRevision() int64 {
 	lowest := int64(math.MaxInt64)
 	m.Each(func(r *shard.Replica) bool {
@@ -220,9 +225,10 @@ const (
 	drainInterval = 10 * time.Millisecond
 )
 
-// Drain hands over every shard that this member owns or leads, before the member stops. Another
-// member may still be handing a shard to this one, so Drain returns only when no local replica
-// leads a group that another could lead, or when ctx ends. It may be called repeatedly.
+// Drain transfers every shard that this member owns or leads to another member, before this member
+// stops. Another member may still be transferring a shard to this member. So Drain returns only
+// when no local replica leads a raft group that another replica could lead, or when ctx ends. It
+// may be called repeatedly.
 func (m *Manager) Drain(ctx context.Context) error {
 	m.mu.Lock()
 	m.mu.closed = true
@@ -253,8 +259,9 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 			continue
 		}
 		if !l.Serving() {
-			// The replica is claiming or in its wait-out. It keeps the shard if no other replica
-			// can take it.
+			// The replica is about to become the owner: it is claiming the shard, or waiting for
+			// earlier read leases to expire. Check again later, unless no other replica could take
+			// the shard.
 			again = again || len(m.successors(described[id])) > 0
 			continue
 		}

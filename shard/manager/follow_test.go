@@ -14,7 +14,7 @@ import (
 )
 
 // A physical compaction must not wait for a replica that has no store yet, such as during a move.
-func TestCollectedRevisionWhileAReplicaStarts(t *testing.T) {
+func TestCompactionProgressIgnoresReplicaThatIsStarting(t *testing.T) {
 	m := &Manager{}
 	m.replicas.Store(&map[uint64]*local{2: {Replica: &shard.Replica{}}})
 	require.EqualValues(t, int64(math.MaxInt64), m.CollectedRevision())
@@ -48,9 +48,9 @@ func TestOwnershipMovesOffCorruptReplica(t *testing.T) {
 	require.EqualValues(t, 10, home())
 }
 
-// A handover may run some time after it was decided, so it must check that its target has not been
-// removed or replaced in the meantime.
-func TestNoHandOverToRemovedReplica(t *testing.T) {
+// An ownership transfer may run some time after it was decided, so it must check that its target
+// replica has not been removed or replaced in the meantime.
+func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
 	all := replicas(10, 20, 30)
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: all}}}
 	m := &Manager{cfg: Config{Member: 10, Placement: p}}
@@ -62,7 +62,7 @@ func TestNoHandOverToRemovedReplica(t *testing.T) {
 }
 
 // While raft is overloaded, ownership moves only to a preferred owner.
-func TestOptionalHandOversWaitWhileRaftIsOverloaded(t *testing.T) {
+func TestOptionalOwnershipTransfersWaitWhileRaftIsOverloaded(t *testing.T) {
 	strained := true
 	p := &fakePlacement{sequencer: 20}
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}}
@@ -90,7 +90,7 @@ func TestOptionalHandOversWaitWhileRaftIsOverloaded(t *testing.T) {
 func none(uint64) bool { return false }
 
 // A stopping member is chosen neither as a shard's desired owner nor as a successor during Drain.
-func TestNoHandOverToStoppingMember(t *testing.T) {
+func TestOwnershipIsNotTransferredToStoppingMember(t *testing.T) {
 	p := &fakePlacement{sequencer: 20}
 	dead, leaves := map[uint64]bool{}, map[uint64]bool{}
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
@@ -123,6 +123,6 @@ func TestNoHandOverToStoppingMember(t *testing.T) {
 }
 
 // A shard that a merge has removed has no descriptor, and therefore no successors.
-func TestMergedAwayShardHasNoSuccessors(t *testing.T) {
+func TestShardRemovedByMergeHasNoCandidateOwners(t *testing.T) {
 	require.Empty(t, (&Manager{cfg: Config{Leaves: none}}).successors(nil))
 }

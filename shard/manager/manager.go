@@ -24,7 +24,8 @@ type Manager struct {
 	log     *zap.Logger
 	disk    *disk
 	workers *shard.Workers
-	// heads is nil if each replica has its own cache.
+	// heads is the key metadata cache that all replicas share. It is nil if each replica has its
+	// own cache.
 	heads *shard.Heads
 
 	// replicas is copied on write, so that requests find a replica without a lock.
@@ -34,11 +35,12 @@ type Manager struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	wake   chan struct{}
-	// starting limits the replicas that are being opened and started concurrently, and seeding
-	// limits the seeds that are being built.
+	// starting and seeding are semaphores. starting limits how many replicas are opened and started
+	// concurrently. seeding limits how many initial stores for the children of splits are created
+	// concurrently.
 	starting, seeding chan struct{}
-	// damaged maps the replicaID of each corrupt store to its *damage. anyDamage means that it ever
-	// had an entry. It may be written with any lock held.
+	// damaged maps the replicaID of each corrupt store to its *damage. anyDamage is set once the
+	// map has had an entry. Both may be written with any lock held.
 	damaged   sync.Map
 	anyDamage atomic.Bool
 
@@ -64,17 +66,18 @@ type local struct {
 	replica uint64
 }
 
-// proposal is a split that this process has begun.
+// proposal identifies a split that this process has begun, by the child's shard ID and the parent's
+// ownership epoch.
 type proposal struct{ child, epoch uint64 }
 
 const (
-	// retryAfter is when a failed step is retried.
+	// retryAfter is the delay before a failed step is retried.
 	retryAfter = 500 * time.Millisecond
-	// handOverAfter is how long ownership waits before it follows the sequencer, so that a flapping
-	// sequencer does not move shards.
+	// handOverAfter is the delay before a shard's ownership moves to the sequencer's member, so
+	// that a flapping sequencer does not move shards.
 	handOverAfter = 2 * time.Second
-	// pollInterval is the interval for conditions that trigger no wakeup: a timeout, a member's
-	// return, or an ownership change on another member.
+	// pollInterval is how often the manager checks for conditions that do not wake it: a timeout, a
+	// member that comes back, or an ownership change on another member.
 	pollInterval = 500 * time.Millisecond
 	// stepTimeout bounds one step of one shard.
 	stepTimeout = 30 * time.Second
@@ -128,8 +131,8 @@ func (m *Manager) Wake() {
 	notify.Wake(m.wake)
 }
 
-// next returns a channel that is closed at the next change, or after pollInterval. Call it before
-// reading the state.
+// next returns a channel that is closed at the next call of Wake, and at the latest after
+// pollInterval. Call it before reading the state that you wait for.
 func (m *Manager) next() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -179,7 +182,8 @@ func (m *Manager) OnLeader(e multiraft.LeaderEvent) {
 	m.mu.Lock()
 	l := (*m.replicas.Load())[e.Shard]
 	if l == nil {
-		// The replica is starting. publish delivers the event.
+		// The replica is still starting. Save the event, which publish delivers once the replica
+		// has started.
 		m.recordLocked(e.Shard).event = &e
 	}
 	m.mu.Unlock()
@@ -191,15 +195,15 @@ func (m *Manager) OnLeader(e multiraft.LeaderEvent) {
 	}
 }
 
-// Store returns the store of a local replica, or nil. It is available from the first call of the
-// sink on.
+// Store returns the store of a local replica, or nil. It also finds a replica that is still
+// starting, so the store is available from the replica's first call to the event sink.
 func (m *Manager) Store(id uint64) *mvcc.Store {
 	if r, ok := m.Replica(id); ok {
 		return r.Store()
 	}
 	r := m.remembered(id).opening
 	if r == nil {
-		// It may have been published since.
+		// The replica may have finished starting since the first lookup.
 		r, _ = m.Replica(id)
 	}
 	if r == nil {
@@ -215,7 +219,8 @@ func (m *Manager) Close(ctx context.Context) error {
 	m.mu.Unlock()
 	m.cancel()
 	m.wg.Wait()
-	// Stop them concurrently, because each may wait until raft notices that the leader is gone.
+	// Stop the replicas concurrently, because each stop may wait until raft notices that the leader
+	// is gone.
 	var stops errgroup.Group
 	stops.SetLimit(maxConcurrentStops)
 	for id, l := range *m.replicas.Load() {

@@ -39,8 +39,8 @@ func (noRaft) StartReplica(multiraft.ReplicaConfig, func() multiraft.StateMachin
 func (noRaft) StopReplica(context.Context, uint64, uint64) error                         { return nil }
 func (noRaft) HasReplica(uint64, uint64) bool                                            { return false }
 
-// The manager saw a reserved child whose split was not proposed yet. The split was logged before
-// the step could run, so the reservation must not be aborted.
+// The manager decided to abort a split whose child shard was reserved but not yet proposed. By the
+// time the step runs, that decision is stale, so the reservation must not be aborted.
 func TestStaleDecisionDoesNotAbortSplit(t *testing.T) {
 	p := &fakePlacement{
 		shards:   []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)},
@@ -62,8 +62,9 @@ type readIndexRaft struct {
 
 func (r readIndexRaft) ReadIndex(context.Context) error { return r.err }
 
-// A deposed owner sees the reservation of its successor before it learns of that successor.
-func TestSplitIsAbortedOnlyByAConfirmedOwner(t *testing.T) {
+// A deposed owner may see the new owner's split reservation before it learns that it was deposed.
+// It must not abort that reservation.
+func TestDeposedOwnerDoesNotAbortSplit(t *testing.T) {
 	for _, result := range []error{context.DeadlineExceeded, nil} { // cut off, or caught up and not the owner
 		p := &fakePlacement{
 			shards:   []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)},
@@ -78,8 +79,9 @@ func TestSplitIsAbortedOnlyByAConfirmedOwner(t *testing.T) {
 	}
 }
 
-// The abort of an earlier reservation may be on its way, so a new split must not take it over.
-func TestSplitWaitsForEarlierReservation(t *testing.T) {
+// A new split must not reuse the child shard that an earlier split reserved, because an abort of
+// that reservation may be in flight.
+func TestSplitWaitsForUnfinishedEarlierSplit(t *testing.T) {
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)}}
 	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p})
 	require.NoError(t, err)
@@ -92,7 +94,7 @@ func TestSplitWaitsForEarlierReservation(t *testing.T) {
 
 // A member that restarts during a merge decides to start the right shard, and then learns that the
 // merge has removed it.
-func TestStepsSkipMergedAwayShard(t *testing.T) {
+func TestManagerDoesNotStartShardRemovedByMerge(t *testing.T) {
 	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}})
 	require.NoError(t, err)
 	for _, a := range []action{{kind: start}, {kind: start, first: true}, {kind: lost}, {kind: seed}} {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// disk is the directory of a member's replicas. It has one store per replica, and durable marks
-// that outlive the stores.
+// disk is the directory of a member's replicas. It has one store per replica, and marker files that
+// record which replicas were started or removed. The marker files outlive the stores.
 type disk struct{ dir string }
 
 // Dir is the subdirectory of the data directory that holds the replicas.
@@ -30,13 +30,15 @@ func openDisk(dir string) (*disk, error) {
 			return nil, fmt.Errorf("create directory of the shards: %w", err)
 		}
 	}
-	// Nothing else syncs a tenant's directory, and without its entry for dir all stores are lost.
+	// Also sync the parent directory. For a tenant, no other code syncs it, and all stores would be
+	// lost if a crash dropped its entry for dir.
 	return d, errors.Join(durable.SyncDir(dir), durable.SyncDir(filepath.Dir(dir)))
 }
 
 func (d *disk) marks() string { return filepath.Join(d.dir, "marks") }
 
-// store returns the directory of a replica's store. A seed is moved there when it is complete.
+// store returns the directory of a replica's store. The initial store of a split's child is moved
+// there once it is complete.
 func (d *disk) store(shard, replica uint64) string { return StoreDir(d.dir, shard, replica) }
 
 // StoreDir is the directory of a replica's store below Config.Dir.
@@ -79,7 +81,8 @@ func replicaOf(name string) (p replicaID, ok bool) {
 	return p, err == nil && n == 2 && filepath.Base(StoreDir("", p.shard, p.replica)) == name
 }
 
-// removeStore removes a replica's store. The next start finds any files that a crash leaves behind.
+// removeStore removes a replica's store. If the process crashes meanwhile, the manager finds the
+// remaining files after the restart.
 func (d *disk) removeStore(shard, replica uint64) error {
 	if err := os.RemoveAll(d.store(shard, replica)); err != nil {
 		return fmt.Errorf("remove the store of replica %d of shard %d: %w", replica, shard, err)
@@ -91,8 +94,9 @@ func (d *disk) hasStore(shard, replica uint64) (bool, error) {
 	return exists(d.store(shard, replica))
 }
 
-// makeStore creates the directory of an empty store. An existing seed is already durable, so it is
-// not synced again while requests wait.
+// makeStore creates the directory for an empty store. If a non-empty store is already there, such
+// as the initial store of a split's child, it does nothing. That store is already durable, and
+// another sync would delay waiting requests.
 func (d *disk) makeStore(shard, replica uint64) error {
 	if seed, err := os.ReadDir(d.store(shard, replica)); err == nil && len(seed) > 0 {
 		return nil

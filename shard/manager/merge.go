@@ -25,19 +25,22 @@ type mergeStep string
 const (
 	// mergeBegin makes the left shard start an empty copy of the right shard.
 	mergeBegin mergeStep = "begin"
-	// mergeCopyAhead copies the right shard's data while that shard is still serving.
+	// mergeCopyAhead copies the right shard's data to the left shard while the right shard is still
+	// serving.
 	mergeCopyAhead mergeStep = "copy ahead"
 	// mergeFreeze makes the right shard stop serving.
 	mergeFreeze mergeStep = "freeze"
-	// mergeCopy copies the rest of the frozen right shard.
+	// mergeCopy copies the remaining data after the right shard has stopped serving.
 	mergeCopy mergeStep = "copy"
 	// mergeSurrender makes the right shard give up its keys irrevocably.
 	mergeSurrender mergeStep = "surrender"
-	// mergeTellSurrendered reports the surrender to placement.
+	// mergeTellSurrendered reports to the placement group that the right shard has given up its
+	// keys.
 	mergeTellSurrendered mergeStep = "tell surrendered"
-	// mergeAbsorb makes the copy part of the left shard.
+	// mergeAbsorb makes the data copied from the right shard part of the left shard.
 	mergeAbsorb mergeStep = "absorb"
-	// mergeTellDone reports to placement that the left shard has absorbed the copy.
+	// mergeTellDone reports to the placement group that the left shard has taken over the right
+	// shard's data.
 	mergeTellDone mergeStep = "tell done"
 	// mergeUnfreeze makes the right shard serve again after an abort.
 	mergeUnfreeze mergeStep = "unfreeze"
@@ -105,14 +108,16 @@ const (
 	// MergeLimit is the maximum number of bytes that a merge copies. The limit exists because the
 	// copy goes through the left shard's Raft log.
 	MergeLimit = 1 << 30
-	// A merge is aborted if copying ahead takes longer than copyAheadTimeout, freezing longer than
-	// mergeFreezeTimeout, or the shard stays frozen for longer than frozenTimeout.
+	// A merge is aborted if copying the still-serving right shard takes longer than
+	// copyAheadTimeout, if stopping (freezing) that shard takes longer than mergeFreezeTimeout, or
+	// if it stays frozen for longer than frozenTimeout.
 	copyAheadTimeout   = 10 * time.Minute
 	mergeFreezeTimeout = 30 * time.Second
 	frozenTimeout      = 3 * time.Second
 )
 
-// mergeTime records when this member first saw a merge in progress, ready to freeze, and frozen.
+// mergeTime records when this member first saw each phase of a merge attempt: the attempt began,
+// the copy was nearly complete (ready), and the right shard stopped serving (froze).
 type mergeTime struct {
 	attempt             uint64
 	began, ready, froze time.Time
@@ -171,7 +176,8 @@ func (m *Manager) merge(left uint64) {
 				pause.For(m.ctx, mergeRetry(err))
 			}
 			m.mu.Lock()
-			// A wakeup that came meanwhile was ignored, because this goroutine was running.
+			// Loop again if Wake was called meanwhile. That wakeup started no new goroutine,
+			// because this goroutine was running.
 			if again := acted || err != nil || changed != (<-chan struct{})(m.mu.changed); !again || m.ctx.Err() != nil {
 				r.merging = false
 				m.mu.Unlock()
@@ -183,15 +189,16 @@ func (m *Manager) merge(left uint64) {
 }
 
 const (
-	// mergePause is the delay after a failed step, and freezePause after a failed freeze, because
-	// each attempt blocks the shard's requests.
+	// mergePause is the delay after a failed merge step. freezePause is the longer delay after a
+	// failed attempt to freeze the right shard, because each such attempt blocks the shard's
+	// requests.
 	mergePause  = 50 * time.Millisecond
 	freezePause = 2 * time.Second
 )
 
-// mergeRetry returns the delay after a failed step. An aborted freeze blocked requests and would do
-// so again, so it waits longer. A freeze with an unknown outcome is checked soon, because the shard
-// may be frozen.
+// mergeRetry returns the delay after a failed merge step. The delay is longer after an aborted
+// freeze, because that attempt blocked the shard's requests and the next attempt would too. A
+// freeze with an unknown outcome is checked again soon, because the shard may have stopped serving.
 func mergeRetry(err error) time.Duration {
 	if errors.Is(err, shard.ErrFreezeAborted) {
 		return freezePause
@@ -235,7 +242,8 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 		return false, fmt.Errorf("%s, to merge shard %d into shard %d: %w", step, g.Right, g.Left, err)
 	}
 	m.log.Info("completed a merge step", zap.String("step", string(step)), zap.Uint64("left", g.Left), zap.Uint64("right", g.Right))
-	// A placement update becomes visible only after this member has applied it.
+	// After an update of the placement state, do not run the next step right away. This member sees
+	// the update only once it has applied it.
 	told := step == mergeTellSurrendered || step == mergeTellDone || step == mergeTellAborted
 	return !told, nil
 }

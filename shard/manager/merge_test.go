@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-func TestDecideNextMergeStep(t *testing.T) {
+func TestNextMergeStepFollowsFromPhaseAndShardStates(t *testing.T) {
 	const (
 		copying     = kvdpb.Merge_COPYING
 		aborting    = kvdpb.Merge_ABORTING

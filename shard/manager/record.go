@@ -8,9 +8,10 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// record is the in-memory state of a shard. Durable state is in marks.go.
+// record is the manager's in-memory state for one shard. marks.go has the durable state.
 type record struct {
-	// resignAgain is the earliest time of the next attempt to give the shard up.
+	// resignAgain is the earliest time at which this member, while impaired, tries again to
+	// transfer the shard's leadership away.
 	resignAgain time.Time
 	// busy, reshaping and merging mean that a step, a replica change or a merge step is running.
 	busy, reshaping, merging bool
@@ -21,15 +22,16 @@ type record struct {
 	prepared bool
 	// merge records when this member first saw each phase of a merge into this shard.
 	merge mergeTime
-	// repaired counts the damaged replicas that were replaced.
+	// repaired counts how often this member's replica was replaced because it was corrupt.
 	repaired repairs
-	// awayFrom is when this member first saw that it owns the shard while the sequencer is on
-	// another member.
+	// awayFrom is when this member, as the shard's owner, first saw that another member should own
+	// the shard. That is usually the sequencer's member.
 	awayFrom time.Time
-	// failed records the failed hand-overs since the last successful one.
+	// failed holds the backoff state of the ownership transfers that have failed since the last
+	// successful transfer.
 	failed failedHandOver
-	// opening is a replica that is starting and not yet published. Its sink may already need its
-	// store.
+	// opening is a replica that is still starting and is not in Manager.replicas yet. The event
+	// sink may already need its store.
 	opening *shard.Replica
 	// event is the last leader event that arrived while the replica was opening.
 	event *multiraft.LeaderEvent

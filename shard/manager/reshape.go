@@ -33,7 +33,7 @@ const (
 	changePromote change = "promote"
 	// changeTellPromoted reports to placement that the replica is a voter.
 	changeTellPromoted change = "tell promoted"
-	// changeGiveUp abandons a replica that can never catch up.
+	// changeGiveUp asks the placement group to remove a joining replica that can never catch up.
 	changeGiveUp change = "give up"
 	// changeHandOver transfers the ownership, because the owner's own replica is being removed.
 	changeHandOver change = "hand over"
@@ -56,15 +56,16 @@ const (
 	unfed
 )
 
-// reshapeStep is a change and its target replica. For a hand-over, the target is the next owner.
+// reshapeStep is a membership change and the replica that it applies to. For changeHandOver, that
+// replica is the next owner.
 type reshapeStep struct {
 	change  change
 	replica *kvdpb.Replica
 }
 
-// decideChange returns the next step for a shard whose serving owner is replica self, or false if
-// there is none now. home is the member that should own the shard, or zero for any. A member is
-// sound if it is alive and its replica has not diverged.
+// decideChange returns the next membership change for a shard whose serving owner is the replica
+// self, or false if there is none now. home is the member that should own the shard, or zero if any
+// member may. sound reports whether a member is alive and its replica has not diverged.
 func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, p progress, alive, sound func(member uint64) bool) (reshapeStep, bool) {
 	for _, r := range d.Replicas {
 		_, votes := g.Voters[r.Replica]
@@ -102,8 +103,9 @@ func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64
 	return reshapeStep{}, false
 }
 
-// successor returns a voter that can own the shard instead of self: the one on home, or else the
-// newest, which in a move replaces self.
+// successor returns a voter that can own the shard instead of the replica self, or nil. It prefers
+// the voter on the member home. Otherwise it returns the newest voter, which is the replacement for
+// self if self is being moved.
 func successor(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, alive func(uint64) bool) *kvdpb.Replica {
 	var best *kvdpb.Replica
 	for _, r := range d.Replicas {
@@ -147,7 +149,8 @@ func (m *Manager) reshapeAll(v situation) {
 	}
 }
 
-// reshape runs one step in the background, unless one is already running.
+// reshape runs the next step of a shard's replica change in the background, unless a step is
+// already running.
 func (m *Manager) reshape(id uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -194,7 +197,8 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 		step, ok = decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	}
 	if to := successor(d, g, r.ID(), home, sound); to != nil && m.Harmed(id) {
-		// This replica cannot send snapshots, and is going to be replaced.
+		// This replica is corrupt, so it cannot send snapshots and is going to be replaced.
+		// Transfer the ownership first.
 		step, ok = reshapeStep{changeHandOver, to}, true
 	}
 	if !ok {
@@ -274,8 +278,9 @@ func (m *Manager) change(
 		return m.giveTo(ctx, r, to)
 	case changeRemove:
 		if _, votes := g.Voters[to.Replica]; votes && m.cfg.Alive(to.Member) {
-			// While the replica runs, the group may need its vote. Without it, writes would wait
-			// for lagging replicas.
+			// The replica to be removed is alive, so the quorum may currently depend on it. Remove
+			// it only once enough other replicas have caught up, or writes would have to wait for
+			// them.
 			applied, _ := r.Applied()
 			if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, m.cfg.Alive); err != nil {
 				return err
@@ -289,8 +294,8 @@ func (m *Manager) change(
 	return fmt.Errorf("unknown change %q", step.change)
 }
 
-// canSpare returns an error unless a majority of the remaining voters is sound and has reached the
-// owner's applied index.
+// canSpare checks that the replica out can be removed. It returns an error unless a majority of the
+// remaining voters satisfy sound and have reached the owner's applied index.
 func (m *Manager) canSpare(
 	ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool,
 ) error {
@@ -323,15 +328,16 @@ func (m *Manager) canSpare(
 	return nil
 }
 
-// trim truncates the log before a replica joins, so that the replica starts from a snapshot. A
-// group that was created by a split does not have all its data in its log, and a snapshot is faster
-// anyway. If a replica with an untruncated log becomes leader first, the joiner detects that
-// (PhaseUnfed) and is replaced.
+// trim truncates the raft log before a replica joins, so that the new replica starts from a
+// snapshot. A shard that was created by a split does not have all its data in its log, and a
+// snapshot is faster anyway. If a replica with an untruncated log becomes the leader first, the new
+// replica detects that it got only the log (shard.PhaseUnfed) and is replaced.
 func (m *Manager) trim(ctx context.Context, r *shard.Replica) error {
 	err := m.cfg.Raft.RequestSnapshot(ctx, r.Shard(), true, 0)
 	if errors.Is(err, multiraft.ErrRejected) {
-		// Nothing was applied since the last snapshot, which may have left more of the
-		// log than its own index.
+		// Raft rejects the request if nothing was applied since the last snapshot. That snapshot
+		// may not have truncated the log up to its own index, so apply a no-op entry and request
+		// another snapshot.
 		if err = r.Nudge(ctx); err == nil {
 			err = m.cfg.Raft.RequestSnapshot(ctx, r.Shard(), true, 0)
 		}

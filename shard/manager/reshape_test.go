@@ -12,7 +12,7 @@ import (
 )
 
 // Any owner can resume a move in any phase, from the descriptor and the Raft membership alone.
-func TestDecideNextStepOfReplicaChange(t *testing.T) {
+func TestNextMembershipChangeFollowsFromDescriptorAndRaft(t *testing.T) {
 	shape := func(edit func(rs []*kvdpb.Replica)) *kvdpb.Descriptor {
 		d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30, 40)}
 		edit(d.Replicas)
@@ -91,7 +91,7 @@ func TestDecideNextStepOfReplicaChange(t *testing.T) {
 	}
 }
 
-func TestDecideStepsOfJoiningReplica(t *testing.T) {
+func TestNewReplicaJoinsOnlyAfterFormerReplicaIsRemoved(t *testing.T) {
 	d := descriptor(2, 1, live, 10, 20, 30)
 	d.Replicas = append([]*kvdpb.Replica{{Member: 10, Replica: 1}, {Member: 30, Replica: 3}},
 		&kvdpb.Replica{Member: 20, Replica: 4, NonVoting: true, Joining: true})
@@ -108,9 +108,9 @@ func TestDecideStepsOfJoiningReplica(t *testing.T) {
 	require.Empty(t, look(observed{}), "it was given up before it came")
 }
 
-// A member gets a new replica before it has removed its former one. The former replica's progress
-// must not count for the new one.
-func TestFormerReplicaProgressIsIgnored(t *testing.T) {
+// A member may be assigned a new replica of a shard while it still runs its former replica. The
+// former replica's applied index must not count for the new replica.
+func TestCatchUpCheckIgnoresFormerReplicaOnSameMember(t *testing.T) {
 	answer := &kvdpb.ReplicaStatus{Shard: 2, Replica: 2, AppliedIndex: 100}
 	m := &Manager{cfg: Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}}
 	to := &kvdpb.Replica{Member: 20, Replica: 4}
@@ -120,7 +120,7 @@ func TestFormerReplicaProgressIsIgnored(t *testing.T) {
 }
 
 // A replica under rebuild is not removed until a quorum of the others has caught up.
-func TestRebuildWaitsForQuorumToCatchUp(t *testing.T) {
+func TestReplicaRebuildWaitsForQuorumToCatchUp(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		applied uint64 // replica 3's applied index; the owner's is 50

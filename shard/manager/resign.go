@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// Fitness reports which members are able to own shards. No method may block. The manager must be
-// woken periodically while this member is impaired, and when a result for another member has
-// arrived.
+// Fitness reports which members are able to own shards. No method may block. The implementation
+// must wake the manager periodically while this member is impaired, and whenever it learns
+// something new about another member.
 type Fitness interface {
 	// Impaired reports whether this member should give its shards away, for example because it
 	// cannot reach the sequencer or has a slow disk.
@@ -31,8 +31,8 @@ func (alwaysFit) Impaired() bool       { return false }
 func (alwaysFit) Relieves(uint64) bool { return true }
 func (alwaysFit) Accepts(uint64) bool  { return true }
 
-// resign gives up a shard that this impaired member leads. It returns false if no member relieves
-// it.
+// resign transfers the raft leadership of a shard away from this member, which is impaired (see
+// [Fitness]). It returns false if no other member would be a better owner.
 func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	successors := slices.DeleteFunc(m.successors(d), func(h *kvdpb.Replica) bool {
 		return m.cfg.Placement.Corrupt(d.Shard, h.Member) || !m.cfg.Fitness.Relieves(h.Member)
@@ -43,8 +43,8 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	if time.Now().Before(m.remembered(d.Shard).resignAgain) {
 		return true
 	}
-	// Prefer the shard's desired owner (see home), and then the lowest ID, which is also where the
-	// sequencer moves.
+	// Prefer the member that should own the shard (see home). Otherwise prefer the member with the
+	// lowest ID, which is also the member that the sequencer moves to.
 	home, _ := m.home(d)
 	rank := func(h *kvdpb.Replica) uint64 {
 		if h.Member == home {

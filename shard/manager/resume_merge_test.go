@@ -14,11 +14,11 @@ import (
 // This test crashes each member before each change that a merge makes to either log or to
 // placement, with different owners. The merge must finish or be aborted, lose no write and leave no
 // state behind.
-func TestMergesResumeFromEveryPhase(t *testing.T) {
+func TestMergeFinishesOrAbortsAfterCrashAtAnyStep(t *testing.T) {
 	for _, op := range []struct {
 		name string
-		// abortAt is the number of the effect before which the test tries to abort the merge, or
-		// zero for no abort.
+		// abortAt is the number of the state change (see effect) before which the test tries to
+		// abort the merge, or zero for no abort.
 		abortAt int
 	}{{name: "merge"}, {"merge that is cancelled before the copy", 2}, {"merge that is cancelled in the copy", 4},
 		{"merge that is cancelled when it is ready", 5}, {"merge that is cancelled when the shard is frozen", 6},
@@ -57,8 +57,9 @@ type mergeWorld struct {
 	left, right mergeLog
 	merge       *kvdpb.Merge
 	done        bool
-	// acked counts the acknowledged writes to the right shard's keys. copied counts those in the
-	// left shard's copy, and ahead those up to the copy's mark.
+	// acked counts the acknowledged writes to the right shard's keys. copied counts the writes in
+	// the left shard's copy, and ahead the writes that completed copy passes have covered before
+	// the freeze.
 	acked, copied, ahead int
 
 	effects, crashAt, victim, abortAt int

@@ -15,7 +15,7 @@ import (
 // This test crashes each member before each change that an operation makes to placement, raft
 // membership or a disk. The operation must finish after the member restarts, or be aborted if its
 // target member is declared lost. It must leave no state behind.
-func TestOperationsResumeFromEveryPhase(t *testing.T) {
+func TestReplicaChangesAndSplitsResumeAfterCrashAtAnyStep(t *testing.T) {
 	replica := func(w *world, member uint64) bool {
 		held := w.placed.shards[2].ReplicaOn(member) != nil
 		return held
@@ -90,8 +90,9 @@ type world struct {
 	placed   twin
 	groups   map[uint64]*group
 	machines map[uint64]*machine
-	// effects counts the effects so far. The victim crashes before effect number crashAt. If lost
-	// is set, replicas that are being added to the victim are abandoned while it is down.
+	// effects counts the state changes so far (see effect). The member victim crashes before change
+	// number crashAt. If lost is set, replicas that are being added to the victim are abandoned
+	// while it is down.
 	effects, crashAt int
 	victim           uint64
 	lost             bool

@@ -9,12 +9,12 @@ import (
 	"go.uber.org/zap"
 )
 
-// retire stops a replica that placement no longer lists, and deletes its data. Only a durable mark
-// remains, which keeps the replica ID from being started again.
+// retire stops a replica that the placement group no longer lists, and deletes its data. Only a
+// marker file remains, which keeps the replica ID from being started again.
 //
-// Placement drops a replica only after it has left its raft group, or if its shard never went live
-// or was merged away. This member's placement state may be older than the replica, so retire reads
-// it again first.
+// The placement group drops a replica only after the replica has left its raft group, or if its
+// shard never went live or was merged away. This member's copy of the placement state may be older
+// than the replica, so retire first reads that state again, linearizably.
 func (m *Manager) retire(ctx context.Context, a action) error {
 	d, err := m.current(ctx, a.shard, a.replica)
 	if err != nil || d != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// seed makes the seed of a child from its parent's frozen span, and confirms it.
+// seed creates the initial store (the seed) of a split's child shard from the keys that the parent
+// has split off, and reports it to the placement group.
 func (m *Manager) seed(ctx context.Context, a action) error {
 	child, err := m.current(ctx, a.shard, a.replica)
 	if child == nil || err != nil {
@@ -29,7 +30,8 @@ func (m *Manager) seed(ctx context.Context, a action) error {
 	} else if err != nil {
 		return fmt.Errorf("make seed: %w", err)
 	}
-	// The replica starts as soon as enough seeds are confirmed.
+	// Open the store now, because the replica starts as soon as enough members have confirmed their
+	// stores.
 	m.cfg.Engine.OpenAhead(m.disk.store(a.shard, a.replica))
 	return m.confirm(ctx, a.shard)
 }

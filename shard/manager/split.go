@@ -43,7 +43,8 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 	s := m.beginSplit(ctx, parent.Shard, key)
 	defer m.endSplit(s)
 	for {
-		// Earlier owners may have reserved a child. The barrier lets reserve see it.
+		// An earlier owner may have reserved a child shard for a split. Catch up with the placement
+		// group, so that m.reserve sees that reservation.
 		_, epoch := r.Owner()
 		if err := m.cfg.Placement.Barrier(s.ctx); err != nil {
 			return nil, nil, s.reason(fmt.Errorf("reserve the new shard: %w", err))
@@ -54,7 +55,8 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 			return nil, nil, s.reason(err)
 		}
 		if now := m.holder(key); now.GetShard() != parent.Shard {
-			// A split that was ahead in the queue has moved the key.
+			// Another split, which this call had to wait for, has moved the key to a different
+			// shard. Start again.
 			release()
 			m.endSplit(s)
 			return m.Split(ctx, key)
@@ -64,7 +66,9 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 		if err == nil {
 			return m.awaitLive(ctx, parent.Shard, child.Shard)
 		}
-		// The scheduler may start another replica change as soon as the awaited one has ended.
+		// Retry only if the placement group was busy and the shard's replicas have changed since.
+		// The scheduler may start another replica change as soon as the one that m.reserve waited
+		// for has ended.
 		if !errors.As(err, &busyError{}) || m.cfg.Placement.Barrier(s.ctx) != nil || m.described(parent.Shard).GetConfig() == config {
 			return nil, nil, s.reason(err)
 		}
@@ -107,9 +111,10 @@ func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 	return nil
 }
 
-// reserve waits until the shard has no step or split in progress, and blocks new ones until release
-// is called. It also waits until an earlier reservation is gone: BeginSplit would return that child
-// again for the same key, although its AbortSplit may be on the way.
+// reserve waits until the shard has no step, split or replica change in progress, and blocks new
+// steps and splits until release is called. It also waits until the placement group has dropped any
+// child that an earlier split reserved. Otherwise BeginSplit would return that child again for the
+// same key, although an AbortSplit for it may already be in flight.
 func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
 	for {
 		changed := m.next()
@@ -148,7 +153,8 @@ func (m *Manager) reshaped(id uint64) bool {
 	return d != nil && d.Changing() != nil
 }
 
-// splitting returns the child that is reserved or pending for a shard, or nil.
+// splitting returns the child of the shard's unfinished split, whether the child is only reserved
+// in the placement group or the split is already logged. It returns nil if there is none.
 func (m *Manager) splitting(id uint64, r *shard.Replica) *kvdpb.Descriptor {
 	for _, d := range m.cfg.Placement.Shards() {
 		if d.Parent == id && d.Phase == kvdpb.Descriptor_SEEDING {
@@ -158,8 +164,9 @@ func (m *Manager) splitting(id uint64, r *shard.Replica) *kvdpb.Descriptor {
 	return r.Pending()
 }
 
-// split reserves the child in placement and lets the owner log the split. It does so only in the
-// given epoch, because the owner of any later one may abort the reservation.
+// split reserves the child shard in the placement group, and has the owner log the split. The split
+// is logged only in the given ownership epoch, because the owner of any later epoch may abort the
+// reservation.
 func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descriptor, error) {
 	ctx := s.ctx
 	generation := r.Descriptor().GetGeneration()
@@ -174,7 +181,8 @@ func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descri
 	}
 	child := res.GetDescriptor_()
 	m.note(r.Shard(), func(known *record) { known.proposed = proposal{child: child.Shard, epoch: epoch} })
-	// The other replicas flush too, when they see the reservation.
+	// Flush the store now, to shorten the time for which the split blocks requests. The other
+	// replicas flush when they see the reservation.
 	r.Flush()
 	err = r.Split(ctx, child, child.Generation, func() error {
 		if _, now := r.Owner(); now != epoch {
@@ -231,8 +239,8 @@ func (m *Manager) owned(id uint64) bool {
 	return owner != 0 && owner != m.cfg.Member
 }
 
-// prepare flushes the parent's store ahead of a split. This is only an optimization: the seed
-// flushes the rest, while requests wait.
+// prepare flushes the parent's store ahead of a split. This is only an optimization: creating the
+// child's store flushes whatever is left, but requests wait during that time.
 func (m *Manager) prepare(child uint64) {
 	if r, ok := m.Replica(m.described(child).GetParent()); ok {
 		r.Flush()

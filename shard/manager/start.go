@@ -18,7 +18,7 @@ import (
 // maxConcurrentStarts limits the replicas that start at a time. They mostly wait for the disk.
 const maxConcurrentStarts = 16
 
-// start starts a replica and publishes it.
+// start starts a replica and makes it visible to requests.
 func (m *Manager) start(ctx context.Context, a action) error {
 	if a.first && a.join {
 		if err := m.awaitCapacity(ctx); err != nil {
@@ -56,11 +56,12 @@ func (m *Manager) start(ctx context.Context, a action) error {
 			for _, r := range desc.Initial {
 				rc.Initial[r.Replica] = r.Member
 			}
-			// In a bootstrap group, the first replica campaigns immediately.
+			// In a shard that was not created by a split, the first initial replica starts an
+			// election immediately.
 			rc.QuickFirstElection = a.campaign || (desc.Parent == 0 && desc.Initial[0].Replica == a.replica)
 		}
-		// The empty directory distinguishes a crash during the first start, which is resumed, from
-		// a lost store.
+		// Create the store's directory before the raft log. A restart can then tell a crash during
+		// the first start, which it resumes, from a lost store.
 		if err := m.disk.makeStore(a.shard, a.replica); err != nil {
 			return err
 		}
@@ -91,8 +92,8 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	m.publish(a.shard, &local{Replica: r, replica: a.replica})
 	m.log.Info("started a replica", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica), zap.Bool("first", a.first))
-	// The mark is written last, because requests may be waiting. Until then, the raft log shows
-	// that the replica was started.
+	// Write the "started" marker file last, because requests may be waiting for the replica. Until
+	// the file exists, the raft log shows that the replica was started.
 	if marked, err := m.disk.marked(a.shard, a.replica, markStarted); err != nil || marked {
 		return err
 	}

@@ -48,8 +48,8 @@ func (m *Manager) step() {
 	m.mergeAll()
 }
 
-// look collects the input of decide for one shard, or for all if only is 0. In that case it skips
-// shards with a running step.
+// look collects the input of decide for the shard with the ID only, or for all shards if only is 0.
+// When it collects all shards, it does not inspect the disk for those that have a step running.
 func (m *Manager) look(only uint64) (situation, error) {
 	v := situation{member: m.cfg.Member, shards: m.cfg.Placement.Shards(), local: map[uint64]observed{}}
 	if len(v.shards) == 0 {
@@ -154,9 +154,9 @@ func (m *Manager) free(id uint64) {
 	m.Wake()
 }
 
-// wanted repeats the decision now that the shard is reserved, because another step may have run
-// since the first one. Aborting a split on a stale decision could remove the child of a split that
-// was logged meanwhile.
+// wanted reports whether decide still returns the action, now that the caller has marked the shard
+// as busy. Another step may have run since the first decision. Aborting a split on a stale decision
+// could remove the child of a split that was logged meanwhile.
 func (m *Manager) wanted(a action) bool {
 	v, err := m.look(a.shard)
 	return err == nil && slices.Contains(decide(v), a)
@@ -182,8 +182,8 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		}
 		return r.SplitDone(ctx, a.child)
 	case lost:
-		// This was decided twice, because a concurrent first start or removal can make a replica
-		// look incomplete.
+		// The decision that the replica is lost was made twice (see wanted), because a concurrent
+		// first start or removal can briefly make a replica look incomplete.
 		desc := m.described(a.shard)
 		if desc == nil {
 			return nil // merged into its neighbor since then
@@ -199,8 +199,9 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 	return fmt.Errorf("unknown step %q", a.kind)
 }
 
-// abortSplit removes a reserved child. A deposed owner can still believe that it serves, and would
-// remove the reservation of its successor. So it first catches up with the parent's log.
+// abortSplit removes the child shard that was reserved for a split that was never logged. It first
+// catches up with the parent's log, because a deposed owner may still believe that it serves, and
+// would remove a reservation of the new owner.
 func (m *Manager) abortSplit(ctx context.Context, a action) error {
 	if err := m.cfg.Bind(a.shard).ReadIndex(ctx); err != nil {
 		return fmt.Errorf("confirm the ownership: %w", err)
@@ -221,8 +222,8 @@ func (m *Manager) update(ctx context.Context, cmd *kvdpb.PlacementCommand) error
 	return err
 }
 
-// current reads placement linearizably and returns the shard's descriptor if it
-// still names this replica.
+// current reads the placement state linearizably. It returns the shard's descriptor if the
+// descriptor still lists this replica on this member, and nil otherwise.
 func (m *Manager) current(ctx context.Context, id, replica uint64) (*kvdpb.Descriptor, error) {
 	if err := m.cfg.Placement.Barrier(ctx); err != nil {
 		return nil, fmt.Errorf("read placement: %w", err)
