@@ -9,11 +9,11 @@ import (
 // AuthExempt is the auth version of requests that need no permission.
 const AuthExempt = math.MaxUint64
 
-// AuthStandby is a bit that the auth version has while the cluster follows another one, and only
-// then (package authstate).
+// AuthStandby is a bit of the auth version. It is set exactly while the cluster is a standby that
+// follows a source cluster (see package authstate).
 const AuthStandby = 1 << 62
 
-// Standby reports whether the cluster was a standby when the stamp was made.
+// Standby reports whether the cluster was a standby when the sequencer produced s.
 func (s Stamp) Standby() bool { return s.AuthVersion&AuthStandby != 0 }
 
 // ErrOldAuth means that users, roles or permissions have changed since the request was authorized.

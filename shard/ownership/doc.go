@@ -49,6 +49,6 @@
 // # How the guarantees are checked
 //
 // Package shard asserts 1 and 3 after each apply. No single member can see a violation of 2, which
-// TestLeaseEndsBeforeSuccessorServes, tests/model/ownership.pml and the simulator's history check
-// cover.
+// TestReadLeaseEndsBeforeNewOwnerServes, tests/model/ownership.pml and the simulator's history
+// check cover.
 package ownership

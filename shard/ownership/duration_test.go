@@ -10,15 +10,16 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestLeaseFollowsTheElectionTimeoutFromLevel5(t *testing.T) {
+func TestReadLeaseScalesWithElectionTimeoutFromClusterLevel5(t *testing.T) {
 	require.EqualValues(t, 2000, LeaseMillis(5*time.Second, version.Level5))
 	require.Zero(t, LeaseMillis(5*time.Second, version.Level4), "older replicas stop at the field")
 	require.Zero(t, LeaseMillis(time.Second, version.Level5))
 	require.Zero(t, LeaseMillis(100*time.Millisecond, version.Level5), "the default is the minimum")
 }
 
-// Whatever the members declare, a successor serves only after the last lease that could exist.
-func TestSuccessorWaitsForThePredecessorsLease(t *testing.T) {
+// Whatever lease durations the members declare, a new owner serves only after every earlier read
+// lease has expired.
+func TestNewOwnerWaitsForPreviousOwnersReadLeaseDuration(t *testing.T) {
 	durations := []uint32{0, 800, 2000}
 	for _, first := range durations {
 		for _, unserved := range durations {

@@ -9,13 +9,15 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// LeaseDuration is the default and the minimum duration of a read lease on the sequencer's clock.
-// It bounds the pause after the loss of an owner (below etcd's election timeout of 1 s) and must
-// be several times the renewal interval so that the lease of a busy owner never lapses.
+// LeaseDuration is the default and the minimum duration of a read lease, measured on the
+// sequencer's clock. A shard is unavailable for up to this long after its owner is lost, so the
+// value is below etcd's election timeout of 1 s. It must be several times the renewal interval, so
+// that the lease of a busy owner never lapses.
 const LeaseDuration = 400 * time.Millisecond
 
-// LeaseMillis returns the lease duration that a member with the given election timeout declares in
-// its claims at a level. Zero means LeaseDuration.
+// LeaseMillis returns the read lease duration, in milliseconds, that a member declares when it
+// claims ownership. The duration depends on the member's election timeout and on the cluster
+// compatibility level. Zero means LeaseDuration.
 func LeaseMillis(election time.Duration, level version.Level) uint32 {
 	d := timeouts.Scale(LeaseDuration, election)
 	if level < version.Level5 || d == LeaseDuration {
@@ -27,18 +29,21 @@ func LeaseMillis(election time.Duration, level version.Level) uint32 {
 // ReadLease is the duration of the read leases of the current epoch.
 func (s State) ReadLease() time.Duration { return leaseOf(s.ReadLeaseMillis) }
 
-// PriorLease is the duration of the leases that the current owner must wait out if MustWait is set.
+// PriorLease is the duration of earlier owners' read leases. If MustWait is set, the current owner
+// must wait that long before it serves.
 func (s State) PriorLease() time.Duration { return leaseOf(s.PriorLeaseMillis) }
 
 func leaseOf(millis uint32) time.Duration {
 	return max(LeaseDuration, time.Duration(millis)*time.Millisecond)
 }
 
-// Stamp is part of every sequencer response.
+// Stamp is the sequencer's clock reading, together with versions of the cluster state. Every
+// sequencer response includes it.
 type Stamp struct {
 	// SeqEpoch is the sequencer's epoch in the placement group.
 	SeqEpoch uint64
-	// Reading is the sequencer's clock, taken while it was inside its own lease.
+	// Reading is the time on the sequencer's clock. The sequencer took it while its own lease was
+	// valid.
 	Reading time.Duration
 	// MapVersion is the version of the placement state (descriptors, members).
 	MapVersion uint64
@@ -48,8 +53,9 @@ type Stamp struct {
 	CompactRevision int64
 }
 
-// ErrNotServing is returned by a sequencer that has claimed but does not serve yet. Waiting owners
-// use its epoch (WaitOut.NotYetServing).
+// ErrNotServing is returned by a sequencer that has claimed ownership of the placement group but
+// does not serve yet. A new shard owner that is waiting for earlier read leases to expire passes
+// SeqEpoch to WaitOut.NotYetServing.
 type ErrNotServing struct{ SeqEpoch uint64 }
 
 func (e *ErrNotServing) Error() string {
@@ -59,12 +65,13 @@ func (e *ErrNotServing) Error() string {
 // ErrNoSequencer means that no sequencer is known or reachable; a client may try again.
 var ErrNoSequencer = errors.New("no sequencer is known: the placement group has no owner in reach")
 
-// Lease covers linearizable reads of one ownership. The zero value covers nothing.
+// Lease is a read lease: a period on the sequencer's clock during which the owner of one epoch may
+// serve linearizable reads. The zero value is never valid.
 type Lease struct {
-	// Epoch is the ownership that the lease belongs to.
+	// Epoch is the ownership epoch that the lease belongs to.
 	Epoch uint64
-	// SeqEpoch and Begin are the last sequencer reading that was seen before the
-	// ReadIndex began.
+	// SeqEpoch and Begin are the sequencer's epoch and clock reading that the owner last saw before
+	// it started the ReadIndex for this lease.
 	SeqEpoch uint64
 	Begin    time.Duration
 	// Duration is State.ReadLease of the ownership. Zero means LeaseDuration.
@@ -79,13 +86,14 @@ func (l Lease) Covers(s Stamp, epoch uint64) bool {
 	return l.Epoch != 0 && l.Epoch == epoch && l.SeqEpoch == s.SeqEpoch && s.Reading < l.Begin+l.duration()
 }
 
-// Aged reports whether the lease is old enough at s to be renewed in the background.
+// Aged reports whether the lease should be renewed in the background at the clock reading in s: a
+// third of its duration has passed, or the sequencer has changed.
 func (l Lease) Aged(s Stamp) bool {
 	return l.SeqEpoch != s.SeqEpoch || s.Reading >= l.Begin+l.duration()/3
 }
 
-// Newer reports whether l extends beyond other. Leases of a higher ownership or sequencer epoch are
-// newer whatever their readings.
+// Newer reports whether l extends beyond other. A lease with a higher ownership epoch or sequencer
+// epoch is newer, whatever its start time.
 func (l Lease) Newer(other Lease) bool {
 	if l.Epoch != other.Epoch {
 		return l.Epoch > other.Epoch
@@ -96,30 +104,33 @@ func (l Lease) Newer(other Lease) bool {
 	return l.Begin > other.Begin
 }
 
-// WaitOut decides when a new owner may log Serving. It is fed only with answers
-// to messages that were sent after the owner's claim had applied.
+// WaitOut decides when the read leases of earlier owners have expired, so that a new owner may log
+// the Serving command. The caller must pass it only the sequencer's responses to requests that were
+// sent after the owner's claim had applied.
 type WaitOut struct {
-	// lease is the duration of the leases that are waited out.
+	// lease is the duration of the earlier owners' read leases.
 	lease   time.Duration
 	base    Stamp
 	hasBase bool
-	// provenEpoch is a sequencer epoch whose first reading is known to come
-	// after the claim applied, because it said "not yet serving".
+	// provenEpoch is the epoch of a sequencer that responded "not yet serving". That response
+	// proves that the sequencer gives its first clock reading after the owner's claim applied.
 	provenEpoch uint64
 	ready       bool
 }
 
-// NewWaitOut begins a wait for leases of the default duration. Owners use State.WaitOut.
+// NewWaitOut starts a wait for read leases of the default duration to expire. Owners use
+// [State.WaitOut] instead.
 func NewWaitOut(mustWait bool) *WaitOut { return State{MustWait: mustWait}.WaitOut() }
 
-// WaitOut begins the wait of the claim that produced this state.
+// WaitOut starts the new owner's wait for earlier read leases to expire. s must be the state right
+// after the owner's claim applied.
 func (s State) WaitOut() *WaitOut { return &WaitOut{lease: s.PriorLease(), ready: !s.MustWait} }
 
 // Ready reports whether the owner may log Serving.
 func (w *WaitOut) Ready() bool { return w.ready }
 
-// Answer processes a reading and returns Ready. It ignores late readings from lower sequencer
-// epochs.
+// Answer processes a reading of the sequencer's clock, and reports whether the wait is over. It
+// ignores late readings from lower sequencer epochs.
 func (w *WaitOut) Answer(s Stamp) bool {
 	switch {
 	case w.ready:
@@ -127,8 +138,8 @@ func (w *WaitOut) Answer(s Stamp) bool {
 	case s.SeqEpoch == w.provenEpoch:
 		w.ready = true
 	case !w.hasBase:
-		// An epoch above provenEpoch became sequencer after provenEpoch said
-		// "not yet serving", hence after the claim applied.
+		// This sequencer's epoch is above provenEpoch. So it started after the sequencer of
+		// provenEpoch responded "not yet serving", and therefore after the claim applied.
 		if w.provenEpoch != 0 {
 			w.ready = true
 			break

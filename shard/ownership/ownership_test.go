@@ -21,9 +21,10 @@ func mustClaim(t *testing.T, s *State, member, incarnation uint64) (direct bool)
 	return direct
 }
 
-// A holds a read lease. B claims, restarts and claims again. B must still wait, although it is its
-// own predecessor, because its first claim never finished the wait-out.
-func TestClaimInheritsUnexpiredWait(t *testing.T) {
+// Member A holds a read lease. Member B claims ownership, restarts and claims again. B must still
+// wait for A's lease to expire, although B was also the previous owner, because its first claim
+// never finished that wait.
+func TestRestartedOwnerStillWaitsForEarlierReadLease(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.False(t, s.MustWait, "the first owner of a group has no predecessor")
@@ -35,8 +36,9 @@ func TestClaimInheritsUnexpiredWait(t *testing.T) {
 	require.True(t, s.MustWait, "the first claim of B never served")
 }
 
-// B must not release during its wait-out, because C would then skip the wait for A's lease.
-func TestReleaseOnlyAfterServing(t *testing.T) {
+// Member B must not release ownership while it still waits for member A's read lease to expire,
+// because the next owner C would then skip that wait.
+func TestOwnerCannotReleaseShardBeforeItServes(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.Equal(t, None, s.ApplyServing(1))
@@ -46,7 +48,7 @@ func TestReleaseOnlyAfterServing(t *testing.T) {
 	require.True(t, s.MustWait)
 }
 
-func TestSuccessorNeedNotWaitAfterRelease(t *testing.T) {
+func TestNewOwnerSkipsReadLeaseWaitAfterGracefulRelease(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.Equal(t, None, s.ApplyServing(1))
@@ -57,7 +59,7 @@ func TestSuccessorNeedNotWaitAfterRelease(t *testing.T) {
 	require.False(t, s.MustWait)
 }
 
-func TestStaleClaimIsRejected(t *testing.T) {
+func TestOwnershipClaimWithStaleEpochIsRejected(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	mustClaim(t, &s, 2, 20)
@@ -67,7 +69,7 @@ func TestStaleClaimIsRejected(t *testing.T) {
 	require.Equal(t, before, s)
 }
 
-func TestOnlyConsecutiveClaimsOfOneProcessAreDirectSuccessors(t *testing.T) {
+func TestClaimReportsWhetherSameProcessOwnedPreviousEpoch(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.True(t, mustClaim(t, &s, 1, 10))
@@ -113,7 +115,7 @@ func TestReadLeaseCoversOnlyItsEpochAndDuration(t *testing.T) {
 	require.False(t, Lease{}.Covers(at(0, 0), 0), "the zero lease covers nothing")
 }
 
-func TestWaitOutEndsAfterLeaseDuration(t *testing.T) {
+func TestNewOwnerWaitEndsAfterReadLeaseDuration(t *testing.T) {
 	w := NewWaitOut(true)
 	require.False(t, w.Answer(at(2, 100)))
 	require.False(t, w.Answer(at(2, 499)))
@@ -122,7 +124,7 @@ func TestWaitOutEndsAfterLeaseDuration(t *testing.T) {
 	require.True(t, NewWaitOut(false).Ready())
 }
 
-func TestWaitOutEndsEarlyIfSequencerChangedAfterClaim(t *testing.T) {
+func TestNewOwnerWaitEndsEarlyAfterSequencerFailover(t *testing.T) {
 	w := NewWaitOut(true)
 	w.NotYetServing(3)
 	require.False(t, w.Answer(at(2, 100)), "late answer of the lost sequencer")
@@ -138,14 +140,14 @@ func TestWaitOutEndsEarlyIfSequencerChangedAfterClaim(t *testing.T) {
 	require.True(t, w.Answer(at(3, 405)))
 }
 
-// For any sequence of clock readings, a deposed owner can serve only reads that were stamped before
-// its successor was ready.
-func TestLeaseEndsBeforeSuccessorServes(t *testing.T) {
+// For any sequence of clock readings, a deposed owner's read lease covers only readings from before
+// the new owner was ready to serve.
+func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		begin := rapid.IntRange(0, 1000).Draw(t, "begin")
 		old := Lease{Epoch: 1, SeqEpoch: 1, Begin: time.Duration(begin) * time.Millisecond}
-		// The claim applies after the ReadIndex of the old lease began, so its
-		// first reading is at or above the old lease's begin.
+		// The new owner's claim applies after the ReadIndex of the old lease began. So the new
+		// owner's first clock reading is at or after the start of the old lease.
 		now := begin + rapid.IntRange(0, 500).Draw(t, "gap")
 		w := NewWaitOut(true)
 		ready := false
@@ -161,7 +163,7 @@ func TestLeaseEndsBeforeSuccessorServes(t *testing.T) {
 
 // Once Spares is true, it stays true until the next claim. A member may therefore propose Serving
 // together with its claim.
-func TestPermissionToSkipWaitOutLastsUntilNextClaim(t *testing.T) {
+func TestRightToSkipReadLeaseWaitLastsUntilNextOwnerChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s State
 		number := func() uint64 { return rapid.Uint64Range(1, 3).Draw(t, "number") }

@@ -26,7 +26,8 @@ type Sequencer interface {
 	// TryCurrent is a non-blocking Current that succeeds only if this process is the serving
 	// sequencer.
 	TryCurrent() (Grant, bool)
-	// Probe returns a clock reading, or *ownership.ErrNotServing if the sequencer has claimed its
-	// group but does not serve yet. New owners use it for their wait-out.
+	// Probe returns a reading of the sequencer's clock. It returns *ownership.ErrNotServing if the
+	// sequencer has claimed the placement group but does not serve yet. A new owner calls it while
+	// it waits for earlier read leases to expire.
 	Probe(ctx context.Context) (Stamp, error)
 }

@@ -18,9 +18,9 @@ const (
 	// OutOfSequence means that an earlier command of the epoch is missing, or that this one is a
 	// duplicate.
 	OutOfSequence
-	// NotServing means that the epoch has not logged Serving yet.
+	// NotServing means that the epoch's owner has not logged the Serving command yet.
 	NotServing
-	// Released means that the epoch has logged Release.
+	// Released means that the epoch's owner has given up ownership by logging the Release command.
 	Released
 )
 
@@ -51,13 +51,14 @@ type State struct {
 	Serving bool
 	// Released is set once the owner has stopped permanently.
 	Released bool
-	// MustWait tells the owner that it may log Serving only after a WaitOut.
+	// MustWait means that the owner may log the Serving command only after earlier read leases have
+	// expired (see [WaitOut]).
 	MustWait bool
 	// NextSeq is the sequence number that the next write of the epoch carries.
 	NextSeq uint64
-	// ReadLeaseMillis is the duration of this epoch's read leases, as its claim declared it.
-	// PriorLeaseMillis is the duration of the leases that a WaitOut must outlast. Zero means
-	// LeaseDuration.
+	// ReadLeaseMillis is the duration of this epoch's read leases, as declared in the owner's
+	// claim. PriorLeaseMillis is the duration of the earlier read leases, which must expire before
+	// this owner serves. Zero means LeaseDuration.
 	ReadLeaseMillis, PriorLeaseMillis uint32
 }
 
@@ -124,25 +125,28 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 	case prev.Serving:
 		s.PriorLeaseMillis = prev.ReadLeaseMillis
 	default:
-		// The predecessor never held a lease, and had not finished its own wait.
+		// The previous owner never served, so it held no read lease and had not finished its own
+		// wait. The new owner inherits that wait.
 		s.PriorLeaseMillis = prev.PriorLeaseMillis
 	}
 	return None, prev.IsOwner(c.GetMember(), c.GetReplica(), c.GetIncarnation())
 }
 
-// Spares reports whether a member can claim the next epoch without a wait-out. A predecessor that
-// served had already waited out all earlier leases. Its own lease is over if it released, and
-// harmless if it was this member: an earlier incarnation is gone, and this one claims only after it
-// has stopped.
+// Spares reports whether member can claim the next epoch without waiting for read leases to expire.
+// That requires that there was no previous owner, or that the previous owner has served, and so had
+// waited for all earlier leases. The previous owner's own lease is over if it released the shard.
+// It is harmless if that owner was the same member: an earlier run of the process is gone, and the
+// current run claims again only after it has stopped serving.
 //
-// The result stays true whatever applies before the claim, so Serving may follow the claim
-// immediately. If another member's claim applies first, that Serving makes the other member serve.
-// That is equally safe, because no other replica can hold a lease by then.
+// The result stays true whatever applies before the claim, so the Serving command may follow the
+// claim immediately. If another member's claim applies first, that Serving command makes the other
+// member serve. That is equally safe, because no other replica can hold a lease by then.
 func (s *State) Spares(member uint64) bool {
 	return s.Epoch == 0 || (s.Serving && (s.Released || s.Member == member))
 }
 
-// ApplyServing records that the owner of the epoch has finished its wait-out.
+// ApplyServing records that the owner of the epoch has finished waiting for earlier read leases to
+// expire, and may serve.
 func (s *State) ApplyServing(epoch uint64) Rejection {
 	switch {
 	case s.Epoch == 0 || epoch != s.Epoch:
