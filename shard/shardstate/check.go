@@ -19,7 +19,7 @@ type Rejection uint8
 const (
 	// Accepted means that the command applies.
 	Accepted = Rejection(ownership.None)
-	// WrongEpoch, OutOfSequence, NotServing, Released: see package ownership.
+	// These rejections are documented in package ownership.
 	WrongEpoch    = Rejection(ownership.WrongEpoch)
 	OutOfSequence = Rejection(ownership.OutOfSequence)
 	NotServing    = Rejection(ownership.NotServing)
@@ -44,7 +44,8 @@ const (
 	NoSuchSplit
 	// Frozen means that the shard is being merged into its left neighbor, and accepts no changes.
 	Frozen
-	// MergePending means that the shard is already in a merge, or that its copy is already sealed.
+	// MergePending means that the shard is already in a merge, or that its copy of the right
+	// neighbor is already complete (sealed) and accepts no more chunks.
 	MergePending
 	// MergeOver means that the merge attempt has already ended.
 	MergeOver
@@ -164,8 +165,8 @@ func (s *State) checkLeases(c *kvdpb.ShardLeases) Rejection {
 	return Accepted
 }
 
-// CheckSplit rejects a split unless its epoch serves, no other split is pending,
-// and the child takes the right part of the shard as it is now.
+// CheckSplit accepts a split only if the owner of its epoch is serving, no other split is pending,
+// and the child takes the upper part of the shard's current key range.
 func (s *State) CheckSplit(c *kvdpb.ShardSplit) Rejection {
 	if r := s.Ownership.CheckServing(c.GetEpoch()); r != ownership.None {
 		return Rejection(r)

@@ -14,19 +14,19 @@
 //
 //	command        what it does                                proposed by           handled by
 //	-------        ------------                                -----------           ----------
-//	Init           sets the group's descriptor, once           Replica.init          machine.stage
-//	Claim          starts an ownership, raises the level       Replica.claim         Replica.claimed
-//	Serving        allows the owner to serve                   Replica.claim,        tenure.serve
-//	                                                           Replica.waitOut
-//	Release        ends the ownership, so that the next owner  Replica.Release       tenure.end
+//	Init           sets the group's descriptor, once           driver.init           machine.stage
+//	Claim          starts an ownership, raises the level       driver.claim          Replica.claimed
+//	Serving        allows the owner to serve                   driver.claim,         tenure.serve
+//	                                                           driver.waitOut
+//	Release        ends the ownership, so that the next owner  Replica.Release       tenure.End
 //	               does not have to wait
-//	Raise          raises the log's level without a change of  Replica.raise         -
+//	Raise          raises the log's level without a change of  driver.raise          -
 //	               owner
 //	(batch)        writes effects at their revisions, and      pipeline.send         machine.applyWriteGroup
 //	               commits transactions anchored here
 //	Transactions   prepares, decides, aborts and forgets       pipeline.launchSteps  machine.applyTransactions
 //	               cross-shard transactions
-//	Leases         writes and deletes lease records            lessor.log            machine.stage
+//	Leases         writes and deletes lease records            leaseRecords.Start    machine.stage
 //	Compact        allows garbage collection below a revision  Replica.Compact       machine.stage
 //	Split          shrinks the shard, freezes the right span   Replica.Split         machine.announce
 //	SplitDone      drops the frozen span                       Replica.SplitDone     machine.stage
@@ -40,7 +40,7 @@
 //	AbsorbDiscard  ends the attempt, drops the copy            Replica.Discard       machine.stageDiscard
 //	Freeze         blocks all changes except of ownership      Replica.Freeze        -
 //	Surrender      gives up the keys permanently               Replica.Surrender     -
-//	Unfreeze       ends the attempt; a new owner serves again  Replica.Unfreeze      tenure.end
+//	Unfreeze       ends the attempt; a new owner serves again  Replica.Unfreeze      tenure.End
 //
 // # What it must never do
 //

@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A lease's record is a local record in the store of the shard that holds the lease's key, so
-// writing it uses no revision. The owner's lessor decides each change, and apply only stores it.
+// The record of a client lease is stored in the shard that holds the lease's internal key. It is a
+// local record (unversioned metadata in the store), so writing it uses no revision. The owner's
+// lessor decides each change, and applying the command only stores it.
 
 // leaseRecords is the name prefix of lease records.
 var leaseRecords = []byte("lease/")
@@ -58,7 +59,8 @@ func ScanLeases(store localRecords, span keyspace.Span, fn func(name, record []b
 	})
 }
 
-// SeedLeases adds the leases of a child's span to its first local records.
+// SeedLeases copies the parent's lease records within span to local, the initial metadata records
+// of the child shard of a split.
 func SeedLeases(local map[string][]byte, parent *mvcc.Store, span keyspace.Span) error {
 	return ScanLeases(parent, span, func(name, record []byte) error {
 		local[string(name)] = append([]byte(nil), record...)
@@ -66,7 +68,8 @@ func SeedLeases(local map[string][]byte, parent *mvcc.Store, span keyspace.Span)
 	})
 }
 
-// DropLeases removes the leases of a span that a child has taken over.
+// DropLeases removes the lease records within span, after a split has moved that span to the child
+// shard.
 func DropLeases(staged *mvcc.Batch, store *mvcc.Store, span keyspace.Span) error {
 	return ScanLeases(store, span, func(name, _ []byte) error {
 		staged.DeleteLocal(name)

@@ -8,22 +8,23 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A merge gives the keys of a shard (the right one) to its left neighbor. Both have the same
-// members.
+// A merge gives the keys of a shard (the right shard) to its left neighbor. Both shards have their
+// replicas on the same members. The left shard copies the data in passes. A marked copy is complete
+// up to a recorded revision (the mark), and a sealed copy is final.
 //
 // # Steps
 //
 //	left's log                         right's log
 //	AbsorbBegin
-//	AbsorbChunk ... (marked)                         a copy of what is served still
-//	                                   Freeze        its owner serves nothing any more
-//	AbsorbChunk ... (sealed)                         what was written since, and leases
+//	AbsorbChunk ... (marked)                         copies data while the right shard serves
+//	                                   Freeze        the right shard stops serving
+//	AbsorbChunk ... (sealed)                         copies the newer writes and the leases
 //	                                   Surrender     the point of no return
-//	Absorb                             its owner serves the keys of both
+//	Absorb                                           the left shard serves the keys of both
 //
-// or, until Surrender, to give the merge up:
+// Until Surrender, the merge can be aborted instead:
 //
-//	                                   Unfreeze      it serves again
+//	                                   Unfreeze      the right shard serves again
 //	AbsorbDiscard
 //
 // Each shard's owner writes only to its own log. It reads the other shard's state from this
@@ -33,13 +34,13 @@ import (
 //
 // # Invariants
 //
-//  1. Attempt numbers increase. An attempt that has ended in a shard (mergeFloor) never restarts
+//  1. Attempt numbers increase. An attempt that has ended in a shard (MergeFloor) never restarts
 //     there, even if its commands arrive late.
 //  2. Between Freeze and Unfreeze nothing of the right shard changes but its ownership. So every
 //     replica that has applied Freeze has the same, complete data, and the left owner can seal its
 //     copy from its local replica.
-//  3. Freeze needs an epoch that serves, and its owner has stopped serving before
-//     it proposes it. Later owners serve nothing either while the state is frozen.
+//  3. Only an owner that has logged Serving can propose Freeze, and it stops serving requests
+//     first. Later owners serve nothing either while the shard is frozen.
 //  4. A shard that freezes has no prepared part and no recorded outcome of a cross-shard
 //     transaction, because they could no longer be queried.
 //  5. A sealed copy is complete and never changes. An owner proposes Surrender only after it has
@@ -47,9 +48,8 @@ import (
 //     only in sequence and in the current epoch, so all chunks of a pass come from one snapshot. A
 //     marked copy holds every version from its first revision up to the mark. A pass starts from
 //     scratch, or from the mark that is current when its first chunk applies.
-//  6. Unfreeze and Surrender of one attempt exclude each other: whichever applies
-//     first. The left shard discards its copy only after Unfreeze applied, and
-//     absorbs it only after Surrender did.
+//  6. Unfreeze and Surrender of one attempt exclude each other: the first to apply wins. The left
+//     shard discards its copy only after Unfreeze applied, and absorbs it only after Surrender did.
 //  7. When Absorb applies, every write of the left shard that has requested a revision has applied,
 //     and no other write requests one until then. All revisions of the right shard were assigned
 //     earlier. So revisions keep increasing, and the store has every write of both shards up to the
@@ -66,16 +66,18 @@ type MergeState struct {
 	// Over is the number of the last merge attempt that has ended here: by Absorb or Discard in the
 	// left shard, or by Unfreeze in the right shard.
 	Over uint64
-	// Frozen is the attempt that the shard is frozen for, or zero. Surrendered means that the merge
-	// can no longer be aborted. Spared means that the shard surrendered in the epoch that froze it,
-	// which older releases use to skip a wait for read leases.
+	// Frozen is the number of the merge attempt for which the shard has stopped serving, or zero.
+	// Surrendered means that the shard has given up its keys, so the merge can no longer be
+	// aborted. Spared means that the shard surrendered in the same epoch in which it froze. Older
+	// releases use Spared to skip a wait for read leases.
 	Frozen              uint64
 	Surrendered, Spared bool
-	// Absorbing is the attempt for which the shard holds a copy, or zero. Sealed means that the
-	// copy is complete.
+	// Absorbing is the number of the merge attempt for which the shard holds a copy of its right
+	// neighbor's data, or zero. Sealed means that the copy is complete.
 	Absorbing uint64
 	Sealed    bool
-	// Ready is set once the copy is nearly complete, so that the right shard may freeze.
+	// Ready is set once the copy is nearly complete, so that the right shard may stop serving
+	// (freeze) for the rest of the merge.
 	Ready bool
 	// Splitting is set while a split is unfinished.
 	Splitting bool
@@ -225,14 +227,16 @@ func (s *State) checkAbsorbChunk(c *kvdpb.ShardAbsorbChunk) Rejection {
 	return Accepted
 }
 
-// withChunk returns the state of a copy after a chunk was added.
+// withChunk returns the progress of a merge's copy after the chunk c was added to it. It does not
+// modify a.
 func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardAbsorbing {
 	n := &kvdpb.ShardAbsorbing{Begin: a.Begin, Pass: c.GetPass(), Next: c.GetIndex() + 1, Seal: c.GetSeal(),
 		Newest: a.Newest, Mark: a.Mark, From: a.From, Bytes: a.Bytes}
 	if c.GetIndex() == 0 && c.GetGoesOn() == nil {
 		n.Mark, n.Bytes, n.From = nil, 0, c.GetBegin()
 		if a.Pass > 0 {
-			// Earlier passes may have left revision index entries from a.From on.
+			// The copy restarts, but earlier passes may have left entries in the store's revision
+			// index from revision a.From on. Keep the lower of the two start revisions.
 			n.From = min(a.From, c.GetBegin())
 		}
 	}
@@ -246,8 +250,9 @@ func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardA
 	return n
 }
 
-// validChunk validates a chunk, so that an accepted chunk cannot fail when it is applied. Versions
-// that continue from a mark must be newer than the mark.
+// validChunk validates a chunk of merge data, so that an accepted chunk cannot fail when it is
+// applied. mark is the revision up to which earlier passes have copied, or 0. All versions in the
+// chunk must be newer.
 func validChunk(c *kvdpb.ShardAbsorbChunk, span keyspace.Span, mark int64) bool {
 	for _, v := range c.GetVersions() {
 		if !span.Contains(v.GetKey()) || v.GetRevision() < 1 || v.GetRevision() <= mark || v.GetSub() < 0 {

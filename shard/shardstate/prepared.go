@@ -4,8 +4,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// overlapsPrepared reports whether an undecided transaction part has keys in the child of a split.
-// The split's latch should have waited for that part.
+// overlapsPrepared reports whether a prepared, undecided transaction has keys in the child of a
+// split. That should not happen, because the split's latch waits for such transactions.
 func (s *State) overlapsPrepared(child *kvdpb.Descriptor) bool {
 	right := SpanOf(child)
 	for _, p := range s.Txns.Prepared {

@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Local records of a shard's store.
+// These are the names of the local records (unversioned metadata) in which a store keeps its
+// shard's state.
 var (
 	// StateRecord holds a kvdpb.ShardState; it is written when it changes.
 	StateRecord = []byte("shard")
@@ -32,22 +33,24 @@ type State struct {
 	// level is the log's compatibility level, which selects the behavior of commands that changed
 	// between levels.
 	level version.Level
-	// Desc is nil until the first Init of a group that was not seeded.
+	// Desc is the shard's descriptor. It is nil until the Init command applies, unless a split or a
+	// restore created the store with a descriptor.
 	Desc *kvdpb.Descriptor
 	Span keyspace.Span
-	// Pending is the child of an unfinished split. The next field is the shard's last revision when
-	// that split applied.
+	// Pending is the child shard of an unfinished split. PendingRevision is this shard's last
+	// revision when that split applied.
 	Pending         *kvdpb.Descriptor
 	PendingRevision int64
 	Initialized     bool
 	// LastRevision is the largest revision that this log has applied or inherited in a split. The
-	// store's revision may be larger, if the parent had advanced when it created the seed.
+	// store's revision may be larger, if the parent shard had applied more writes by the time it
+	// created this shard's initial store.
 	LastRevision int64
 	Txns         TxnTable
 	// leaseSeq is the sequence number of the epoch's next lease command.
 	leaseSeq uint64
-	// frozen is set in the right shard of a merge, absorbing in the left one.
-	// mergeFloor is the largest attempt to merge that is over here.
+	// During a merge, Frozen is set in the right shard and Absorbing in the left shard. MergeFloor
+	// is the highest number of a merge attempt that has ended in this shard.
 	Frozen     *kvdpb.ShardFrozen
 	Absorbing  *kvdpb.ShardAbsorbing
 	MergeFloor uint64
@@ -133,8 +136,8 @@ func (s *State) Load(record, progress []byte) error {
 	return nil
 }
 
-// Seed returns the local records that the pending child's store begins with. It
-// is a function of the Split entry alone.
+// Seed returns the state records with which the child shard of the pending split starts. They
+// depend only on the Split entry.
 func (s *State) Seed() (map[string][]byte, error) {
 	child := State{
 		level:        s.level,

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// Survey is what a stopped replica's store and log show about its shard, for --force-new-cluster.
+// Survey summarizes what a stopped replica's store and raft log show about its shard.
+// --force-new-cluster uses it.
 type Survey struct {
 	// Begun is set if the store has the shard's state. Otherwise the state must be read from the
 	// log.
@@ -26,7 +27,8 @@ type Survey struct {
 	batch command.Batch
 }
 
-// SurveyStore returns the initial survey, from the contents of a store.
+// SurveyStore creates a [Survey] from the contents of a store. The caller then passes the unapplied
+// log entries to [Survey.Add].
 func SurveyStore(store *mvcc.Store) (*Survey, error) {
 	record, err := store.GetLocal(StateRecord)
 	if err != nil {
@@ -55,8 +57,8 @@ func SurveyStore(store *mvcc.Store) (*Survey, error) {
 	return s, nil
 }
 
-// Add processes a command of the log that the store has not applied, whether or not it will be
-// rejected when it applies.
+// Add updates s with a logged command that the store has not applied yet. The command counts even
+// if it will be rejected when it applies.
 func (s *Survey) Add(cmd []byte) error {
 	if command.IsBatch(cmd) {
 		if err := s.batch.Decode(cmd); err != nil {

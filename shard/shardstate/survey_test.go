@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// A survey reports the highest revisions that occur anywhere in the log.
-func TestSurveyFindsHighestRevisionsInLog(t *testing.T) {
+// A Survey reports the highest revision and the highest compaction revision that occur anywhere in
+// the log.
+func TestOfflineLogScanFindsHighestRevisions(t *testing.T) {
 	s := &Survey{Revision: 5, Compacted: 2}
 	encoded := func(c *kvdpb.ShardCommand) []byte {
 		b, err := proto.Marshal(c)
@@ -44,7 +45,7 @@ func TestSurveyFindsHighestRevisionsInLog(t *testing.T) {
 	require.EqualValues(t, 13, s.Revision)
 	require.EqualValues(t, 7, s.Compacted)
 	require.True(t, s.Surrendered)
-	// A staged part may still commit under its revisions.
+	// The revisions of an undecided parallel commit count too, because it may still commit.
 	require.NoError(t, s.Add(encoded(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: &kvdpb.ShardTransactions{
 		Prepares: []*kvdpb.Prepared{{Txn: []byte("g"), Staged: &kvdpb.StagedWrites{FirstRevision: 14, LastRevision: 15}}},
 	}}})))

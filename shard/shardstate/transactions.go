@@ -10,8 +10,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The name prefixes of cross-shard transaction records, which the transaction ID follows. One is
-// for undecided prepared parts, and one for the outcomes of transactions anchored in this shard.
+// These are the name prefixes of the stored state of cross-shard transactions. The transaction ID
+// follows the prefix. preparedPrefix is for transactions that are prepared but undecided.
+// txnRecordPrefix is for the outcomes of transactions that this shard has decided (as their
+// anchor).
 var (
 	preparedPrefix  = []byte("txn-prepared/")
 	txnRecordPrefix = []byte("txn-record/")
@@ -39,7 +41,7 @@ type localScanner interface {
 	ScanLocal(prefix []byte, fn func(name, value []byte) error) error
 }
 
-// Load reads the prepared parts and transaction records from the store.
+// Load reads the prepared transactions and the records of transaction outcomes from the store.
 func (x *TxnTable) Load(store localScanner) error {
 	*x = TxnTable{Prepared: map[string]*kvdpb.Prepared{}, Records: map[string]*kvdpb.TxnRecord{}}
 	err := store.ScanLocal(preparedPrefix, func(name, value []byte) error {
@@ -63,9 +65,9 @@ func (x *TxnTable) Load(store localScanner) error {
 	})
 }
 
-// SeedRecords collects the transaction records that are anchored in span, for a child's seed. The
-// parent does not change them after the Split entry, so all replicas get the same records whenever
-// they create their seeds.
+// SeedRecords copies the records of the transactions whose anchor key is in span into the initial
+// records of a split's child shard. The parent does not change these records after the Split entry,
+// so all replicas get the same records, whenever they create the child's store.
 func SeedRecords(store localScanner, span keyspace.Span, into map[string][]byte) error {
 	return store.ScanLocal(txnRecordPrefix, func(name, value []byte) error {
 		r := &kvdpb.TxnRecord{}
@@ -174,5 +176,5 @@ func SpansOf(ss []*kvdpb.KeySpan) []keyspace.Span {
 	return spans
 }
 
-// settled reports whether the shard has no prepared parts and no transaction records.
+// settled reports whether the shard has no prepared transactions and no transaction records.
 func (x *TxnTable) settled() bool { return len(x.Prepared) == 0 && len(x.Records) == 0 }

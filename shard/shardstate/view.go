@@ -7,8 +7,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// View is the replicated state as of the last commit, for goroutines other than the apply
-// goroutine. Writes do not update it, so its sequence and revision are stale.
+// View is an immutable copy of the replicated state, for goroutines other than the apply goroutine.
+// Batches of writes do not update it, so the sequence number in Ownership is stale and it has no
+// current revision.
 type View struct {
 	// Index is the raft index of the command that produced this view.
 	Index       uint64
