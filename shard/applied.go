@@ -9,8 +9,8 @@ import (
 // appliedIndex is a replica's applied raft index, with the goroutines that wait for a higher one.
 type appliedIndex struct {
 	atomic.Uint64
-	// waiters is set while mu.waiting is not empty, so that the apply goroutine can otherwise skip
-	// the lock.
+	// waiters is the length of mu.waiting. While it is zero, the apply goroutine does not need to
+	// take the lock.
 	waiters atomic.Int32
 	mu      struct {
 		sync.Mutex

@@ -49,7 +49,9 @@ func (r *latchedReader) PlanBulkDelete(ctx context.Context, span keyspace.Span) 
 	return []mvcc.Effect{e}, nil
 }
 
-// planBulkDelete counts the keys of a bulk delete, for a request that already deletes used bytes.
+// planBulkDelete counts the keys that a bulk delete of span would remove, and returns the effect
+// and its size. used is the size of the request's earlier bulk deletes, which count toward the same
+// limit.
 func planBulkDelete(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, lease, used int64) (e mvcc.Effect, size int64, err error) {
 	budget := mvcc.MaxBulkDeleteBytes - used
 	if e, err = sn.PlanBulkDelete(ctx, span, lease, &budget); errors.Is(err, mvcc.ErrBulkDeleteTooLarge) {
@@ -58,10 +60,12 @@ func planBulkDelete(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, 
 	return e, mvcc.MaxBulkDeleteBytes - used - budget, err
 }
 
-// condenseFrom is the size from which a standby logs the deletions of a revision as bulk deletes.
+// condenseFrom is the size, in bytes of keys, from which a standby logs the deletions of one
+// revision as bulk deletes (key ranges) instead of key by key.
 const condenseFrom = 4 << 20
 
-// condense shrinks a large revision of a standby's source. It must be the only one of its command.
+// condense replaces the single-key deletions of t with bulk deletes if t is large. t is a revision
+// that a standby copies from its source cluster, and must be the only revision in its raft command.
 func (r *latchedReader) condense(ctx context.Context, t *command.Txn) (err error) {
 	size := int64(0)
 	for i := range t.Effects {
@@ -77,8 +81,8 @@ func (r *latchedReader) condense(ctx context.Context, t *command.Txn) (err error
 	return err
 }
 
-// expand replaces the bulk deletes among a transaction's effects by their tombstones. subs numbers
-// the effects, or is nil if they are numbered from 0.
+// expand replaces each bulk delete among a transaction's effects with one tombstone per key. subs
+// holds the sub-revisions of the effects, or is nil if they are numbered from 0.
 func (m *machine) expand(effects []mvcc.Effect, subs []int64) ([]mvcc.Effect, []int64, error) {
 	if !slices.ContainsFunc(effects, func(e mvcc.Effect) bool { return e.Bulk != nil }) {
 		return effects, subs, nil
@@ -98,8 +102,9 @@ func (m *machine) expand(effects []mvcc.Effect, subs []int64) ([]mvcc.Effect, []
 				return nil, nil, fmt.Errorf("read the keys to delete in %v: %w", e.BulkSpan(), err)
 			}
 			if !exact {
-				// The owner may be the replica that has diverged, so the others must not stop here.
-				// The comparison of replicas finds the one to replace.
+				// Only log the mismatch. The owner may be the replica that has diverged, so the
+				// other replicas must not stop here. The corruption check, which compares the
+				// replicas, finds the replica to replace.
 				m.r.log.Error("this replica and the shard's owner disagree on the number of keys to delete; one of them has diverged",
 					zap.Stringer("span", e.BulkSpan()), zap.Int64("owner-keys", e.Bulk.Count))
 			}

@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A replica that applies a bulk delete together with the puts before it deletes their keys too.
-// Below level 5 the log names the keys.
+// A lagging replica that applies a bulk delete in the same call as earlier puts must also delete
+// the keys of those puts. Below compatibility level 5, the log lists the deleted keys instead of
+// using a bulk delete.
 func TestLaggingReplicaAppliesBulkDelete(t *testing.T) {
 	for _, level := range []version.Level{version.Level4, version.Level5} {
 		g, seq := newFakeGroup(t), newFakeSequencer()

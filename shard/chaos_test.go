@@ -177,7 +177,8 @@ func (c *chaos) disturb(rng *rand.Rand) {
 	case 10:
 		c.seq.set(func() { c.seq.mu.remote = !c.seq.mu.remote })
 	case 11:
-		// Simulate a sequencer failover, which skips the rest of the revision window.
+		// Simulate a sequencer failover, which skips the revisions that the old sequencer had
+		// reserved.
 		c.seq.set(func() {
 			c.seq.mu.epoch++
 			c.seq.mu.last += 10
@@ -203,8 +204,8 @@ func (c *chaos) probeDeposed(old, successor *fakeNode) {
 	}
 }
 
-// calm ends all faults and waits until the leader serves. A running Release may still move
-// leadership away from the node that calm chose.
+// calm ends all faults and waits until a leader serves, and returns that leader. A concurrent
+// Release may still move leadership away from the node that calm chose.
 func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 	c.g.do(func() { c.g.mu.lose = 0 })
 	c.g.commitAll()
@@ -487,7 +488,7 @@ func (c *chaos) checkResolved() {
 	require.Greater(c.t, len(c.mu.resolved), 20)
 }
 
-// eventsInto is a sink that records every written value.
+// eventsInto returns an event visitor that records every written value in happened.
 func eventsInto(happened map[string]bool) mvcc.VisitEvent {
 	return func(_, _ int64, kv *mvccpb.KeyValue, tombstone bool) bool {
 		if !tombstone {

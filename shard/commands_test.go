@@ -50,7 +50,7 @@ func serving(t testing.TB) *shardstate.State {
 	return s
 }
 
-func TestNothingAppliesBeforeInit(t *testing.T) {
+func TestCommandsAreRejectedBeforeShardIsInitialized(t *testing.T) {
 	for _, c := range []*kvdpb.ShardCommand{
 		claimCommand(0, 1), servingCommand(0), splitCommand(0, 8, "m", keyspace.Max(), 2),
 		{Command: &kvdpb.ShardCommand_Release{Release: &kvdpb.Release{}}},
@@ -63,7 +63,7 @@ func TestNothingAppliesBeforeInit(t *testing.T) {
 	require.Equal(t, shardstate.AlreadyInitialized, step(serving(t), initCommand()))
 }
 
-func TestSplitMustFit(t *testing.T) {
+func TestSplitCommandIsRejectedUnlessItMatchesTheShard(t *testing.T) {
 	s := serving(t)
 	inside := keyspace.User([]byte("z"))
 	for _, tc := range []struct {
@@ -92,9 +92,9 @@ func TestSplitMustFit(t *testing.T) {
 	require.Nil(t, s.Pending)
 }
 
-// A write that touches the right span after the split is rejected on all
-// replicas alike, whatever its owner believes.
-func TestWriteOutsideSpanIsRejected(t *testing.T) {
+// After a split, every replica rejects a write to the keys that were split off, even if the owner
+// proposed it.
+func TestWriteOutsideShardRangeIsRejectedAfterSplit(t *testing.T) {
 	s := serving(t)
 	write := func(seq uint64, rev int64, key string) *command.Batch {
 		return &command.Batch{Epoch: 1, Seq: seq, Txns: []command.Txn{
@@ -114,7 +114,7 @@ func TestWriteOutsideSpanIsRejected(t *testing.T) {
 
 // The child's initial state depends only on the Split entry, not on the parent's ownership or later
 // entries.
-func TestSeedIsAFunctionOfTheSplit(t *testing.T) {
+func TestChildShardInitialStateDependsOnlyOnSplitEntry(t *testing.T) {
 	s := serving(t)
 	s.LastRevision = 41
 	require.Equal(t, shardstate.Accepted, step(s, splitCommand(1, 8, "m", keyspace.Max(), 2)))

@@ -25,8 +25,8 @@ type Config struct {
 	Member, Incarnation uint64
 	// Shard and Replica are the IDs of the shard and of this replica.
 	Shard, Replica uint64
-	// Descriptor is proposed in the group's Init. It is needed only if the replica is an initial
-	// member of the group and its store may be empty.
+	// Descriptor is proposed in Init, the first command of the raft group. It is needed only if the
+	// replica is an initial member of the group and its store may be empty.
 	Descriptor *kvdpb.Descriptor
 	// Joined is set if the replica was added to a running group, and so gets its data from the
 	// other replicas.
@@ -47,9 +47,9 @@ type Config struct {
 	Heads *Heads
 	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil.
 	Txns TxnResolver
-	// OnPending is called when a split is applied, and after every start or snapshot that finds one
-	// pending. OnSplitDone is called when it is done. Both run on the apply goroutine and must not
-	// block.
+	// OnPending is called when a split is applied. It is also called if the replica has an
+	// unfinished split after it starts or installs a snapshot. OnSplitDone is called when the split
+	// has finished. Both run on the apply goroutine and must not block.
 	OnPending   func(parent uint64, child *kvdpb.Descriptor)
 	OnSplitDone func(parent, child uint64)
 	// OnMerge is called on the apply goroutine after a step of a merge was applied. It must not
@@ -67,14 +67,17 @@ type Config struct {
 	// newest level of this build.
 	Level func() version.Level
 
-	// Leases reaches the lease records on other shards. If nil, there are no leases.
+	// Leases gives access to the records of client leases, which other shards may store. If it is
+	// nil, no lease exists.
 	Leases Leases
-	// Standby reports whether lease expiry is suspended, because the cluster is a standby or is
-	// fenced for a migration, as applied by this member. It may be nil.
+	// Standby reports whether client leases must not expire, because the cluster is a standby or
+	// its writes are blocked for a migration. The result reflects the cluster state that this
+	// member has applied. Standby may be nil.
 	Standby func() bool
 
-	// OnOwner is called when the replica starts or stops serving (here), and when it learns that
-	// another replica has started. It must not block.
+	// OnOwner is called with here set when this replica starts or stops serving as the owner. It is
+	// called with here unset when the replica learns that another replica has started serving. It
+	// must not block.
 	OnOwner func(shard uint64, here bool)
 
 	// Election is raft's election timeout. The read lease and the protocol timeouts grow with it.
@@ -84,8 +87,8 @@ type Config struct {
 	Limits Limits
 	Logger *zap.Logger
 
-	// now is the clock for lease expiry and the pipeline's gate. Data-driven tests advance it
-	// manually.
+	// now is the clock for the expiry of client leases and for [pipeline.Pipeline.Gate].
+	// Data-driven tests advance it manually.
 	now func() time.Time
 	// waits holds timeouts that data-driven tests override.
 	waits waits
@@ -93,9 +96,10 @@ type Config struct {
 
 // waits holds timeouts. Zero values select the defaults.
 type waits struct {
-	// propose limits one proposal, and freeze and quiet the phases of Freeze. held is how long a
-	// released shard is left for others to claim. latch is how long latches are kept for a silent
-	// coordinator.
+	// propose limits the wait for one proposal. freeze and quiet limit the steps of
+	// [Replica.Freeze] before and after the owner stops serving. held is how long a replica that
+	// has released the shard waits for another replica to claim it. latch is how long the owner
+	// keeps the latches of a cross-shard transaction whose coordinator sends nothing.
 	propose, freeze, quiet, held, latch time.Duration
 }
 
@@ -214,8 +218,8 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// leaseMemory returns the tenant's budget for leases, or nil. The method is optional because Leases
-// is a released interface, which cannot gain one.
+// leaseMemory returns the tenant's memory budget for client leases, or nil if there is none. It
+// uses a type assertion because [Leases] is a published interface, to which no method can be added.
 func (c *Config) leaseMemory() *room.Budget {
 	if l, ok := c.Leases.(interface{ Memory() *room.Budget }); ok {
 		return l.Memory()

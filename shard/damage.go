@@ -16,9 +16,9 @@ import (
 // replica.
 //
 // Most requests and nearly all log entries never touch the corrupt data. So the replica keeps
-// voting and serving until package manager has replaced it, and requests that need the data fail
-// (damaged). If apply needs the data, the replica stops applying, so that its store stays at a
-// valid log index.
+// voting and serving until package manager has replaced it. Only requests that need the corrupt
+// data fail (see Replica.damaged). If a log entry needs that data, the replica stops applying, so
+// that its store stays at a valid log index.
 
 // Prepare opens the replica's store ahead of Open. It reports corruption that prevents a start
 // (mvcc.ErrCorrupt), and a lack of resources. If the caller does not start the replica afterward,
@@ -33,12 +33,13 @@ func (r *Replica) Prepare() error {
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		return errors.Join(fmt.Errorf("shard %d: open: %w", r.cfg.Shard, err), r.Withdraw())
 	}
-	// Open reports all other errors.
+	// Ignore any other error here. Open loads the state again and reports it.
 	r.loaded = err == nil
 	return nil
 }
 
-// Withdraw closes the store of a replica that was prepared and is not started.
+// Withdraw closes the store that [Replica.Prepare] opened, if the caller decides not to start the
+// replica.
 func (r *Replica) Withdraw() error {
 	if store := r.store.Load(); store != nil {
 		return r.closeStore(store)
@@ -46,7 +47,7 @@ func (r *Replica) Withdraw() error {
 	return nil
 }
 
-// closeStore closes a store, ignoring errors that only repeat known corruption.
+// closeStore closes a store. If the store is corrupt, a failure to close it is only logged.
 func (r *Replica) closeStore(store *mvcc.Store) error {
 	err := store.Close()
 	if err == nil {
@@ -99,8 +100,8 @@ func (r *Replica) breakDown(err error) error {
 	return fmt.Errorf("%w: %w", multiraft.ErrBroken, err)
 }
 
-// disown clears the known owner. The replica no longer sees ownership changes, so the router must
-// ask other replicas.
+// disown makes the replica report that it knows no owner. A replica that has stopped applying its
+// log does not see ownership changes, so the router must ask other replicas.
 func (r *Replica) disown() {
 	v := *r.view.Load()
 	v.Ownership = ownership.State{Epoch: v.Ownership.Epoch}

@@ -36,7 +36,8 @@ func (d *badDisk) engine(t *testing.T, fs vfs.FS) *mvcc.Engine {
 	return e
 }
 
-// damaged returns a serving replica of a group of one whose older keys cannot be read.
+// damaged returns a serving node of a single-replica group. Its existing keys are not cached, so
+// reading them fails once disk.reads is set.
 func damaged(t *testing.T, disk *badDisk, mutate func(*Config)) *fakeNode {
 	fs := vfs.NewMem()
 	g := newFakeGroup(t)
@@ -63,14 +64,14 @@ func damaged(t *testing.T, disk *badDisk, mutate func(*Config)) *fakeNode {
 	return n
 }
 
-// Only reads of corrupt data fail. The client gets advice, or is redirected if another replica can
-// serve it.
+// Only reads of corrupt data fail. The error tells the operator how to recover, or makes the router
+// retry if another replica can serve the read.
 func TestOnlyReadsOfCorruptDataFail(t *testing.T) {
 	var spared atomic.Bool
 	disk := &badDisk{}
 	n := damaged(t, disk, func(c *Config) { c.Spared = func(uint64) bool { return spared.Load() } })
 	disk.reads.Store(true)
-	// A put reads the lost value only to return it.
+	// A put reads the unreadable old value only if PrevKv is set.
 	replace := func() *Request {
 		req := putReq("old", "w")
 		req.Put.PrevKv = true
@@ -93,8 +94,9 @@ func TestOnlyReadsOfCorruptDataFail(t *testing.T) {
 	require.Len(t, await(t, call(n.replica, getReq("old"))).Range.Kvs, 1)
 }
 
-// A replica that cannot apply its log notifies its member once, and then reports no owner.
-func TestReplicaBreaksWhenApplyFails(t *testing.T) {
+// A replica that cannot apply its log calls OnBroken once, and from then on reports that the shard
+// has no owner.
+func TestReplicaStopsServingAfterDiskWriteError(t *testing.T) {
 	broken := make(chan error, 2)
 	disk := &badDisk{}
 	n := damaged(t, disk, func(c *Config) { c.OnBroken = func(_ uint64, err error) { broken <- err } })
@@ -122,7 +124,7 @@ func TestReplicaBreaksWhenApplyFails(t *testing.T) {
 }
 
 // Prepare reports corruption before the replica is started.
-func TestPrepareReportsCorruption(t *testing.T) {
+func TestReplicaPrepareReportsMissingStoreFilesAsCorruption(t *testing.T) {
 	fs := vfs.NewMem()
 	e := (&badDisk{}).engine(t, fs)
 	defer func() { require.NoError(t, e.Close()) }()

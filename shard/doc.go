@@ -79,8 +79,8 @@
 // their latches, and that a read returns nothing newer than its revision. The other guarantees
 // involve several members or clients. TestHistoryIsLinearizableUnderRandomFaults and the
 // simulator's history check cover at-most-once writes, durability and linearizability, its check
-// that all replicas are equal covers deterministic apply, and TestAdmissionLimitsRejectRequests
-// covers the limits. The stories direct_successor and other_epoch_between in testdata cover writes
-// that outlive their epoch. No check covers the lock order, except that a deadlock fails a
-// simulation.
+// that all replicas are equal covers deterministic apply, and
+// TestRequestsAboveAdmissionLimitsAreRejected covers the limits. The scripts direct_successor and
+// other_epoch_between in testdata cover writes that outlive their epoch. No check covers the lock
+// order, except that a deadlock fails a simulation.
 package shard

@@ -16,10 +16,11 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// driver makes the raft leader the owner. While the local replica leads, it reconciles after every
-// change: the group must be initialized, this process must own it with a live tenure, and the
-// tenure must serve. If anything installs another owner, such as a former leader's late claim, the
-// driver claims again.
+// driver makes the raft leader the shard's owner. While the local replica leads, the driver checks
+// after every state change that the group is initialized, that this process owns the current epoch,
+// and that it serves requests. It proposes the command for the first condition that does not hold.
+// If another replica becomes the owner, for example through a former leader's delayed claim, the
+// driver claims the shard again.
 type driver struct {
 	r   *Replica
 	cfg *Config
@@ -32,8 +33,8 @@ type driver struct {
 		// goroutine.
 		leading     bool
 		stopDriving context.CancelFunc
-		// held suspends claims, at most until holdEnds, because another replica is about to take
-		// over.
+		// held is set while this replica must not claim ownership, because another replica is about
+		// to take over. The timer holdEnds clears it if that does not happen.
 		held     bool
 		holdEnds *time.Timer
 	}
@@ -43,16 +44,19 @@ type driver struct {
 const (
 	driveRetryFirst = 5 * time.Millisecond
 	driveRetryMax   = 500 * time.Millisecond
-	// catchUpFirst is shorter, because ReadIndex fails until a new leader has committed an entry of
-	// its term, and requests are waiting.
+	// catchUpFirst is the first retry delay of catchUp. It is shorter than driveRetryFirst because
+	// ReadIndex routinely fails until a new leader has committed an entry of its term, and requests
+	// are waiting.
 	catchUpFirst = time.Millisecond
 	// catchUpTimeout limits one ReadIndex of catchUp.
 	catchUpTimeout = 2 * time.Second
-	// proposeTimeout limits the wait for one proposal; a late command is rejected or harmless. It
-	// must outlast two slow syncs, or a caller that retries would never see a result.
+	// proposeTimeout limits the wait for one proposal. A command that applies after the timeout is
+	// either rejected or harmless. The timeout must be longer than two slow disk syncs, or a caller
+	// that retries would never see a result.
 	proposeTimeout = 2 * time.Second
-	// probeTimeout limits one sequencer probe of the wait-out, and probeRetry is the delay after a
-	// failed probe. maxProbeDelay caps every delay, because the sequencer may be replaced.
+	// A new owner polls the sequencer's clock while it waits for earlier read leases to expire.
+	// probeTimeout limits one such request, and probeRetry is the delay after a failed request.
+	// maxProbeDelay caps every delay, because a change of sequencer may end the wait early.
 	probeTimeout  = 2 * time.Second
 	probeRetry    = 10 * time.Millisecond
 	maxProbeDelay = 50 * time.Millisecond
@@ -72,7 +76,8 @@ func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
 	d.mu.leading = leads
 	switch {
 	case d.r.broken.Load() != nil:
-		// A broken replica never claims. Package manager transfers its leadership.
+		// A replica that can no longer apply its log never claims ownership. Package manager
+		// transfers its raft leadership to another replica.
 	case leads && !led:
 		d.startDrivingLocked()
 	case led && !leads:
@@ -101,7 +106,7 @@ func (d *driver) startDrivingLocked() {
 	})
 }
 
-// stop ends the driver permanently. Wait on running for its goroutine.
+// stop ends the driver permanently. To wait for its goroutine to exit, call d.running.Wait.
 func (d *driver) stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -111,7 +116,8 @@ func (d *driver) stop() {
 	}
 }
 
-// drive runs while the replica leads.
+// drive proposes the commands that make this replica the serving owner, and checks again after
+// every state change. It runs while the replica is the raft leader.
 func (d *driver) drive(ctx context.Context) {
 	if !d.catchUp(ctx) {
 		return
@@ -136,8 +142,8 @@ func (d *driver) drive(ctx context.Context) {
 	}
 }
 
-// catchUp waits until this replica has applied all committed entries, so that its claim names the
-// current epoch.
+// catchUp waits until this replica has applied all committed entries, so that its ownership claim
+// is based on the current epoch. It returns false if ctx ends first.
 func (d *driver) catchUp(ctx context.Context) bool {
 	delay := backoff.New(catchUpFirst, driveRetryMax)
 	for ctx.Err() == nil {
@@ -153,7 +159,8 @@ func (d *driver) catchUp(ctx context.Context) bool {
 	return false
 }
 
-// step takes the next step toward serving, and reports whether there was one.
+// step takes the next action that this replica needs in order to serve as the owner. It reports
+// whether any action was needed.
 func (d *driver) step(ctx context.Context) (acted bool, err error) {
 	v := d.r.view.Load()
 	o := v.Ownership
@@ -168,8 +175,10 @@ func (d *driver) step(ctx context.Context) (acted bool, err error) {
 	switch {
 	case t != nil && t.epoch == o.Epoch && t.Serves():
 		if o.ReadLeaseMillis < ownership.LeaseMillis(d.cfg.Election, d.cfg.Level()) && d.r.Phase() == PhaseServing {
-			// The claim predates the level that allows a longer lease. The next claim follows
-			// directly, so it needs no wait and takes over the writes in flight.
+			// The shard was claimed before the cluster reached the compatibility level that allows
+			// a longer read lease. End this epoch and claim again. The new epoch directly follows
+			// this one, so it does not wait for read leases to expire, and it takes over the writes
+			// in flight.
 			t.End()
 			return true, nil
 		}
@@ -193,8 +202,9 @@ func (d *driver) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
 	return &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Init{Init: &kvdpb.ShardInit{Descriptor_: desc}}}, nil
 }
 
-// claim builds the commands that make this process the owner of the next epoch. If no wait-out is
-// needed, Serving follows immediately, which saves a round trip.
+// claim builds the commands that make this process the owner of the next epoch. If the new owner
+// need not wait for earlier read leases to expire, the Serving command follows the Claim
+// immediately, which saves a round trip.
 func (d *driver) claim(o ownership.State) []*kvdpb.ShardCommand {
 	level := d.cfg.Level()
 	all := []*kvdpb.ShardCommand{{Command: &kvdpb.ShardCommand_Claim{Claim: &kvdpb.Claim{
@@ -224,7 +234,8 @@ func (d *driver) waitOut(ctx context.Context, t *tenure) error {
 	return d.r.proposer.propose(ctx, servingOf(t.epoch))
 }
 
-// holdBack suspends claims until leadership changes or a timeout passes.
+// holdBack keeps this replica from claiming ownership until it loses raft leadership or a timeout
+// passes.
 func (d *driver) holdBack() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -251,11 +262,12 @@ func (d *driver) heldBack() bool {
 	return d.mu.held
 }
 
-// raise logs a higher compatibility level, once, while this process owns the shard.
+// raise proposes the cluster's compatibility level to the shard's log, if the log is still at a
+// lower level. It is called while this process owns the shard.
 func (d *driver) raise(ctx context.Context, v *shardstate.View) (acted bool, err error) {
 	level := d.cfg.Level()
-	// A frozen shard logs only its merge. If the merge is aborted, that change triggers another
-	// step.
+	// A shard that is frozen for a merge logs only merge commands. If the merge is aborted, that
+	// state change makes the driver call raise again.
 	if level <= v.Level || v.Frozen != nil {
 		return false, nil
 	}

@@ -77,12 +77,13 @@ var ErrSpanMoving = errors.New("the keys are moving to another shard")
 // or their ownership had ended. Nothing was written.
 var ErrLatchLost = errors.New("the transaction's latches are not held any more")
 
-// ErrPutAndDeleted rejects a transaction that deletes a key that it has put, below the
-// compatibility level that supports this.
+// ErrPutAndDeleted rejects a transaction that puts a key and then deletes it, while the cluster
+// compatibility level is too low to support that.
 var ErrPutAndDeleted = status.Error(codes.InvalidArgument, rpctypes.ErrorDesc(rpctypes.ErrGRPCDuplicateKey)+
 	": a transaction can delete a key that it has put once the cluster's level is 1: upgrade all members")
 
-// errNotAllotted means that the sequencer has not yet assigned the revision to be resolved.
+// errNotAllotted means that [Replica.Resolve] was called with a revision that the sequencer has not
+// assigned yet.
 var errNotAllotted = errors.New("the revision has not been allotted yet")
 
 // ErrClosed means that the replica was closed.

@@ -33,8 +33,8 @@ type fakeSequencer struct {
 		compact int64
 		// auth is the auth version in the sequencer's responses.
 		auth uint64
-		// remote makes TryCurrent fail. notServing means that the sequencer has claimed but does
-		// not serve yet.
+		// remote makes TryCurrent fail, as if the sequencer were on another member. notServing
+		// means that the sequencer has been elected but does not serve yet.
 		remote, notServing bool
 		// held, if not nil, blocks requests until it is closed.
 		held  chan struct{}
@@ -60,7 +60,7 @@ func (s *fakeSequencer) stampLocked() ownership.Stamp {
 	return ownership.Stamp{SeqEpoch: s.mu.epoch, Reading: s.mu.reading, AuthVersion: s.mu.auth, CompactRevision: s.mu.compact}
 }
 
-// pass blocks while requests are held.
+// pass counts a sequencer request, and blocks it while mu.held is set.
 func (s *fakeSequencer) pass(ctx context.Context) error {
 	s.mu.Lock()
 	s.mu.asked++
@@ -144,8 +144,8 @@ type fakeGroup struct {
 		committed int
 		// hold keeps new proposals uncommitted until the test commits them.
 		hold bool
-		// lose, if set, makes the group accept proposals without appending them. It is the outcome
-		// that they get, or silence for none.
+		// lose, if set, makes the group accept proposals without appending them. Its value is the
+		// outcome that those proposals get. With the value silence, they never get an outcome.
 		lose    multiraft.OutcomeKind
 		dropped []fakeEntry
 		changed chan struct{}
@@ -215,7 +215,7 @@ func wholeShard() *kvdpb.Descriptor {
 	return &kvdpb.Descriptor{Shard: fakeShard, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}
 }
 
-// addNode adds a member with an empty replica. It applies from the next change on.
+// addNode adds a member with an empty replica, and starts its apply loop.
 func (g *fakeGroup) addNode(seq ownership.Sequencer, mutate func(*Config)) *fakeNode {
 	n := &fakeNode{g: g, index: len(g.nodes), engine: testEngine(g.t)}
 	n.cfg = Config{
@@ -346,7 +346,7 @@ func (n *fakeNode) pause(paused bool) {
 	n.g.do(func() {})
 }
 
-// commitAll commits the held entries, and stops holding new ones.
+// commitAll commits all uncommitted entries, and makes new proposals commit immediately again.
 func (g *fakeGroup) commitAll() {
 	g.do(func() { g.mu.hold = false; g.mu.committed = len(g.mu.entries) })
 }
@@ -374,7 +374,8 @@ func (n *fakeNode) applyLoop() {
 	}
 }
 
-// applyNew applies what the node has not applied yet, and reports whether there was any.
+// applyNew applies the entries that the node has not applied yet, and reports whether there were
+// any.
 func (n *fakeNode) applyNew(entries []fakeEntry) bool {
 	n.applying.Lock()
 	defer n.applying.Unlock()

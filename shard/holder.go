@@ -11,13 +11,15 @@ import (
 	"github.com/kvd-io/kvd/shard/latch"
 )
 
-// holder is an admitted request that takes latches and gets exactly one response. It is the common
-// part of a client's write, a transaction's part and a standby's write.
+// holder is the state of a request that has passed admission control, takes latches and gets
+// exactly one response. Client writes, cross-shard transactions and a standby's writes all use it.
 type holder struct {
-	// first is the tenure that admitted the request. It never changes, so any goroutine may use it
-	// for what is the same in all tenures of a replica.
+	// first is the ownership period ([tenure]) that admitted the request. The field never changes,
+	// so any goroutine may use it to reach state that belongs to the replica, such as the
+	// configuration.
 	first *tenure
-	// t is the current tenure. It changes when the next tenure takes over the request.
+	// t is the ownership period that the request currently belongs to. It changes if the next epoch
+	// takes over the request while it is in flight.
 	t     *tenure
 	req   *Request
 	guard latch.Guard
@@ -25,18 +27,19 @@ type holder struct {
 	// spans are the keys that the request touches, and latches its latches on them.
 	spans   []keyspace.Span
 	latches []latch.Latch
-	// covered caches coverage.
+	// covered caches the result of the coverage method.
 	covered atomic.Pointer[latch.Coverage]
-	// bulkBytes is the size of the bulk deletes that a coordinator has planned under the latches.
+	// bulkBytes is the total size of the bulk deletes that the coordinator of a cross-shard
+	// transaction has planned under these latches.
 	bulkBytes atomic.Int64
-	// leases are the leases that keys may be attached to (see attachments). refused means that one
-	// of them does not exist.
+	// leases are the client leases that the request may attach keys to (see [attachments]). refused
+	// means that one of these leases does not exist.
 	leases  []int64
 	refused bool
 	// out is the evaluated write that is passed to the pipeline.
 	out pipeline.Write
 
-	// unwatch unregisters the function that Unsettled has registered.
+	// unwatch unregisters the context callback that [holder.Unsettled] has registered.
 	unwatch atomic.Pointer[func() bool]
 	// trace is nil unless the request is traced.
 	trace *writeTrace
@@ -44,7 +47,8 @@ type holder struct {
 	answered atomic.Bool
 }
 
-// sender is a holder's outer type while it is in the pipeline.
+// sender is a request in the write pipeline, such as a client write or a transaction commit. The
+// implementations are built on [holder].
 type sender interface {
 	pipeline.Sender
 	moveTo(*tenure) error
@@ -83,7 +87,8 @@ func (w *holder) Applied() {
 	w.t.latches.Release(&w.guard)
 }
 
-// moveTo acquires the latches of a write in flight in the next tenure.
+// moveTo moves a write that is in flight to t, the next ownership period, and acquires the write's
+// latches there.
 func (w *holder) moveTo(t *tenure) error {
 	w.t, w.guard = t, latch.Guard{}
 	if t.latches.Acquire(&w.guard, w.latches, make(waitChan, 1)) != latch.Granted {
@@ -92,7 +97,8 @@ func (w *holder) moveTo(t *tenure) error {
 	return nil
 }
 
-// letGo releases the latches of a request that has nothing to write.
+// letGo releases the request's latches and stops counting it against the admission limits. It sends
+// no response.
 func (w *holder) letGo() {
 	w.t.latches.Release(&w.guard)
 	w.t.pipeline.Discharge(w.out.Size)
@@ -110,13 +116,14 @@ func (w *holder) firstAnswer() bool {
 	return true
 }
 
-// Abandon ends a write that holds its latches and will never apply.
+// Abandon releases the latches of a write that will never apply, and fails the write with err.
 func (w *holder) Abandon(err error) {
 	w.t.latches.Release(&w.guard)
 	w.end(err)
 }
 
-// end ends a write that holds no latches.
+// end fails a write that holds no latches with err, and stops counting it against the admission
+// limits.
 func (w *holder) end(err error) {
 	w.t.pipeline.Discharge(w.out.Size)
 	w.answer(err)
@@ -128,8 +135,9 @@ func (w *holder) answer(err error) {
 	}
 }
 
-// Unsettled makes a write in flight fail as ambiguous when its client cancels or times out. The
-// write itself continues.
+// Unsettled implements pipeline.Sender, for a write whose outcome may stay unknown for a long time.
+// From now on, the client gets an [AmbiguousError] as soon as its context ends. The write itself
+// stays in flight.
 func (w *holder) Unsettled() {
 	if w.req.Ctx.Done() == nil {
 		return

@@ -148,7 +148,7 @@ func (h *hosts) boot(m *host) {
 	require.NoError(t, m.mesh.Start())
 }
 
-// start starts a replica of a shard. If dir is not empty, it holds the replica's seed.
+// start starts a replica of a shard. If dir is not empty, it holds the replica's initial store.
 func (h *hosts) start(m *host, d *kvdpb.Descriptor, dir string) {
 	t := h.t
 	if dir == "" {
@@ -179,7 +179,7 @@ func (h *hosts) store(m *host, shard uint64) string {
 	return filepath.Join(h.dir, fmt.Sprint(m.id), "shards", fmt.Sprint(shard))
 }
 
-// stop ends a member without handing anything over.
+// stop stops a member abruptly, without transferring its shards.
 func (h *hosts) stop(m *host) {
 	if m.raft == nil {
 		return
@@ -290,12 +290,12 @@ func TestSingleMemberKeepsWritesAcrossRestart(t *testing.T) {
 	h.check(fakeShard, want)
 }
 
-func TestThreeMembersKeepWritesAcrossCrashAndHandOver(t *testing.T) {
+func TestWritesSurviveOwnerCrashAndOwnershipTransfer(t *testing.T) {
 	h := newHosts(t, 3)
 	want := h.load(fakeShard, "a", 200)
 
-	// The owner crashes, and its successor serves after the wait-out. The crashed member falls so
-	// far behind that it needs a snapshot.
+	// The owner crashes, and the next owner serves once the old read lease has expired. The crashed
+	// member falls so far behind that it needs a snapshot.
 	lost, _ := h.owner(fakeShard)
 	h.stop(lost)
 	maps.Copy(want, h.load(fakeShard, "b", 400))
@@ -310,7 +310,7 @@ func TestThreeMembersKeepWritesAcrossCrashAndHandOver(t *testing.T) {
 	h.start(lost, h.descriptor(), "")
 	h.check(fakeShard, want)
 
-	// An orderly hand-over under load.
+	// Transfer ownership gracefully while writes continue.
 	done := make(chan map[string]int64)
 	go func() { done <- h.load(fakeShard, "c", 400) }()
 	from, replica := h.owner(fakeShard)
@@ -323,9 +323,9 @@ func TestThreeMembersKeepWritesAcrossCrashAndHandOver(t *testing.T) {
 	h.check(fakeShard, want)
 }
 
-// A split with real raft groups. One member creates its seed late, after parent and child have
-// advanced, and must still end up with the same data.
-func TestSplitWithRealRaftAndLateSeed(t *testing.T) {
+// This test splits a shard with real raft groups. One member creates the child's initial store
+// late, after parent and child have applied more writes, and must still end up with the same data.
+func TestReplicasMatchAfterSplitWhenOneChildStartsLate(t *testing.T) {
 	h := newHosts(t, 3)
 	left, right := h.load(fakeShard, "a", 100), h.load(fakeShard, "z", 100)
 	_, parent := h.owner(fakeShard)

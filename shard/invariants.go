@@ -24,8 +24,8 @@ func (m *machine) checkApplied(before *shardstate.State, index uint64) {
 	m.checkMerge(before)
 }
 
-// checkOwnership asserts the guarantees of package ownership for one group of entries, and that the
-// local tenure serves only while the log allows it.
+// checkOwnership asserts that the entries just applied kept the guarantees of package ownership,
+// and that this replica serves only while the log allows it.
 func (m *machine) checkOwnership(before *shardstate.State) {
 	id, was, is := m.r.cfg.Shard, before.Ownership, m.Ownership
 	if is.Epoch != was.Epoch {
@@ -47,8 +47,9 @@ func (m *machine) checkOwnership(before *shardstate.State) {
 	}
 }
 
-// checkMerge asserts the invariants in shardstate/merge.go that one shard's log can show. The state
-// replaces its messages and never modifies them, so equal pointers mean no change.
+// checkMerge asserts those merge invariants (see shardstate/merge.go) that can be checked in a
+// single shard's log. The state replaces its protobuf messages and never modifies them, so equal
+// pointers mean no change.
 func (m *machine) checkMerge(before *shardstate.State) {
 	id := m.r.cfg.Shard
 	invariants.Assert(m.MergeFloor >= before.MergeFloor, "shard %d: merge attempt %d is no longer over", id, before.MergeFloor)
@@ -94,8 +95,10 @@ func (w *holder) checkEffects() {
 	}
 }
 
-// checkNothingPrepared asserts invariant 3 of txnParts when a write applies. It runs on the apply
-// goroutine. A tenure that is over may learn of the write from a snapshot with a later state.
+// checkNothingPrepared asserts that no cross-shard transaction is prepared and undecided when a
+// write applies (invariant 3 of [txnParts]). It runs on the apply goroutine. The check is skipped
+// once the ownership has ended, because the replica may then learn of the write from a snapshot
+// with a later state.
 func (t *tenure) checkNothingPrepared() {
 	invariants.Assert(t.Over() || len(t.parts.applied.Prepared) == 0,
 		"shard %d: a write applied while %d transactions are undecided", t.cfg.Shard, len(t.parts.applied.Prepared))

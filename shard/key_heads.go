@@ -37,7 +37,7 @@ type headKey struct {
 type headSlot struct {
 	headKey
 	head mvcc.Head
-	// round is the last round in which the key changed.
+	// round is the last snapshot round (see [keySnapshots]) in which the key changed.
 	round uint64
 	used  bool
 }
@@ -75,21 +75,23 @@ func (m *Heads) lock(key []byte) *headStripe {
 }
 
 // keyHeads caches the metadata of the newest version of a shard's recently used keys, so that a put
-// usually reads nothing from the store. The cache is exact: a key is added or changed only while it
-// is latched, by evaluation or by the tenure's own apply, and only the tenure's own writes apply
-// during a tenure.
+// usually reads nothing from the store. The cache is never stale. It belongs to one ownership
+// period ([tenure]), during which only this owner's writes apply. A key is added or changed only
+// while it is latched, when a request is evaluated or applied.
 //
-// It also marks the keys that have changed in the current round (see keySnapshots). A key that is
-// unmarked or absent has not changed. To keep that true, the round ends before a marked key is
-// evicted.
+// The cache also marks the keys that have changed in the current round, which is the period during
+// which reads share a set of open snapshots (see [keySnapshots]). A key that is unmarked or absent
+// has not changed. To keep that true, the round ends before a marked key is evicted.
 type keyHeads struct {
 	in *Heads
-	// round is the number of the current round, and changed counts the keys that changed in it.
+	// round is the number of the current snapshot round (see [keySnapshots]). changed counts the
+	// keys that were written during that round.
 	round   atomic.Uint64
 	changed atomic.Int64
 }
 
-// roundKeys limits the changed keys of a round, because each read of one opens its own snapshot.
+// roundKeys is the number of changed keys after which the shared snapshots are replaced (see
+// [keySnapshots]). A read of a changed key cannot use them, and must open its own snapshot.
 const roundKeys = 4096
 
 // headState is the result of looking up a key in the cache.
@@ -97,7 +99,8 @@ type headState struct {
 	head mvcc.Head
 	// known is set if head is the key's newest version. head may show that the key does not exist.
 	known bool
-	// unchanged is set if the key has not changed since the given round began.
+	// unchanged is set if the key has not been written since the snapshot round in the field round
+	// began, so that the round's snapshots have its current value (see [keySnapshots]).
 	unchanged bool
 	round     uint64
 }
@@ -200,7 +203,8 @@ func (h *keyHeads) applied(rev int64, effects []mvcc.Effect) {
 	}
 }
 
-// deleted records a bulk delete: of all keys of span, or only those of a lease.
+// deleted marks the cached keys of span as nonexistent after a bulk delete. If lease is not zero,
+// only the keys attached to that lease are affected.
 func (h *keyHeads) deleted(span keyspace.Span, lease int64) {
 	start, end := string(span.Start), string(span.End)
 	for i := range h.in.stripes {
@@ -215,7 +219,8 @@ func (h *keyHeads) deleted(span keyspace.Span, lease int64) {
 	}
 }
 
-// change applies one effect, and reports whether the key is marked as changed.
+// change updates the cache with one effect of revision rev. It returns false if the key is not
+// cached afterward, and therefore could not be marked as changed.
 func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 	m := h.in.lock(e.Key)
 	defer m.Unlock()
@@ -239,8 +244,9 @@ func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 	return true
 }
 
-// mark records that a key changed. The store already has the change, and so will every snapshot of
-// a later round, so it is harmless if the round ends concurrently.
+// mark records that a key changed in the current snapshot round (see [keySnapshots]). It is
+// harmless if the round ends concurrently: the store already has the change, so every snapshot of a
+// later round includes it.
 func (h *keyHeads) mark(s *headSlot) {
 	round := h.round.Load()
 	if s.round == round {
@@ -252,7 +258,8 @@ func (h *keyHeads) mark(s *headSlot) {
 	s.round = round
 }
 
-// endRound starts the next round, unless the given round has already ended.
+// endRound starts the next snapshot round (see [keySnapshots]), unless the given round has already
+// ended.
 func (h *keyHeads) endRound(round uint64) {
 	if h.round.CompareAndSwap(round, round+1) {
 		h.changed.Store(0)

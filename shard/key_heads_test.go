@@ -18,7 +18,7 @@ import (
 type twinHeads struct {
 	*keyHeads
 	keys map[string]mvcc.Head
-	// began has the state of the keys at the start of each round.
+	// began has the state of the keys at the start of each snapshot round (see keySnapshots).
 	began map[uint64]map[string]mvcc.Head
 }
 
@@ -28,9 +28,9 @@ func (h *twinHeads) note() {
 	}
 }
 
-// Shards that share a cache always agree with reference maps, and a key that is reported as
-// unchanged has not changed in the current round.
-func TestHeadsCacheMatchesReferenceMap(t *testing.T) {
+// Shards that share a key metadata cache always agree with their reference maps. A key that the
+// cache reports as unchanged has not changed since the current snapshot round began.
+func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		room := NewHeads(int64(rapid.IntRange(1, 6).Draw(t, "keys") * (headBytes + 1)))
 		all := make([]*twinHeads, 2)
@@ -96,8 +96,9 @@ func TestHeadsCacheMatchesReferenceMap(t *testing.T) {
 	})
 }
 
-// A round ends when many keys have changed. Its marks do not carry over to the next round.
-func TestHeadsRoundEndsAfterManyChangedKeys(t *testing.T) {
+// A snapshot round (see keySnapshots) ends when many keys have changed. Those keys count as
+// unchanged in the next round.
+func TestKeyCacheResetsChangeTrackingAfterManyChangedKeys(t *testing.T) {
 	h := newHeads(NewHeads(8 << 20))
 	for i := range int64(roundKeys + 1) {
 		h.applied(i+1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
@@ -109,7 +110,7 @@ func TestHeadsRoundEndsAfterManyChangedKeys(t *testing.T) {
 }
 
 // The cache's capacity shifts to the shards that receive writes.
-func TestHeadsCacheCapacityShiftsToBusyShards(t *testing.T) {
+func TestKeyMetadataCacheCapacityShiftsToBusyShards(t *testing.T) {
 	room := NewHeads(1 << 20)
 	known := func(h *keyHeads) (n int) {
 		for i := range 20000 {

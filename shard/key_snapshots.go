@@ -10,23 +10,24 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// keySnapshots serves reads of single keys from snapshots that are kept open, since
-// opening one costs more than the read itself.
+// keySnapshots serves reads of single keys from shared snapshots that are kept open, because
+// opening a snapshot costs more than the read itself. The period during which one set of snapshots
+// is in use is called a round.
 //
 // A round's snapshots are taken after the round began. A key that has not changed since then (see
 // keyHeads) has its current value in all of them. A write that is being applied may be in a
-// snapshot before it is marked. The snapshot's revision then includes it, and as with any snapshot,
-// the read is served at that revision if it is above the requested one.
+// snapshot before its key is marked as changed. The snapshot's revision then includes the write,
+// and as with any snapshot, the read is served at that revision if it is above the requested one.
 //
-// A round ends when too many keys have changed, or after roundAge, so that it does not pin much
-// memory or disk space.
+// A round ends when too many keys have changed, or after roundAge, so that its snapshots do not
+// retain much memory or disk space.
 type keySnapshots struct {
 	t       *tenure
 	current atomic.Pointer[snapshotRound]
 }
 
-// snapshotRound holds the open snapshots of one round, each used by one reader at a
-// time.
+// snapshotRound is one set of open snapshots that single-key reads share (see [keySnapshots]). Each
+// snapshot is used by one reader at a time.
 type snapshotRound struct {
 	number uint64
 	slots  []snapshotSlot
@@ -40,7 +41,7 @@ type snapshotSlot struct {
 	_      [40]byte // keeps the slots' locks on different cache lines
 }
 
-// roundAge is the maximum age of a round that has open snapshots.
+// roundAge is how long a set of shared snapshots stays open before it is replaced.
 const roundAge = time.Second
 
 func newSnapshotRound(number uint64) *snapshotRound {
@@ -81,13 +82,15 @@ func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 	return nil
 }
 
-// expire ends a round that has reached roundAge.
+// expire closes the shared snapshots of the given round, which have been open for roundAge, and
+// starts the next round.
 func (v *keySnapshots) expire(number uint64) {
 	v.t.heads.endRound(number)
 	v.follow(number + 1)
 }
 
-// follow replaces the round by a later one.
+// follow closes the current set of snapshots and installs an empty set for the given round number,
+// unless the current set is already that recent.
 func (v *keySnapshots) follow(number uint64) {
 	w := v.current.Load()
 	if w == nil || w.number >= number {
@@ -98,7 +101,7 @@ func (v *keySnapshots) follow(number uint64) {
 	}
 }
 
-// close ends the rounds permanently.
+// close closes the shared snapshots permanently. Afterward, borrow returns nil.
 func (v *keySnapshots) close() {
 	if w := v.current.Swap(nil); w != nil {
 		w.close()

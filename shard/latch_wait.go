@@ -7,29 +7,32 @@ import (
 	"github.com/kvd-io/kvd/shard/latch"
 )
 
-// latchWait is a holder's wait for its latches, which the client may cancel.
+// latchWait is the state of a request ([holder]) that waits for its latches. The client may cancel
+// the wait.
 //
-// A holder belongs to one goroutine at a time. Queueing it for a latch gives it away: the goroutine
-// that releases the latch continues with the holder, and may finish the request or move it to
-// another tenure. The mutex orders that handover. The queueing goroutine holds it until it has
-// stopped using the holder, and the goroutine that ends the wait takes it first.
+// A holder is used by one goroutine at a time. Once it is queued for a latch, the goroutine that
+// releases the latch continues with it, and may finish the request or move it to the next ownership
+// period. The mutex orders that handover. The goroutine that queues the holder keeps the mutex
+// until it has stopped using the holder. The goroutine that ends the wait takes the mutex first.
 type latchWait struct {
 	sync.Mutex
-	// stop unregisters the function that cancels the wait. It is nil unless the holder is queued
-	// and its context can be canceled.
+	// stop unregisters the context callback that cancels the wait. It is nil unless the request is
+	// queued and its context can be canceled.
 	stop func() bool
 }
 
-// latchWaiter continues with a queued holder. Exactly one of its methods is called for each wait.
+// latchWaiter resumes a request that was queued for its latches. Exactly one of its methods is
+// called for each wait.
 type latchWaiter interface {
-	// Latched must call endLatchWait before it uses the holder.
+	// Latched must call [holder.endLatchWait] before it uses the request's state.
 	latch.Waiter
-	// latchWaitCanceled ends a request whose client gave up. The holder has no latches.
+	// latchWaitCanceled ends a request whose context ended during the wait. The request holds no
+	// latches.
 	latchWaitCanceled(error)
 }
 
-// acquireLatches requests the holder's latches. If it returns latch.Queued, the caller must not use
-// the holder again.
+// acquireLatches requests the latches in w.latches. If it returns latch.Queued, another goroutine
+// will resume the request, and the caller must not use w again.
 func (w *holder) acquireLatches(waiter latchWaiter) latch.Status {
 	t, ctx := w.t, w.req.Ctx
 	w.wait.Lock()
@@ -51,7 +54,9 @@ func (w *holder) acquireLatches(waiter latchWaiter) latch.Status {
 	return status
 }
 
-// endLatchWait makes the calling goroutine the owner of a holder that was queued.
+// endLatchWait lets the calling goroutine take over a request that was queued for its latches. It
+// waits until the goroutine that queued the request is done with it, and unregisters the
+// cancellation callback.
 func (w *holder) endLatchWait() {
 	w.wait.Lock()
 	defer w.wait.Unlock()

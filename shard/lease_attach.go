@@ -17,37 +17,40 @@ import (
 
 // Leases is the shard's interface to the rest of the cluster for client leases.
 type Leases interface {
-	// Register records in a lease's record, on whichever shard holds it, that keys of span may be
-	// attached to it. It returns rpctypes.ErrGRPCLeaseNotFound if the lease does not exist or is
-	// being revoked.
+	// Register notes in the lease's record that keys of span may be attached to the lease. The
+	// record may be stored in any shard. Register returns rpctypes.ErrGRPCLeaseNotFound if the
+	// lease does not exist or is being revoked.
 	Register(ctx context.Context, lease int64, span keyspace.Span) error
-	// Revoke is called when a local owner has marked a lease as revoking. It must arrange to delete
-	// the keys and then drop the record. It must not block, and may be called twice for a lease.
+	// Revoke is called when an owner on this member has marked a lease as being revoked. It must
+	// arrange to delete the lease's keys and then its record. It must not block, and may be called
+	// twice for a lease.
 	Revoke(lease int64)
 	// Expired is called for each lease that expired on a local owner.
 	Expired()
 }
 
-// attachments tracks the leases that a tenure may attach keys to.
+// attachments tracks the client leases that the shard's owner may attach keys to in the current
+// epoch. It ensures that the revocation of a lease finds all of the lease's keys.
 //
 // # The protocol
 //
-//  1. Before the first put that attaches a key to lease L, the span is registered
-//     at L's record. That fails once L is marked as being revoked, and waits while a mark is in
-//     flight. The grant has already logged the span of the record's own shard.
+//  1. Before the first put that attaches a key to lease L, the owner registers the shard's span in
+//     L's record. That fails once L is marked as being revoked, and waits while such a mark is in
+//     flight. Granting L has already logged the span of the shard that stores the record.
 //  2. The put takes a shared latch on (shard, L) together with the latches of its keys, and holds
-//     it until it is applied. Under that latch, it attaches only if the registration still exists.
-//  3. A revocation marks the record first. Then, in every registered span, the fence takes (shard,
+//     it until the put is applied. Under that latch, it attaches the key only if the registration
+//     still exists.
+//  3. A revocation first marks the record. Then it fences every registered span: it latches (shard,
 //     L) exclusively, which waits for puts in progress, and drops the registration. After that no
-//     put of this shard can attach to L, because it would have to register again. So the keys that
-//     the fence finds are exactly the keys to delete.
+//     put of this shard can attach a key to L, because it would have to register again. So the keys
+//     that the fence finds are exactly the keys to delete.
 //
 // A put takes all its latches at once and the fence takes only one, so they cannot deadlock. The
 // read lease confirms the fence's response: no other replica served the shard then, and a later
 // owner starts without registrations.
 //
-// A registration that was in progress when the fence passed is void, because its entry is gone. A
-// registration covers only its original span, even if the shard grows later.
+// A registration that was in progress during the fence has no effect, because the fence has removed
+// its entry. A registration covers only its original span, even if the shard grows later.
 type attachments struct {
 	t  *tenure
 	mu struct {
@@ -56,7 +59,8 @@ type attachments struct {
 	}
 }
 
-// attachment is a registration of a lease.
+// attachment records that a client lease is registered for a span, which allows the owner to attach
+// keys of that span to the lease. ready is false while the registration is in progress.
 type attachment struct {
 	span  keyspace.Span
 	ready bool
@@ -65,12 +69,12 @@ type attachment struct {
 }
 
 const (
-	// maxAttachments bounds the registrations that a tenure remembers.
+	// maxAttachments bounds the number of lease registrations that an owner remembers.
 	maxAttachments = 1 << 16
-	// maxAttaching limits how often a put restarts because its registration was dropped before it
-	// held its latches.
+	// maxAttaching limits how often a put restarts because the registration of its lease was
+	// dropped before the put got its latches.
 	maxAttaching = 3
-	// registerTimeout bounds a registration.
+	// registerTimeout limits one call of [Leases.Register].
 	registerTimeout = 5 * time.Second
 )
 
@@ -95,7 +99,7 @@ func appendLeases(ids []int64, txn *pb.TxnRequest) []int64 {
 	return ids
 }
 
-// leaseLatches adds the shared latches of leases.
+// leaseLatches appends a shared (read) latch for each of the given leases to latches.
 func leaseLatches(latches []latch.Latch, leases []int64) []latch.Latch {
 	for _, id := range leases {
 		latches = append(latches, latch.Latch{Span: keyspace.LeaseLatch(id)})
@@ -111,8 +115,9 @@ func (a *attachments) attachable(lease int64, key []byte) bool {
 	return e != nil && e.ready && e.span.Contains(key)
 }
 
-// ensure registers leases for spans of the shard and then calls done. It does not block. refused
-// means that a lease does not exist, which matters only if its branch runs.
+// ensure registers each lease for the given spans, so that their keys can be attached to it, and
+// then calls done. It does not block. refused means that one of the leases does not exist. That is
+// an error only if the transaction takes a branch that uses this lease.
 func (a *attachments) ensure(leases []int64, spans []keyspace.Span, done func(refused bool, err error)) {
 	a.step(leases, hullOf(spans), false, done)
 }
@@ -156,8 +161,8 @@ func (a *attachments) step(leases []int64, span keyspace.Span, refused bool, don
 	done(refused, nil)
 }
 
-// ready reports whether a lease is registered for span. If not, it starts the registration and
-// calls later with the result.
+// ready reports whether a lease is registered for span. If not, it starts the registration unless
+// one is in progress, and passes the result to the callback later.
 func (a *attachments) ready(id int64, span keyspace.Span, later func(error)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -204,7 +209,8 @@ func (a *attachments) register(id int64, e *attachment) {
 	e.waiting = nil
 	switch {
 	case a.mu.known[id] != e:
-		// The fence has passed, which evaluation will detect.
+		// The registration was dropped meanwhile, for example by a revocation of the lease. The
+		// waiting requests detect that when they are evaluated.
 	case err != nil:
 		delete(a.mu.known, id)
 	default:

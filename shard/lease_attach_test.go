@@ -20,8 +20,9 @@ func (n spanNotes) Register(_ context.Context, _ int64, span keyspace.Span) erro
 	return nil
 }
 
-// A registration covers only its original span, even if a merge has since extended the shard.
-func TestRegistrationCoversOnlyItsSpan(t *testing.T) {
+// A lease's registration covers only the span for which it was made, even if a merge has since
+// extended the shard.
+func TestLeaseAttachesOnlyKeysInItsRegisteredRange(t *testing.T) {
 	user := func(k string) []byte { return keyspace.User([]byte(k)) }
 	span := func(from, to string) keyspace.Span { return keyspace.Span{Start: user(from), End: user(to)} }
 	notes := spanNotes{spans: make(chan keyspace.Span, 1)}
@@ -37,7 +38,8 @@ func TestRegistrationCoversOnlyItsSpan(t *testing.T) {
 	require.True(t, a.covers(1, hullOf([]keyspace.Span{span("a", "b"), span("l", "m")})))
 	require.False(t, a.covers(1, hullOf([]keyspace.Span{span("a", "b"), span("l", "n")})))
 
-	// A request for a wider span registers again, for the whole shard.
+	// A request for keys outside the registered span registers the lease again, for the whole
+	// shard.
 	done := make(chan error, 1)
 	require.True(t, a.ready(1, span("b", "c"), nil))
 	require.False(t, a.ready(1, hullOf([]keyspace.Span{span("b", "c"), span("n", "o")}), func(err error) { done <- err }))
@@ -45,7 +47,7 @@ func TestRegistrationCoversOnlyItsSpan(t *testing.T) {
 	require.NoError(t, <-done)
 	require.True(t, a.attachable(1, user("n")))
 
-	// A registration is void if a fence passed while it was in progress.
+	// A registration has no effect if a revocation dropped it (forget) while it was in progress.
 	a.forget(1)
 	require.False(t, a.ready(1, span("b", "c"), func(err error) { done <- err }))
 	a.forget(1)

@@ -14,14 +14,15 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// maxKeyPage and maxKeyPageBytes bound the keys of one page.
+// maxKeyPage and maxKeyPageBytes limit the number and total size of the keys in one response that
+// lists the keys attached to a lease.
 const (
 	maxKeyPage      = 8192
 	maxKeyPageBytes = 1 << 20
 )
 
-// Lease executes one lease call on the owner. It returns the same errors as a Request, and the
-// caller may retry after any of them.
+// Lease executes one operation on a client lease. It must be called on the owner. It returns the
+// same errors as a [Request], and the caller may retry after any of them.
 func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {
@@ -44,9 +45,10 @@ func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.Leas
 	return answer, err
 }
 
-// checkAuth compares an auth version with the sequencer's, and returns the sequencer's response. It
-// also renews the read lease in the background, so that the rest of the call and the client's next
-// request need not wait for that.
+// checkAuth returns ownership.ErrOldAuth if version differs from the sequencer's current auth
+// version. It also returns the sequencer's response. If the read lease has expired, checkAuth
+// renews it in the background, so that the rest of the call and the client's next request need not
+// wait for the renewal.
 func (t *tenure) checkAuth(ctx context.Context, version uint64) (g ownership.Grant, err error) {
 	done := make(chan struct{})
 	t.readings.get(ctx, func(grant ownership.Grant, failure error) {
@@ -65,8 +67,8 @@ func (t *tenure) checkAuth(ctx context.Context, version uint64) (g ownership.Gra
 	return g, nil
 }
 
-// attached lists the keys that are attached to a lease, after the fence if the call requests one
-// (see attachments).
+// attached returns a page of the keys that are attached to a lease. If c.Fence is set, it first
+// stops further puts from attaching keys to the lease (see [attachments]).
 func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.LeaseAnswer, error) {
 	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
@@ -131,8 +133,8 @@ func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer 
 	}
 }
 
-// fence waits until no put that may attach a key to the lease is in progress, and forgets that the
-// lease was registered.
+// fence stops puts from attaching keys to a lease that is being revoked. It waits for the puts with
+// this lease that are in progress, and then drops the lease's registration (see [attachments]).
 func (t *tenure) fence(ctx context.Context, id int64) error {
 	guard, err := t.latchSpan(ctx, keyspace.LeaseLatch(id))
 	if err != nil {

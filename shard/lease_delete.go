@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// DeleteKeys does not handle a lease with more keys, or more bytes of keys, than these limits.
-// Package lease deletes its keys instead.
+// maxLocalKeys and maxLocalKeyBytes limit the number and total size of the keys that DeleteKeys
+// deletes. Package lease deletes the keys of larger leases instead.
 const (
 	maxLocalKeys     = 128
 	maxLocalKeyBytes = 64 << 10
@@ -26,10 +26,12 @@ var (
 	errLeaseChanged = errors.New("the lease or one of its keys has changed since the fence")
 )
 
-// DeleteKeys deletes the keys of a lease. The lessor's interface localShard describes it.
+// DeleteKeys deletes the keys of a lease that is being revoked. The interface localShard in package
+// lessor documents it.
 //
-// The fence needs no read lease here. The lessor reports success only if the mark is applied in
-// this epoch, so no later owner can attach a key.
+// It first stops puts from attaching more keys (tenure.fence), which needs no read lease here. The
+// lessor reports success only if the entry that marks the lease as revoked is applied in this
+// epoch, so no later owner can attach a key.
 func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (int64, error) {
 	t := s.t
 	if err := t.fence(ctx, record.Id); err != nil {
@@ -69,8 +71,8 @@ func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord
 	return reply.Revision, nil
 }
 
-// planDeletion returns a transaction that deletes the keys that are attached to a lease now, unless
-// one of them has been written again.
+// planDeletion returns a transaction that deletes the keys that are currently attached to a lease.
+// The transaction's compares fail if any of these keys is written in the meantime.
 func (t *tenure) planDeletion(record *kvdpb.LeaseRecord) (*pb.TxnRequest, error) {
 	spans := make([]keyspace.Span, len(record.Spans))
 	for i, s := range record.Spans {
@@ -97,6 +99,7 @@ func (t *tenure) planDeletion(record *kvdpb.LeaseRecord) (*pb.TxnRequest, error)
 	case tooMany:
 		return nil, errTooManyKeys
 	}
-	// A tenure that has ended, or a split, releases the latches of puts that may still apply.
+	// Check that this owner still serves the spans. The end of the ownership, or a split, releases
+	// the latches of puts that may still apply, so the list of keys could be incomplete.
 	return txn, t.Serveable(spans)
 }

@@ -17,60 +17,70 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// leaseRecords are the records of leases that the shard holds, for the lessor of one tenure.
+// leaseRecords reads and writes the shard's records of client leases, for the lessor of one period
+// of ownership ([tenure]).
 //
 // # Commands in flight
 //
-// Each command has a sequence number and is proposed again until that number is used. Only one
-// effective command ever has a number. So once all earlier numbers are used, a copy that is
-// rejected as out of sequence proves that another copy has applied. A command that a split has made
-// invalid uses no number, and is replaced by an empty one. While commands are proposed again, new
-// ones wait: they would be out of sequence too, so a busy shard would never catch up.
+// Each lease command has a sequence number, and is proposed again until an entry with that number
+// has been applied. Only one effective command ever has a given number. So once all earlier numbers
+// are applied, a proposal that is rejected as out of sequence proves that another copy of the
+// command has applied. A command that a split has made invalid consumes no number, and is replaced
+// by an empty command. While commands are being proposed again, new commands wait. They would be
+// out of sequence too, so a busy shard would never catch up.
 //
 // # Leading commands
 //
-// A revocation proposes its mark and the deletion of its keys in one round of Raft. The deletion
-// must never apply without the mark, or the lease would outlive its keys. Proposing them in order
-// is not enough: Raft may drop the first proposal and accept the second, and writes have their own
-// sequence. So the mark leads the writes, by these rules:
+// A revocation proposes two things in one Raft round trip: the mark, a lease command that records
+// that the lease is being revoked, and the deletion of the lease's keys. The deletion must never
+// apply without the mark, or the lease would outlive its keys. Proposing them in order is not
+// enough: Raft may drop the first proposal and accept the second, and writes have their own
+// sequence numbers. So the mark "leads": these rules make it reach the log before any later write.
 //
-//  1. Until the mark is known to be applied, every proposal of the pipeline is preceded by copies
-//     of the pending lease commands up to the mark. Raft appends them all or none (orderedRaft).
-//  2. None of these commands can be invalid. The tenure serves all lease keys when it starts the
-//     mark, and proposes no split until the mark is applied (awaitLeaders).
-//  3. The next tenure does not take over writes in flight while a mark leads (Replica.claimed).
+//  1. Until the mark is known to be applied, every proposal of the write pipeline is preceded by
+//     copies of the pending lease commands up to the mark. Raft appends them all or none
+//     (orderedRaft).
+//  2. None of these commands can be invalid. The owner serves all lease records when it proposes
+//     the mark, and proposes no split until the mark is applied (awaitLeaders).
+//  3. The next epoch does not take over writes in flight while a mark is pending (Replica.claimed).
 //
-// tests/model/lease.pml and the stories lease_revoke_* cover these rules.
+// tests/model/lease.pml and the test scripts testdata/lease_revoke_* cover these rules.
 type leaseRecords struct {
 	t *tenure
-	// leaders counts the pending commands that lead. It changes under mu.
+	// leaders counts the pending commands that must reach the log before any later write (see
+	// "Leading commands" above). It changes under mu.
 	leaders atomic.Int32
 
 	mu struct {
 		sync.Mutex
 		// seq is the sequence number of the next command.
 		seq uint64
-		// pending are the commands whose numbers are not known to be used, in order.
+		// pending holds, in order, the commands whose sequence numbers the log is not yet known to
+		// have consumed.
 		pending []*leaseCommand
 		// resending means that a command was proposed again since pending was last empty.
 		resending bool
 	}
 }
 
-// leaseCommand is a command in flight.
+// leaseCommand is a raft command that changes lease records, from its proposal until its outcome is
+// known.
 type leaseCommand struct {
 	seq     uint64
 	encoded []byte
 	leads   bool
-	// copied means that the pipeline may propose copies. leaseRecords.mu guards it.
+	// copied means that the write pipeline may propose copies of this command ahead of its own
+	// writes. leaseRecords.mu guards it.
 	copied bool
-	// used means that the sequence number is used. It is set before done is closed.
+	// used means that an entry with this sequence number has been applied. It is set before done is
+	// closed.
 	used bool
 	done chan struct{}
 }
 
-// maxLeadingBytes limits the size of a command that leads (see leaseRecords), and of the commands
-// pending before it, because each batch of writes repeats them. The lessor limits their number.
+// maxLeadingBytes limits the total size of the lease commands that must reach the log before any
+// later write (see [leaseRecords]), because each batch of writes is proposed together with copies
+// of them. The lessor limits their number.
 const maxLeadingBytes = 16 << 10
 
 // Scan implements lessor.Records.
@@ -78,8 +88,9 @@ func (s *leaseRecords) Scan(each func(record []byte) error) error {
 	return shardstate.ScanLeases(s.t.store(), s.t.Served(), func(_, b []byte) error { return each(b) })
 }
 
-// Change proposes changes of records. It returns when they are applied, can no longer apply, or the
-// tenure has ended, in which case the outcome is unknown.
+// Change proposes changes to lease records. It returns when the changes are applied or can no
+// longer apply. It also returns when this replica's ownership ends, in which case the outcome is
+// unknown.
 func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	if len(changed) == 0 {
 		return nil
@@ -88,7 +99,8 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	return wait()
 }
 
-// Start proposes changes of records. The lessor's interface localShard describes it.
+// Start proposes changes to lease records, and returns a function that waits for the outcome. The
+// interface localShard in package lessor documents it.
 func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool) {
 	s.awaitResent()
 	s.mu.Lock()
@@ -113,8 +125,8 @@ func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (w
 	}, c.leads
 }
 
-// awaitResent waits for all pending commands if one of them had to be proposed again. They finish
-// at the latest when the tenure ends.
+// awaitResent waits until all pending lease commands have finished, if any of them had to be
+// proposed again. They finish at the latest when this replica's ownership ends.
 func (s *leaseRecords) awaitResent() {
 	s.mu.Lock()
 	if !s.mu.resending {
@@ -162,8 +174,9 @@ func (s *leaseRecords) propose(encoded []byte) (outcome func() error) {
 	}
 }
 
-// settle repeats a command until its sequence number is used or the epoch has ended. err is the
-// outcome of the first copy, and previous the command that was pending before it, if any.
+// settle proposes c again until an entry with its sequence number has been applied or the epoch has
+// ended. err is the outcome of the first proposal. previous is the command that was pending before
+// c, or nil.
 func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	if previous != nil {
 		<-previous.done
@@ -172,7 +185,8 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	var result error
 	encoded, unsure := c.encoded, false
 	delays := backoff.New(driveRetryFirst, driveRetryMax)
-	// inTurn means that the last copy was proposed after all earlier numbers were used.
+	// inTurn means that the last proposal of c was made after the entries with all earlier sequence
+	// numbers had been applied.
 	for inTurn := previous == nil; ; inTurn = true {
 		var rejected *RejectedError
 		isRejected, delay := errors.As(err, &rejected), delays.Next()
@@ -224,7 +238,8 @@ func (s *leaseRecords) over(c *leaseCommand, result error, unsure bool, cause er
 	return s.t.NotOwner()
 }
 
-// leading returns the pending commands up to the last one that leads.
+// leading returns the pending lease commands that must reach the log before any later write: all
+// commands up to the last one that has leads set.
 func (s *leaseRecords) leading() []*leaseCommand {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -235,7 +250,8 @@ func (s *leaseRecords) leading() []*leaseCommand {
 	return slices.Clone(s.mu.pending[:n])
 }
 
-// proposeBehind proposes a command of the pipeline (rule 1).
+// proposeBehind proposes a command of the write pipeline, preceded by copies of the lease commands
+// that must reach the log first (rule 1 of [leaseRecords]).
 func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
 	var first [][]byte
 	if s.leaders.Load() > 0 {
@@ -249,8 +265,9 @@ func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
 	return s.t.cfg.Raft.(orderedRaft).ProposeAfter(first, cmd)
 }
 
-// awaitLeaders waits until the leading commands are applied (rule 2). The caller has stopped
-// serving the keys that it moves, so no further command can lead if lease keys are among them.
+// awaitLeaders waits until the lease commands that must precede later writes are applied (rule 2 of
+// [leaseRecords]). The caller has already stopped serving the keys that it splits off. If those
+// include lease records, no further such command can start.
 func (s *leaseRecords) awaitLeaders(ctx context.Context) error {
 	for _, c := range s.leading() {
 		select {

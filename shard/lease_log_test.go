@@ -13,7 +13,7 @@ import (
 )
 
 // After a failed checkpoint, keep-alives are still served from memory without waiting for the log.
-func TestKeepAliveAfterFailedCheckpoint(t *testing.T) {
+func TestLeaseKeepAliveSucceedsAfterFailedCheckpoint(t *testing.T) {
 	g := newFakeGroup(t)
 	defer g.close()
 	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: patience} })
@@ -73,8 +73,9 @@ func TestKeepAliveAfterFailedCheckpoint(t *testing.T) {
 	}
 }
 
-// A merge attempt cannot spend its slack twice, and the next attempt starts with the full slack.
-func TestLeaseSlackIsSpentOncePerMergeAttempt(t *testing.T) {
+// The time by which a merge attempt has extended leases counts against leaseSlack. The next attempt
+// starts with the full leaseSlack again.
+func TestLeaseExtensionBudgetIsTrackedPerMergeAttempt(t *testing.T) {
 	var b slackBudget
 	require.Equal(t, leaseSlack, b.left(7))
 	b.spend(7, time.Second)

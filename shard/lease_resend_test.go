@@ -11,9 +11,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The lease commands behind a dropped one are out of sequence. A new command must wait for them, or
-// it would be out of sequence too, and a busy shard would never catch up.
-func TestNewLeaseCommandWaitsForResentOnes(t *testing.T) {
+// If raft drops a lease command, the following lease commands are rejected as out of sequence. A
+// new command must wait until they are proposed again. Otherwise it would be rejected too, and a
+// busy shard would never catch up.
+func TestNewLeaseCommandWaitsUntilDroppedCommandsAreResent(t *testing.T) {
 	g := newFakeGroup(t)
 	defer g.close()
 	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: patience} })

@@ -5,27 +5,32 @@ import (
 	"time"
 )
 
-// leaseSlack limits how much one merge attempt may extend the leases of the merged shard, in
+// leaseSlack limits how much one merge attempt may extend the client leases of the merged shard, in
 // addition to the time during which the shard is not served.
 //
-// The remaining time of each lease is checkpointed before the shard stops for a Freeze, and the
-// next owner counts from there. The time between checkpoint and stop is added to the lease, so that
-// the stop need not wait for a second checkpoint. This is safe, because no lease expires early, but
-// it must not accumulate. A try that fails before the stop adds nothing, because the tenure keeps
-// counting in memory. A try that fails after the stop reduces the slack for the next try. Once the
-// slack is used up, all leases are checkpointed after the stop. So all tries of one attempt by one
-// owner add less than leaseSlack. If the owner fails, the count is lost and leases are extended as
-// after any failover.
+// The remaining time of each lease is checkpointed before the owner stops serving for a Freeze, and
+// the next owner counts down from that checkpoint. So each lease gains the time between the
+// checkpoint and the stop, but the stop need not wait for a second checkpoint. This is safe,
+// because no lease expires early. The gain must not accumulate when one merge attempt calls Freeze
+// several times:
+//   - A Freeze that fails before the stop adds nothing, because the owner keeps counting in memory.
+//   - A Freeze that fails after the stop reduces the slack that is left for the next Freeze.
+//   - Once the slack is used up, all leases are checkpointed again after the stop.
+//
+// So one owner extends a lease by less than leaseSlack during one attempt. If the owner fails, the
+// count is lost and leases are extended as after any failover.
 const leaseSlack = 3 * time.Second
 
-// slackBudget tracks how much of leaseSlack a merge attempt has left.
+// slackBudget tracks how much longer a merge attempt may still extend client leases, out of
+// [leaseSlack].
 type slackBudget struct {
 	mu      sync.Mutex
 	attempt uint64
 	spent   time.Duration
 }
 
-// left returns by how much a record may overstate a lease's remaining time when the shard stops.
+// left returns by how much a lease's checkpoint may exceed its true remaining time when the owner
+// stops serving for the given merge attempt.
 func (b *slackBudget) left(attempt uint64) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -35,7 +40,8 @@ func (b *slackBudget) left(attempt uint64) time.Duration {
 	return max(leaseSlack-b.spent, 0)
 }
 
-// spend records that the shard stopped while a record overstated a lease by tooMuch.
+// spend records that a lease's checkpoint exceeded its true remaining time by tooMuch when the
+// owner stopped serving for the given merge attempt.
 func (b *slackBudget) spend(attempt uint64, tooMuch time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

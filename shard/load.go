@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// One in sampleEvery writes is sampled. That is nearly free, and still detects 1,000 writes per
-	// second.
+	// One in sampleEvery writes is sampled. That costs almost nothing, and gives enough samples to
+	// detect a load of 1,000 writes per second.
 	sampleEvery = 64
-	// sampleKeys is how many samples are kept, the newest ones.
+	// sampleKeys is the number of most recent samples that are kept.
 	sampleKeys = 256
-	// balancedSamples is the minimum number of samples for a split key, and balancedShare the
-	// minimum share of them on each side.
+	// balancedSamples is the minimum number of samples needed to choose a split key. balancedShare
+	// is the minimum fraction of the samples that must fall on each side of that key.
 	balancedSamples = 64
 	balancedShare   = 0.25
 )
@@ -120,7 +120,8 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	if l.Bytes, err = store.SpanBytes(span); err != nil || l.Bytes <= splitBytes {
 		return l, err
 	}
-	// A cached estimate may rule out a split. Deciding on a split needs a fresh one.
+	// A cached estimate of the live size is good enough to rule out a split. A decision to split
+	// needs a fresh estimate.
 	now, total := time.Now(), l.Bytes
 	if live, ok := r.surveyed.Load().liveBytes(now, d.Generation, total); ok && live <= splitBytes {
 		l.Bytes = live
@@ -140,23 +141,26 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 }
 
 const (
-	// surveyRows and surveyBytes limit the sample that estimates a shard's share of history.
+	// surveyRows and surveyBytes limit the sample of rows that is read to estimate what fraction of
+	// a shard is old versions.
 	surveyRows  = 2000
 	surveyBytes = 1 << 20
-	// surveyLasts is how long a survey is reused. It takes tens of milliseconds, and every shard
-	// with much history would otherwise repeat it for each report.
+	// surveyLasts is how long an estimate of a shard's live size is reused. An estimate takes tens
+	// of milliseconds, and every shard with much history would otherwise repeat it for each load
+	// report.
 	surveyLasts = 5 * time.Minute
 )
 
-// survey is a shard's total and live size at one time.
+// survey is a cached estimate of a shard's size: total includes old versions, and live does not.
 type survey struct {
 	at          time.Time
 	generation  uint64
 	total, live int64
 }
 
-// liveBytes returns an estimate from the survey, which may be nil, unless the survey is outdated.
-// It counts all growth since then as live. A shard that has shrunk may have lost its history.
+// liveBytes estimates the shard's current size without old versions, from the cached estimate s.
+// All growth since s was taken counts as live data. ok is false if s is nil or outdated. s is also
+// outdated if the shard has shrunk, because its history may have been removed.
 func (s *survey) liveBytes(now time.Time, generation uint64, total int64) (_ int64, ok bool) {
 	if s == nil || s.generation != generation || now.Sub(s.at) >= surveyLasts || total < s.total-s.total/16 {
 		return 0, false
@@ -164,7 +168,8 @@ func (s *survey) liveBytes(now time.Time, generation uint64, total int64) (_ int
 	return s.live + max(total-s.total, 0), true
 }
 
-// liveShare estimates which part of a span's rows is not history.
+// liveShare estimates the fraction of a span's bytes that belongs to current versions of keys
+// rather than to history.
 func liveShare(ctx context.Context, store *mvcc.Store, span keyspace.Span) (float64, error) {
 	sn := store.NewSnapshot()
 	defer sn.Close()

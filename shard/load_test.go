@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestLoadSplitKeyHalvesSampledWrites(t *testing.T) {
+func TestLoadBasedSplitKeyDividesSampledWritesEvenly(t *testing.T) {
 	all := keyspace.Users()
 	key := func(i int) []byte { return keyspace.User(fmt.Appendf(nil, "%04d", i)) }
 	var s samples
@@ -41,7 +41,7 @@ func TestLoadSplitKeyHalvesSampledWrites(t *testing.T) {
 	require.Nil(t, s.balanced(all))
 	require.Nil(t, s.balanced(keyspace.Span{Start: key(500), End: key(501)}))
 
-	// Two hot keys are separated.
+	// With two hot keys, the split key falls between them.
 	for i := range sampleKeys {
 		s.take(key(500 + i%2))
 	}
@@ -49,7 +49,7 @@ func TestLoadSplitKeyHalvesSampledWrites(t *testing.T) {
 }
 
 // Old versions do not count toward the split size, because compaction removes them.
-func TestSplitSizeExcludesHistory(t *testing.T) {
+func TestShardSizeForSplittingExcludesOldVersions(t *testing.T) {
 	e, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()

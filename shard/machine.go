@@ -39,27 +39,31 @@ import (
 type machine struct {
 	r *Replica
 	shardstate.State
-	// published is the copy of lastRevision that other goroutines read.
+	// published is a copy of LastRevision that other goroutines may read.
 	published atomic.Int64
-	// forgotten remembers the commits whose records were removed recently.
+	// forgotten remembers the committed cross-shard transactions whose records were removed
+	// recently.
 	forgotten forgottenCommits
-	// commits are the cross-shard commits of the group that is being applied.
+	// commits are the cross-shard transactions that the entries being applied have committed.
 	commits []crossshard.Commit
 
-	// Buffers that are reused for each group.
+	// These buffers are reused for each group of entries that is applied together.
 	batches  []command.Batch
 	progress []byte
-	// began is when the current group started to apply. It is set only if tracing is enabled.
+	// began is when the current group of entries started to apply. It is set only if tracing is
+	// enabled.
 	began time.Time
 }
 
 var _ multiraft.StateMachine = (*Replica)(nil)
 
-// maxGroupBytes bounds the commands that share one batch of the store.
+// maxGroupBytes bounds the total size of the raft commands that are applied in one batch of the
+// store.
 const maxGroupBytes = 4 << 20
 
-// joinsGroup reports whether a batch of writes may share a store batch with size bytes of earlier
-// ones. A bulk delete may not, because it has to read their effects.
+// joinsGroup reports whether cmd, a batch of writes, may be applied in the same store batch as size
+// bytes of earlier commands. A command with a bulk delete may not, because it has to read the
+// effects of those commands.
 func joinsGroup(cmd []byte, size int) bool {
 	return size+len(cmd) <= maxGroupBytes && !command.HasBulkDeletes(cmd)
 }
@@ -88,8 +92,8 @@ func (r *Replica) Open(<-chan struct{}) (uint64, error) {
 	return r.applied.Load(), nil
 }
 
-// Close implements multiraft.StateMachine. It ends the tenure, closes the store and waits for the
-// replica's goroutines.
+// Close implements multiraft.StateMachine. It stops serving as the owner, waits for the replica's
+// goroutines and closes the store.
 func (r *Replica) Close() error {
 	r.driver.stop()
 	if t := r.tenure.Load(); t != nil {
@@ -283,8 +287,9 @@ func eventsOf(count int, sets ...[]command.Txn) []Event {
 	for _, txns := range sets {
 		for i := range txns {
 			t := &txns[i]
-			// Effects are numbered in cross-shard transactions and in a standby's history. In both
-			// cases other shards may have events of the same revision.
+			// Effects have explicit sub-revisions (Subs) in cross-shard transactions, and in the
+			// revisions that a standby copies from its source. In both cases, other shards may have
+			// events of the same revision.
 			sole := t.Record == nil && t.Subs == nil
 			for j := range t.Effects {
 				e, kv := &t.Effects[j], &kvs[len(events)]
@@ -321,7 +326,8 @@ func (m *machine) applyOther(e *multiraft.Entry) error {
 	rejection := m.Check(&c)
 	e.Result = uint64(rejection)
 	if rejection != shardstate.Accepted {
-		// Copies of lease commands are routine (leaseRecords).
+		// Do not count duplicates of lease commands, which the owner proposes routinely (see
+		// leaseRecords).
 		if c.GetLeases() == nil || rejection != shardstate.OutOfSequence {
 			m.r.counters.rejected.Add(1)
 		}
@@ -374,7 +380,9 @@ func (m *machine) skip(staged *mvcc.Batch, index uint64) error {
 	return nil
 }
 
-// errUnfed means that a joining replica received only the log of a group that started from seeds.
+// errUnfed means that a replica that joined the group later received only the raft log, although it
+// needs a snapshot. The log lacks the initial data of a shard that was created by a split or a
+// restore.
 var errUnfed = errors.New("a replica that joined has no seed")
 
 // stage adds a command's effects, other than the state record, to the store's batch.
@@ -415,7 +423,8 @@ func (m *machine) stage(staged *mvcc.Batch, c *kvdpb.ShardCommand) error {
 	return nil
 }
 
-// announce notifies the tenure, the sink and the manager of a command's changes.
+// announce reports the changes that an applied command made to the owner's runtime, the event sink
+// and the shard manager's callbacks.
 func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, direct bool, index uint64) {
 	r := m.r
 	switch c.GetCommand().(type) {

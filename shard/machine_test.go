@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A replica of a shard that a split created must stop if it has no seed, because it lacks the data
-// from before the split.
-func TestInitFailsHardWithoutSeed(t *testing.T) {
+// A replica of a shard that a split created must stop if it has no initial store (seed), because it
+// lacks the data from before the split.
+func TestSplitChildFailsToInitializeWithoutParentData(t *testing.T) {
 	seq := newFakeSequencer()
 	born := wholeShard()
 	born.Parent = 3

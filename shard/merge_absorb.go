@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// AbsorbBegin prepares the shard to absorb its right neighbor. It must be called on the owner, with
-// the neighbor's descriptor from when the merge was decided.
+// AbsorbBegin starts a merge of the right neighbor into this shard. It must be called on the owner.
+// right is the neighbor's descriptor from when the merge was decided.
 func (r *Replica) AbsorbBegin(ctx context.Context, attempt, generation uint64, right *kvdpb.Descriptor) error {
 	return r.proposeMerge(ctx, "begin to merge into", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbBegin{AbsorbBegin: &kvdpb.ShardAbsorbBegin{
 		Attempt: attempt, Right: right.GetShard(), Start: right.GetStart(), End: right.GetEnd(), Generation: generation}}}, func(m shardstate.MergeState) bool {
@@ -18,24 +18,27 @@ func (r *Replica) AbsorbBegin(ctx context.Context, attempt, generation uint64, r
 	})
 }
 
-// Discard ends an attempt to absorb the right neighbor, and drops the copy. The caller has seen
-// that Unfreeze applied there.
+// Discard ends an attempt to merge the right neighbor into this shard, and drops the data copied so
+// far. The caller must have seen that the neighbor applied Unfreeze.
 func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 	return r.proposeMerge(ctx, "give up the copy in", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbDiscard{
 		AbsorbDiscard: &kvdpb.ShardAbsorbDiscard{Attempt: attempt}}}, func(m shardstate.MergeState) bool { return m.Over >= attempt })
 }
 
-// Absorb makes the sealed copy of the right neighbor part of the shard, and returns once that is
-// applied. It must be called on the owner, after the neighbor has surrendered.
+// Absorb completes a merge: it makes the finished (sealed) copy of the right neighbor's data part
+// of this shard, and returns once that is applied. It must be called on the owner, after the
+// neighbor has given up its keys ([Replica.Surrender]).
 //
 // No replica can still serve the neighbor's keys, however long its read lease is. The owner that
-// froze it had stopped serving, later owners serve nothing, and only an epoch that has waited out
-// all earlier leases can surrender. The last argument is therefore ignored.
+// froze the neighbor had stopped serving, and later owners serve nothing. Only an owner that has
+// waited for all earlier read leases to expire can surrender. The last argument is therefore
+// ignored.
 //
-// Like a Prepare, the entry follows every write that has requested a revision. It is sent while no
-// transaction is prepared and undecided, and no write requests a revision until it is applied.
-// Meanwhile new cross-shard transactions wait before they take latches here, so that the entry is
-// not starved. Transactions anchored in the neighbor, which no longer responds, are aborted.
+// Like a transaction's Prepare, the Absorb entry follows every write that has requested a revision.
+// It is proposed while no transaction is prepared and undecided, and no write requests a revision
+// until it is applied. Meanwhile new cross-shard transactions wait before they take latches here,
+// so that the entry is not starved. Transactions whose outcome the neighbor would decide (as their
+// anchor) are aborted, because the neighbor no longer responds.
 func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 	t := r.tenure.Load()
 	fail := func(err error) error { return fmt.Errorf("absorb into shard %d: %w", r.cfg.Shard, err) }
@@ -52,8 +55,8 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 		t.parts.neighbourSurrendered(absorbedSpan(a))
 	}
 	if t.served.Load().Overlaps(keyspace.Leases()) {
-		// The leases continue in a new tenure with their current remaining time. This tenure cannot
-		// resume after the drain.
+		// Checkpoint the client leases, so that they continue in the next epoch with their current
+		// remaining time. The lessor cannot resume after Drain, so a failure ends this epoch.
 		if _, err := t.lessor.Drain(ctx, 0); err != nil {
 			t.End()
 			return fail(err)
@@ -63,8 +66,9 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 		return fail(r.notOwner())
 	}
 	for {
-		// Applying the entry publishes the merge state and then ends the tenure. Reading them in
-		// the opposite order keeps a successful absorb from being reported as a lost ownership.
+		// Applying the Absorb entry first publishes the merge state and then ends the ownership.
+		// Read the two in the opposite order, so that a successful merge is not reported as a lost
+		// ownership.
 		changed, over := r.changes(), t.Over()
 		switch {
 		case r.Merge().Over >= attempt:
@@ -75,7 +79,7 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			// The next tenure finds out whether the entry applied.
+			// End the ownership. The next owner finds out from the log whether the entry applied.
 			t.End()
 			return fail(ctx.Err())
 		}

@@ -12,18 +12,21 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// The left shard stages its copy in its store, where it is part of snapshots but invisible to reads
-// (mvcc.Batch.Stage). The leases of each chunk are a local record.
+// During a merge, the left shard keeps the data copied from the right shard in its own store. The
+// copy is included in snapshots but invisible to reads (see mvcc.Batch.Stage). The leases of each
+// copied chunk are stored in one local record.
 
-// chunkRecords is the name prefix of the records that hold the chunks' leases.
+// chunkRecords is the name prefix of the local records that hold the leases copied during a merge,
+// one record per chunk.
 var chunkRecords = []byte("absorb/")
 
 func chunkRecord(index uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, len(chunkRecords)+8), chunkRecords...), index)
 }
 
-// stageChunk adds a chunk to the store's batch. The first chunk of a pass drops the previous pass's
-// leases, and the whole copy if the pass starts from scratch.
+// stageChunk adds a chunk of the right neighbor's data to the store's batch during a merge. The
+// first chunk of a copy pass drops the leases of the previous pass. If the pass starts from
+// scratch, it also drops all data copied so far.
 func (m *machine) stageChunk(staged *mvcc.Batch, c *kvdpb.ShardAbsorbChunk) error {
 	if c.GetIndex() == 0 {
 		if err := m.dropChunks(staged); err != nil {
@@ -51,7 +54,7 @@ func absorbedSpan(a *kvdpb.ShardAbsorbing) keyspace.Span {
 	return keyspace.Span{Start: a.GetBegin().GetStart(), End: a.GetBegin().GetEnd()}
 }
 
-// dropChunks removes the leases that were copied.
+// dropChunks removes the leases that were copied from the right neighbor for a merge.
 func (m *machine) dropChunks(staged *mvcc.Batch) error {
 	return m.r.store.Load().ScanLocal(chunkRecords, func(name, _ []byte) error {
 		staged.DeleteLocal(name)
@@ -59,13 +62,15 @@ func (m *machine) dropChunks(staged *mvcc.Batch) error {
 	})
 }
 
-// stageDiscard adds the removal of the copy to the store's batch.
+// stageDiscard adds to the store's batch the removal of all data that was copied for an aborted
+// merge.
 func (m *machine) stageDiscard(staged *mvcc.Batch) error {
 	staged.Unstage()
 	return m.dropChunks(staged)
 }
 
-// stageAbsorb makes the copy part of the shard.
+// stageAbsorb adds to the store's batch the changes that complete a merge: the keys and leases
+// copied from the right neighbor become part of this shard.
 func (m *machine) stageAbsorb(staged *mvcc.Batch) error {
 	a := m.Absorbing
 	m.forgotten.skipTo(a.Seal.GetRevision())
@@ -88,19 +93,22 @@ func (m *machine) stageAbsorb(staged *mvcc.Batch) error {
 	return nil
 }
 
-// announceMerge notifies the tenure, the sink and the manager of a merge step.
+// announceMerge reports an applied merge command to the owner's runtime, the event sink and the
+// shard manager.
 func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	r := m.r
 	switch cmd := c.GetCommand().(type) {
 	case *kvdpb.ShardCommand_Freeze, *kvdpb.ShardCommand_Surrender, *kvdpb.ShardCommand_AbsorbBegin,
 		*kvdpb.ShardCommand_AbsorbChunk, *kvdpb.ShardCommand_AbsorbDiscard:
 	case *kvdpb.ShardCommand_Unfreeze:
-		// The owner needs a new epoch, because a tenure never resumes serving a span.
+		// End the ownership, so that the shard is claimed again. An owner that has stopped serving
+		// a span never resumes it in the same epoch.
 		if t := r.tenure.Load(); t != nil {
 			t.End()
 		}
 	case *kvdpb.ShardCommand_Absorb:
-		// The owner's in-memory state is for the old span. A new tenure rebuilds it.
+		// The owner's in-memory state covers only the old span. End the ownership, so that the next
+		// epoch rebuilds that state.
 		m.tellAbsorb(cmd.Absorb, shardstate.Accepted, index)
 		if t := r.tenure.Load(); t != nil {
 			t.End()
@@ -112,7 +120,8 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	r.cfg.OnMerge(r.cfg.Shard)
 }
 
-// tellAbsorb reports the outcome of an Absorb to the tenure of its epoch.
+// tellAbsorb reports the outcome of an Absorb command to the write pipeline, if this process
+// proposed the command.
 func (m *machine) tellAbsorb(c *kvdpb.ShardAbsorb, rejection shardstate.Rejection, index uint64) {
 	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }

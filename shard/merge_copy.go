@@ -18,11 +18,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The copy that a left shard makes of its right neighbor
+// How a merge copies the right shard's data into the left shard
 //
 // The copy is made in passes, each from one snapshot of this member's replica of the right shard.
 // Most data is copied while that shard is still served (CopyAhead). Only the recent writes and the
-// leases are copied while it is frozen and its requests wait (CopyFrom).
+// leases are copied while it is frozen and its requests wait (CopyFrom). A pass ends with a mark,
+// the revision from which the next pass continues. The last pass instead ends with a seal, which
+// declares the copy complete.
 //
 //  1. The first pass copies the history from the shard's compaction revision C on, in key order.
 //     Its mark is the last revision B in the snapshot. A shard applies revisions in order, so all
@@ -45,13 +47,15 @@ var (
 	ErrTooLargeToMerge = errors.New("the shard is too large to be merged")
 	// errCopyStopped means that the caller canceled the copy.
 	errCopyStopped = errors.New("the copy is not wanted any more")
-	// errReplicaLags means that this member's replica is behind what was copied before.
+	// errReplicaLags means that this member's replica of the right shard has not yet applied all
+	// revisions that an earlier pass of the merge has copied.
 	errReplicaLags = errors.New("this member's replica of the shard lags")
 )
 
-// CopyAhead copies the right neighbor into the shard while the neighbor is still served. It must be
-// called on the owner, and right is this member's replica of the neighbor. It stops when little is
-// left or after shardstate.AheadPasses passes, and calls wanted before each chunk. It fails with
+// CopyAhead copies the right neighbor's data into this shard for a merge, while the neighbor still
+// serves requests. It must be called on the owner. right is this member's replica of the neighbor.
+// CopyAhead returns when little data is left to copy, or after shardstate.AheadPasses passes. It
+// calls wanted before each chunk, and fails if wanted returns false. It fails with
 // ErrTooLargeToMerge if the copy exceeds limit bytes.
 func (r *Replica) CopyAhead(ctx context.Context, right *Replica, attempt uint64, limit int64, wanted func() bool) error {
 	for n := 1; ; n++ {
@@ -72,8 +76,8 @@ func (r *Replica) CopyAhead(ctx context.Context, right *Replica, attempt uint64,
 	}
 }
 
-// CopyFrom copies the rest of the frozen right neighbor and seals the copy. Like CopyAhead, it may
-// fail with ErrTooLargeToMerge.
+// CopyFrom copies the remaining data of the right neighbor, which must be frozen for the merge, and
+// marks the copy as complete (sealed). Like CopyAhead, it may fail with ErrTooLargeToMerge.
 func (r *Replica) CopyFrom(ctx context.Context, right *Replica, attempt uint64, limit int64) error {
 	if m := r.Merge(); m.Absorbing == attempt && m.Sealed {
 		return nil
@@ -93,23 +97,28 @@ func (r *Replica) CopyFrom(ctx context.Context, right *Replica, attempt uint64, 
 	return nil
 }
 
-// copier runs one pass of the copy.
+// copier runs one pass of a merge's copy. It reads one snapshot of the right shard, and proposes
+// the data in chunks to the left shard's log.
 type copier struct {
 	r      *Replica
 	limit  int64
 	wanted func() bool
 	begin  *kvdpb.ShardAbsorbBegin
-	// named means that the log's level supports writers.
+	// named means that the log's compatibility level allows recording which client wrote each
+	// version.
 	named bool
-	// mark is where the pass continues from. If nil, it starts from scratch.
+	// mark holds the revision up to which earlier passes have copied. If it is nil, this pass
+	// starts from scratch.
 	mark *kvdpb.AbsorbMark
-	// bytes is the size of the copy, and sent the part that this pass added.
+	// bytes is the size of the data that earlier passes have copied, and sent is the size that this
+	// pass has added.
 	bytes, sent int64
 	chunk       *kvdpb.ShardAbsorbChunk
 	size        int
 }
 
-// newCopier starts a pass. The shard must have an unsealed copy for the attempt.
+// newCopier starts a pass of a merge's copy. The shard must have begun the given merge attempt, and
+// its copy must not be complete (sealed) yet.
 func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {
@@ -125,7 +134,7 @@ func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 	}, nil
 }
 
-// passCounter numbers the passes that a process begins.
+// passCounter gives each copy pass of a merge that this process starts a unique number.
 type passCounter struct{ used atomic.Uint64 }
 
 // next returns a pass number that is above last and that this process has not used.
@@ -138,8 +147,10 @@ func (c *passCounter) next(last uint64) uint64 {
 	}
 }
 
-// copy runs the pass. end builds the last chunk's mark or seal from the state in the snapshot. The
-// copier completes the seal, and records in the mark whether the copy is ready for the freeze.
+// copy copies one snapshot of the right shard, in chunks. The last chunk carries either a mark (the
+// revision from which the next pass continues) or a seal (the copy is complete). end creates one of
+// the two from the shard state in the snapshot. copy fills in the seal's revisions. It sets the
+// mark's Ready if little enough is left to freeze the right shard, or if must is true.
 func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.State) (*kvdpb.AbsorbSeal, *kvdpb.AbsorbMark, error), must bool) error {
 	store := right.store.Load()
 	if store == nil {
@@ -191,7 +202,7 @@ func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.
 
 // all copies the history of the shard up to a revision.
 func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, to int64) error {
-	// last is the last version that its own revision did not replace.
+	// last is the most recently visited version that was not overwritten within its own revision.
 	var last *kvdpb.AbsorbedVersion
 	return sn.Versions(ctx, span, c.chunk.Begin, to, func(v *mvcc.Version) error {
 		copied := &kvdpb.AbsorbedVersion{
@@ -202,7 +213,8 @@ func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span,
 			copied.Writer = bytes.Clone(v.Writer)
 		}
 		if v.Passing {
-			// Keep the final version of a revision last.
+			// v was overwritten within its own revision. Add that revision's final version again,
+			// so that it comes last.
 			return errors.Join(c.add(ctx, copied), c.add(ctx, last))
 		}
 		if copied.Ended = shardstate.EndedPut(v.Ended); copied.Ended != nil {
@@ -214,7 +226,8 @@ func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span,
 	})
 }
 
-// newer copies the events above the mark.
+// newer copies the events that are newer than the revision at which the previous pass ended
+// (c.mark), up to revision to.
 func (c *copier) newer(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, to int64) error {
 	after := c.mark.GetRevision()
 	if to <= after {
@@ -292,8 +305,8 @@ func (c *copier) reserve(ctx context.Context, size int) error {
 	return nil
 }
 
-// send proposes the chunk until it is applied, and starts the next chunk. It fails if another pass
-// has started meanwhile.
+// send proposes the current chunk, with retries, until it is applied, and then starts the next
+// chunk. It fails if another copy pass has started meanwhile.
 func (c *copier) send(ctx context.Context) error {
 	cmd := &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbChunk{AbsorbChunk: c.chunk}}
 	for {
@@ -317,7 +330,7 @@ func (c *copier) send(ctx context.Context) error {
 	}
 }
 
-// applied reports whether the chunk is part of the copy.
+// applied reports whether the shard has applied the current chunk.
 func (c *copier) applied() bool {
 	a := c.r.view.Load().Absorbing
 	return a.GetBegin().GetAttempt() == c.chunk.Attempt && a.GetPass() == c.chunk.Pass && a.GetNext() > c.chunk.Index

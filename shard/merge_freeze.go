@@ -13,10 +13,12 @@ import (
 )
 
 const (
-	// freezeTimeout limits how long a failing freeze blocks the shard's requests. It covers the
-	// wait for the latch and for cross-shard transactions to finish.
+	// freezeTimeout limits how long [Replica.Freeze] blocks the shard's requests before it gives
+	// up. It covers the wait for the latch on the whole shard, and for cross-shard transactions to
+	// finish.
 	freezeTimeout = 300 * time.Millisecond
-	// quietTimeout limits the steps after the owner has stopped serving.
+	// quietTimeout limits how long [Replica.Freeze] waits for pending writes and lease checkpoints
+	// after the owner has stopped serving.
 	quietTimeout = time.Second
 	settlePace   = 2 * time.Millisecond
 )
@@ -77,7 +79,8 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 		func() bool { return r.Merge().Frozen == attempt })
 }
 
-// stopServing stops serving the shard if the freeze is valid in its current state.
+// stopServing makes the owner stop serving all keys, in preparation for a merge. It fails if the
+// Freeze command c would be rejected in the shard's current state.
 func (t *tenure) stopServing(c *kvdpb.ShardFreeze) error {
 	t.freezing.Lock()
 	defer t.freezing.Unlock()
@@ -101,7 +104,8 @@ func nothingOf(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{Start: span.Start, End: span.Start}
 }
 
-// quiet logs everything that the tenure accepted before it stopped serving.
+// quiet waits until all writes and lease changes that the owner accepted before it stopped serving
+// are in the log.
 func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.waits.quiet)
 	defer cancel()
@@ -123,8 +127,8 @@ func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 	return nil
 }
 
-// Surrender gives up the frozen shard's keys irrevocably. It must be called on the owner, after the
-// left neighbor's copy is sealed.
+// Surrender makes a shard that is frozen for a merge give up its keys irrevocably. It must be
+// called on the owner, after the left neighbor has a complete (sealed) copy of the data.
 func (r *Replica) Surrender(ctx context.Context, attempt uint64) error {
 	_, epoch := r.Owner()
 	return r.proposeMerge(ctx, "surrender", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Surrender{
@@ -133,8 +137,9 @@ func (r *Replica) Surrender(ctx context.Context, attempt uint64) error {
 	})
 }
 
-// Unfreeze aborts an attempt to merge the shard away. It must be called on the owner, and is
-// idempotent. If it is too late, it fails with a *RejectedError for Surrendered.
+// Unfreeze aborts an attempt to merge this shard into its left neighbor. It must be called on the
+// owner, and is idempotent. If the shard has already given up its keys, Unfreeze fails with a
+// *RejectedError whose reason is Surrendered.
 func (r *Replica) Unfreeze(ctx context.Context, attempt uint64) error {
 	return r.proposeMerge(ctx, "unfreeze", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Unfreeze{
 		Unfreeze: &kvdpb.ShardUnfreeze{Attempt: attempt}}}, func(m shardstate.MergeState) bool { return m.Over >= attempt })

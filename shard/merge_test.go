@@ -60,7 +60,7 @@ func owned(t require.TestingT, d *kvdpb.Descriptor) *shardstate.State {
 	return s
 }
 
-func TestFrozenShardChangesNothing(t *testing.T) {
+func TestShardFrozenForMergeRejectsDataChanges(t *testing.T) {
 	d := rightShard()
 	s := owned(t, d)
 	require.Equal(t, shardstate.WrongEpoch, step(s, freezeCommand(2, 1, d)))
@@ -84,7 +84,7 @@ func TestFrozenShardChangesNothing(t *testing.T) {
 		require.Equal(t, shardstate.Frozen, step(s, c), "%v", c)
 	}
 	require.Equal(t, shardstate.MergePending, step(s, beginCommand(2, 3, &kvdpb.Descriptor{Shard: 9, Start: d.End, End: append(d.End, 1)})))
-	// Ownership can still change.
+	// A frozen shard can still change its owner.
 	require.Equal(t, shardstate.Accepted, step(s, claimCommand(1, 2)))
 	require.Equal(t, shardstate.NotServing, step(s, surrenderCommand(2, 1)))
 	require.Equal(t, shardstate.Accepted, step(s, servingCommand(2)))
@@ -192,7 +192,7 @@ type mergeGame struct {
 	// wrote holds the revisions that the right shard has accepted. copied holds those in the left
 	// shard's copy, and absorbed those that the left shard has absorbed.
 	wrote, copied, absorbed map[int64]bool
-	// pass is the last pass that was begun.
+	// pass is the number of the last copy pass that was begun.
 	pass   uint64
 	passes []*gamePass
 	// stopped are the epochs of the right shard whose owner has stopped serving.
@@ -249,7 +249,8 @@ func (g *mergeGame) deliver(left bool, c *kvdpb.ShardCommand) {
 	}
 }
 
-// send proposes a command, which applies immediately, later, or both.
+// send proposes a command to the left or right shard. At random, the command is delivered now or
+// not. In either case it may be delivered again later.
 func (g *mergeGame) send(left bool, c *kvdpb.ShardCommand) {
 	if left {
 		g.sentLeft = append(g.sentLeft, c)
@@ -261,8 +262,8 @@ func (g *mergeGame) send(left bool, c *kvdpb.ShardCommand) {
 	}
 }
 
-// gamePass is one pass of a copy. It holds the right shard's state from when the pass began, and
-// keeps sending chunks even after its owner was deposed.
+// gamePass is one pass of a merge's copy. Its chunks reflect the right shard's state when the pass
+// began. It keeps sending them even after its owner was deposed.
 type gamePass struct {
 	chunks []*kvdpb.ShardCommand
 	sent   uint64

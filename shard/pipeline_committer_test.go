@@ -42,7 +42,7 @@ func (s *fakeSequencer) questions() (n int) {
 }
 
 // The writes of all shards that arrive during one sequencer request share the next request.
-func TestGroupCommitSharesSequencerRequest(t *testing.T) {
+func TestGroupCommitUsesOneSequencerRequestForManyShards(t *testing.T) {
 	seq, _, replicas := multiShardMember(t, 5)
 	release := seq.hold()
 	first := call(replicas[0], putReq("a", "0"))
@@ -71,7 +71,7 @@ func TestGroupCommitSharesSequencerRequest(t *testing.T) {
 
 // A shard that loses its owner during a sequencer request neither delays the other shards nor waits
 // for them.
-func TestGroupCommitSkipsEndedTenure(t *testing.T) {
+func TestGroupCommitContinuesWhenOneShardLosesItsOwner(t *testing.T) {
 	seq, groups, replicas := multiShardMember(t, 3)
 	release := seq.hold()
 	first := call(replicas[0], putReq("a", "0"))
@@ -98,7 +98,7 @@ func TestGroupCommitSkipsEndedTenure(t *testing.T) {
 }
 
 // Writes with an outdated auth version do not fail the sequencer request of other writes.
-func TestGroupCommitSeparatesAuthVersions(t *testing.T) {
+func TestGroupCommitFailsOnlyWritesWithOutdatedAuthVersion(t *testing.T) {
 	seq, _, replicas := multiShardMember(t, 3)
 	seq.set(func() { seq.mu.auth = 5 })
 	release := seq.hold()

@@ -67,9 +67,10 @@ func awaitProposal(ctx context.Context, p Proposal) error {
 	}
 }
 
-// proposeFrozen proposes the command for which the tenure has frozen a span, until it applies or
-// the epoch ends. After an error the tenure is over, and the span stays frozen until the next
-// tenure finds out what happened.
+// proposeFrozen proposes c, the Split or Freeze command for which the owner has stopped serving a
+// span. It retries until the command applies or the epoch ends. On an error it ends the ownership.
+// The span then stays unavailable until the next owner learns from the log whether the command
+// applied.
 func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func() bool) error {
 	for {
 		err := t.proposer.propose(ctx, c)

@@ -20,16 +20,18 @@ type Raft interface {
 	TransferLeader(to uint64) error
 }
 
-// orderedRaft extends Raft, which is released and cannot gain methods.
+// orderedRaft is an optional extension of [Raft]. It is separate because Raft is a published
+// interface, to which no method can be added.
 type orderedRaft interface {
-	// ProposeAfter is like Propose, but cmd enters the log only directly behind all of first.
+	// ProposeAfter is like Propose, but cmd enters the log only if all commands in first are
+	// appended directly before it.
 	ProposeAfter(first [][]byte, cmd []byte) (Proposal, error)
 }
 
 // Proposal is a proposed command whose outcome is pending.
 type Proposal = pipeline.Proposal
 
-// Bind returns a shard's group on a host.
+// Bind returns the [Raft] interface to the given shard's raft group on h.
 func Bind(h *multiraft.Host, shard uint64) Raft { return &hostGroup{host: h, shard: shard} }
 
 type hostGroup struct {

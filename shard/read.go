@@ -15,33 +15,36 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// read is a linearizable read that a tenure is serving.
+// read is a linearizable read that the shard's owner is serving.
 //
 // # Steps
 //
-//  1. The read requests R, the current revision, after it has arrived.
-//  2. The reading that came with R must be covered by the read lease, so no other replica served
+//  1. After the read has arrived, it requests R, the current revision. The sequencer returns R
+//     together with a reading of its clock.
+//  2. The read lease must be valid at that clock reading, which proves that no other replica served
 //     this shard when R was read. Every write of the shard up to R was therefore applied here in an
-//     earlier epoch, or belongs to this tenure and had requested its revision before R arrived.
-//  3. The read waits for those of them that overlap it. A write holds its latches from before it
-//     requests a revision until it is applied, so it is enough to wait for the write latches that
-//     are held now, after R arrived. Writes that still wait for their latches will get revisions
-//     above R.
-//  4. The snapshot is taken.
-//  5. The tenure must still serve the span. If it ended before the snapshot, or froze the span for
-//     a split, it may have released the latches of a write that is still in flight.
+//     earlier epoch, or belongs to this epoch and had requested its revision before R arrived.
+//  3. The read waits for those of these writes that overlap its keys. A write holds its latches
+//     from before it requests a revision until it is applied, so it is enough to wait for the write
+//     latches that are held now, after R arrived. Writes that still wait for their latches will get
+//     revisions above R.
+//  4. The read takes a snapshot of the store.
+//  5. The owner must still serve the span. If the ownership ended before the snapshot, or the owner
+//     stopped serving the span for a split, it may have released the latches of a write that is
+//     still in flight.
 //  6. The result is the state at R, or at the snapshot's revision if that is larger. Every revision
-//     of the shard up to it has applied, and any write that starts after the read gets a larger
-//     one.
+//     of the shard up to that revision has applied, and any write that starts after the read gets a
+//     larger revision.
 //
 // # Which reading is needed
 //
 // The lease must cover a clock reading taken between the read's arrival and its response, and the
 // result must be no older than the revision that came with that reading. The reading that comes
-// with R qualifies, so no second one is needed after the snapshot. If another owner starts serving
-// after R was returned, its writes have revisions above R and finish after this read began, so the
-// read may be ordered before them. A reading that was requested before the read arrived is unsafe:
-// a paused owner would see its lease as valid after the other replicas have waited it out.
+// with R qualifies, so no second reading is needed after the snapshot. If another owner starts
+// serving after R was returned, its writes have revisions above R and finish after this read began,
+// so the read may be ordered before them. A reading that was requested before the read arrived is
+// unsafe: a paused owner would see its lease as valid after the other replicas have waited for it
+// to expire.
 type read struct {
 	t     *tenure
 	req   *Request
@@ -93,7 +96,8 @@ func (t *tenure) doRead(req *Request) {
 	t.Confirm(req.Ctx, r.confirmed)
 }
 
-// confirmed continues the read at step 3, once it has R and a valid lease.
+// confirmed continues the read once it has the current revision and a valid read lease. It waits
+// for overlapping writes and then reads the data (from step 3 of [read]).
 func (r *read) confirmed(g ownership.Grant, err error) {
 	if err != nil {
 		r.done(nil, err)
@@ -127,7 +131,8 @@ func (r *read) Latched(_ *latch.Guard, ok bool) {
 	r.t.cfg.Workers.Go(r.look)
 }
 
-// heavy reports whether the read may take long.
+// heavy reports whether the read covers a key range, and may therefore be too slow to run on the
+// caller's goroutine.
 func (r *read) heavy() bool {
 	if r.req.Confirm {
 		return false
@@ -210,8 +215,9 @@ func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
 	return reply, nil
 }
 
-// confirm responds without the data. Any replica of the reported generation that has applied the
-// reported index can serve the read at the reported revision.
+// confirm responds to a request that has Confirm set, with a revision, an applied index and a
+// descriptor generation but no data. Any replica that has this generation and has applied this
+// index can serve the read at this revision.
 func (r *read) confirm() {
 	reply := &Reply{
 		Revision:   r.grant.First,

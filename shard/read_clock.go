@@ -11,17 +11,19 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// readings gets current revisions for a tenure's reads. With a local sequencer, that is a function
-// call. Otherwise waiting reads share one request, and reads that arrive during it share the next,
-// because a response is valid only for reads that arrived before it was requested. If the sequencer
-// is far away, the next request does not wait for the response to the previous one.
+// readings fetches the current revision from the sequencer for an owner's linearizable reads. If
+// the sequencer is local, that is a function call. Otherwise all waiting reads share one request.
+// Reads that arrive during that request share the next request, because a response is valid only
+// for reads that arrived before it was requested. If the sequencer is far away, the next request
+// does not wait for the previous response.
 type readings struct {
 	t *tenure
 
 	mu struct {
 		sync.Mutex
 		waiting []reading
-		// running counts the goroutines in run. armed is set while a timer runs for overlap.
+		// running counts the goroutines that are executing run. armed is set while a timer is
+		// pending to start another, overlapping request.
 		running int
 		armed   bool
 		// sent is when the newest request began, and latency how long the last successful one took.
@@ -36,12 +38,12 @@ type reading struct {
 }
 
 const (
-	// readingTimeout limits one request to the sequencer, whose response may need a quorum round
-	// on a slow disk. After a timeout, canceled reads are dropped and the request is retried.
+	// readingTimeout limits one request to the sequencer, which may have to wait for a quorum with
+	// slow disks. After a timeout, canceled reads are dropped and the request is retried.
 	readingTimeout = 3 * time.Second
 	readingRetry   = 10 * time.Millisecond
-	// Requests that take at least minOverlapLatency overlap. Up to maxReadings of them are spread
-	// evenly over a round trip.
+	// If a request to the sequencer takes at least minOverlapLatency, up to maxReadings requests
+	// run concurrently. Their starts are spread evenly over one round trip.
 	minOverlapLatency = time.Millisecond
 	maxReadings       = 8
 )

@@ -62,14 +62,15 @@ func (r *Replica) Copy(ctx context.Context, generation, applied uint64, rev int6
 	return &Copy{sn: sn, view: v, revision: s.LastRevision}, nil
 }
 
-// instant is a point-in-time view of a store: a snapshot or a pin.
+// instant is a point-in-time view of a store: an mvcc.Snapshot or an mvcc.Pin.
 type instant interface {
 	AppliedIndex() uint64
 	CompactRevision() int64
 	Close()
 }
 
-// capture takes a snapshot or pin with the checks described at Copy, and finds the matching state.
+// capture opens a point-in-time view of the store by calling take, with the checks described at
+// [Replica.Copy]. It also returns the shard state that matches the view.
 func capture[T instant](ctx context.Context, r *Replica, generation, applied uint64,
 	rev int64, take func(*mvcc.Store) (T, error)) (none T, _ *shardstate.View, _ error) {
 	if r.store.Load() == nil {
@@ -83,12 +84,13 @@ func capture[T instant](ctx context.Context, r *Replica, generation, applied uin
 		if err != nil {
 			return none, nil, fmt.Errorf("shard %d: snapshot: %w", r.cfg.Shard, err)
 		}
-		// The snapshot may contain entries that are committed but not yet published.
+		// The snapshot may contain entries that the store has committed but that are not yet
+		// visible in r.view. Wait for them.
 		err = r.AwaitApplied(ctx, in.AppliedIndex())
 		switch v := r.view.Load(); {
 		case err != nil:
 		case v.Index > in.AppliedIndex():
-			// The state has changed since.
+			// The shard state changed after the snapshot was taken. Try again.
 		case v.Desc == nil:
 			err = ErrStaleCopy
 		case generation != 0 && generation != v.Generation():
@@ -160,10 +162,10 @@ func (c *Copy) Count(ctx context.Context, span keyspace.Span, rev int64) (int64,
 	return c.sn.Count(ctx, span, rev)
 }
 
-// Leases returns a checksum of the copy's lease records, and one of the state that they belong to.
-// Lease records have no revision, but they change only together with the state record, which counts
-// an epoch's lease commands and records splits. So copies with equal states have equal lease
-// records, even at different applied indexes.
+// Leases returns two checksums: state covers the shard's state record, and sum covers the lease
+// records. Lease records have no revision, but they change only together with the state record,
+// which counts an epoch's lease commands and records splits. So copies with equal state checksums
+// have equal lease records, even at different applied indexes.
 func (c *Copy) Leases() (state, sum uint64, err error) {
 	record, err := c.sn.GetLocal(shardstate.StateRecord)
 	if err != nil {

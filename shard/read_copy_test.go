@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestCopyRejectsOtherGeneration(t *testing.T) {
+func TestFollowerReadFailsAfterSplitOrCompaction(t *testing.T) {
 	seq := newFakeSequencer()
 	g := newFakeGroup(t)
 	owner, follower := g.addNode(seq, nil), g.addNode(seq, nil)

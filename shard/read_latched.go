@@ -11,9 +11,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// latchedReader reads the newest state of keys that its request has latched. It uses cached heads
-// if possible, and otherwise a lazily opened snapshot. The time of that snapshot does not matter:
-// all earlier writes of the keys have applied, and the latches block later ones.
+// latchedReader reads the newest state of keys that its request has latched. It uses cached key
+// metadata ([keyHeads]) if possible, and otherwise a snapshot that it opens on first use. It does
+// not matter when that snapshot is taken: all earlier writes of the keys have applied, and the
+// latches block later writes.
 type latchedReader struct {
 	t  *tenure
 	sn *mvcc.Snapshot
@@ -60,7 +61,8 @@ func (r *latchedReader) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	}
 	s := r.t.heads.get(key)
 	if s.known && !s.head.Exists {
-		// A compare of an absent key, the most common of all, needs no read.
+		// The cache shows that the key does not exist, so skip the read. Comparing an absent key is
+		// the most common compare.
 		return nil, nil
 	}
 	if slot := r.borrow(s); slot != nil {

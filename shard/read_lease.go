@@ -13,15 +13,16 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// readLease keeps a tenure's read lease (package ownership).
+// readLease holds and renews the owner's read lease (see package ownership).
 //
-// A lease is a permanent fact about the past: a ReadIndex that began after the reading Begin found
-// the epoch current, so no successor serves before the sequencer's clock shows Begin + Duration. A
-// reading that the lease covers proves that no other replica served when it was taken. It does not
-// matter whether the lease began before or after that reading, nor what the owner's own clock did.
+// A lease records a fact that stays true: a ReadIndex that began after the sequencer's clock showed
+// Begin found that this owner's epoch was still current. So no later owner serves before that clock
+// shows Begin + Duration. A clock reading that the lease covers proves that no other replica was
+// serving when the reading was taken. It does not matter whether the lease began before or after
+// that reading, and the owner's own clock is irrelevant.
 //
-// All waiting requests share one ReadIndex to renew the lease. Under traffic it is renewed in the
-// background before it expires. An idle owner does not renew.
+// All waiting requests share one ReadIndex to renew the lease. Under traffic, the lease is renewed
+// in the background before it expires. An idle owner does not renew it.
 type readLease struct {
 	t       *tenure
 	current atomic.Pointer[ownership.Lease]
@@ -42,19 +43,20 @@ type readLeaseWaiter struct {
 }
 
 const (
-	// seenStep is how much newer a reading must be to replace seen. At worst, a lease starts that
-	// much too early.
+	// seenStep is how much newer a reading of the sequencer's clock must be to replace
+	// readLease.seen. At worst, a read lease starts, and therefore expires, that much too early.
 	seenStep = time.Millisecond
 	// renewTimeout bounds one ReadIndex.
 	renewTimeout = 2 * time.Second
 	renewRetry   = 5 * time.Millisecond
 )
 
-// errOldReading means that a reading came from a sequencer that has been replaced, so that no lease
-// will ever cover it.
+// errOldReading means that a clock reading came from a sequencer that has since been replaced, so
+// no read lease will ever cover it.
 var errOldReading = errors.New("reading of a former sequencer")
 
-// observe remembers a reading.
+// observe remembers a reading of the sequencer's clock, from which the next renewal of the read
+// lease starts.
 func (k *readLease) observe(s ownership.Stamp) {
 	for {
 		old := k.seen.Load()
@@ -67,7 +69,8 @@ func (k *readLease) observe(s ownership.Stamp) {
 	}
 }
 
-// covers reports whether the lease covers a reading, and starts a renewal if it is aging.
+// covers reports whether the read lease was valid at s, a reading of the sequencer's clock. If the
+// lease is valid but due for renewal, covers starts the renewal in the background.
 func (k *readLease) covers(s ownership.Stamp) bool {
 	l := k.current.Load()
 	if l == nil || !l.Covers(s, k.t.view().Ownership.Epoch) {
@@ -79,7 +82,8 @@ func (k *readLease) covers(s ownership.Stamp) bool {
 	return true
 }
 
-// ensure calls done once the lease covers a reading that has been observed.
+// ensure calls done once the read lease is valid at s, a reading of the sequencer's clock, and
+// renews the lease if necessary. The caller must have passed s to observe.
 func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(error)) {
 	if k.covers(s) {
 		done(nil)
@@ -117,7 +121,8 @@ func (k *readLease) run() {
 	}
 }
 
-// readIndex makes one attempt.
+// readIndex makes one attempt to renew the read lease, by confirming with a raft ReadIndex that
+// this epoch is still current.
 func (k *readLease) readIndex() error {
 	seen := k.seen.Load()
 	if seen == nil {
@@ -133,15 +138,16 @@ func (k *readLease) readIndex() error {
 		return k.t.NotOwner()
 	}
 	l := ownership.Lease{Epoch: k.t.epoch, SeqEpoch: seen.SeqEpoch, Begin: seen.Reading, Duration: k.t.claim.ReadLease()}
-	// Only one renewal runs at a time.
+	// Only one renewal runs at a time, so the load and the store cannot race.
 	if old := k.current.Load(); old == nil || l.Newer(*old) {
 		k.current.Store(&l)
 	}
 	return nil
 }
 
-// release completes the waiters that are covered or can never be. It reports whether none is left,
-// which ends the renewal.
+// release completes each waiting request whose clock reading the read lease now covers, and fails
+// those that can no longer succeed. It reports whether no request is left waiting, which ends the
+// renewal.
 func (k *readLease) release() (all bool) {
 	type verdict struct {
 		done func(error)
@@ -178,9 +184,10 @@ func (k *readLease) release() (all bool) {
 	return all
 }
 
-// Confirm calls done with a current revision R that was requested after this call began, and whose
-// reading the lease covers. No other replica served the shard when R was read. So every write of
-// the shard up to R belongs to this epoch or was applied before it.
+// Confirm requests the current revision R from the sequencer, and calls done once the read lease is
+// valid at the clock reading that came with R. R is requested after this call began. The lease
+// proves that no other replica served the shard when R was read. So every write of the shard up to
+// R belongs to this epoch or was applied before it.
 func (t *tenure) Confirm(ctx context.Context, done func(ownership.Grant, error)) {
 	t.readings.get(ctx, func(g ownership.Grant, err error) {
 		if err != nil {

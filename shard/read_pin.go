@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// Pinned is a long-lived snapshot of this replica's state that retains no memory (mvcc.Pin). After
-// the replica is closed, its snapshots return mvcc.ErrClosed.
+// Pinned is a long-lived, point-in-time view of this replica's state that retains no memory (see
+// mvcc.Pin). After the replica is closed, snapshots taken from it return mvcc.ErrClosed.
 type Pinned struct {
 	*mvcc.Pin
 	desc *kvdpb.Descriptor
@@ -31,14 +31,13 @@ func (r *Replica) Pin(ctx context.Context, generation, applied uint64, rev int64
 	return &Pinned{Pin: pin, desc: v.Desc, span: v.Span}, nil
 }
 
-// Span returns the keys that the shard holds in the pin.
+// Span returns the shard's key range at the time when p was taken.
 func (p *Pinned) Span() keyspace.Span { return p.span }
 
-// Generation returns the generation of the pin's descriptor.
+// Generation returns the generation of the shard's descriptor at the time when p was taken.
 func (p *Pinned) Generation() uint64 { return p.desc.GetGeneration() }
 
-// Leases calls fn with the records of the leases that the shard holds in the pin,
-// in the order of their keys.
+// Leases calls fn with each lease record that the shard held when p was taken, in key order.
 func (p *Pinned) Leases(fn func(*kvdpb.LeaseRecord) error) error {
 	sn := p.NewSnapshot()
 	defer sn.Close()

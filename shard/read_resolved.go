@@ -6,15 +6,15 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Resolve returns a revision up to which every write of the shard is applied, for the watch hubs.
-// rev must already be assigned, and the result is at least rev.
+// Resolve returns a revision up to which every write of the shard is applied. The watch hubs use
+// it. The sequencer must already have assigned rev, and the result is at least rev.
 //
-// The steps are those of a linearizable read (type read) of the whole span. Resolve requests R,
-// whose reading must be inside the read lease, so no other owner had served by then. It then waits
-// for every write of this tenure that had requested a revision when R arrived. After that, all
-// revisions of the span up to R are applied at the returned index, and later ones are above R,
-// under this or any later owner. A deposed owner that resumes from a pause gets a fresh R, which
-// its lease does not cover.
+// The steps are those of a linearizable read (type read) of the whole span. Resolve requests the
+// current revision R. The read lease must be valid at the clock reading that comes with R, which
+// proves that no other owner had served by then. Resolve then waits for every write of this epoch
+// that had requested a revision when R arrived. After that, all revisions of the span up to R are
+// applied at the returned index, and later writes get revisions above R, under this or any later
+// owner. A deposed owner that resumes from a pause gets a fresh R, which its lease does not cover.
 func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {

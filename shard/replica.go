@@ -29,9 +29,11 @@ type Replica struct {
 	broken  atomic.Pointer[error]
 	view    atomic.Pointer[shardstate.View]
 	applied appliedIndex
-	// tenure is the last ownership of this process, which may have ended.
+	// tenure is the owner's runtime for the last epoch that this process owned. That epoch may have
+	// ended.
 	tenure atomic.Pointer[tenure]
-	// offered is the undecided part of a parallel commit that was passed to the sink, if any.
+	// offered is this shard's share of an undecided parallel commit whose events were passed to the
+	// sink ahead of the decision, or nil.
 	offered atomic.Pointer[offeredPart]
 
 	counters counters
@@ -39,14 +41,14 @@ type Replica struct {
 	surveyed atomic.Pointer[survey]
 	traffic  traffic
 	slow     *slowest.List[SlowWrite]
-	// slack limits how much merges extend leases.
+	// slack limits how much a merge may extend the TTLs of client leases.
 	slack  slackBudget
 	passes passCounter
 
 	driver   driver
 	proposer proposer
-	// changed holds a channel that is closed and replaced when ownership, descriptor or tenure
-	// change.
+	// changed holds a channel that is closed and replaced whenever the shard's ownership or
+	// descriptor changes, or the owner's runtime ([tenure]) starts or ends.
 	changed atomic.Pointer[chan struct{}]
 }
 
@@ -67,12 +69,13 @@ type Stats struct {
 	// RevisionAlarms counts writes that were rejected because their revision was
 	// not above the shard's last one. Anything but zero is a defect.
 	RevisionAlarms uint64
-	// Rejected counts rejected commands, Resent batches that were proposed again, Claims the
-	// ownerships of this process, Ended those that served and have ended, and LeaseRenewals the
-	// ReadIndex calls for read leases.
+	// Rejected counts the rejected commands. Resent counts the batches that were proposed again.
+	// Claims counts how often this process became the owner, and Ended how often it stopped serving
+	// as the owner. LeaseRenewals counts the ReadIndex calls for read leases.
 	Rejected, Resent, Claims, Ended, LeaseRenewals uint64
-	// RecoveredTxns counts cross-shard transactions whose outcome had to be queried, and
-	// ExpiredLatches the latches of coordinators that stopped responding.
+	// RecoveredTxns counts the cross-shard transactions whose outcome had to be queried.
+	// ExpiredLatches counts the transactions whose latches were released because their coordinator
+	// stopped responding.
 	RecoveredTxns, ExpiredLatches uint64
 }
 
@@ -245,8 +248,8 @@ func (r *Replica) ambiguous(cause error) error {
 	return &AmbiguousError{Shard: r.cfg.Shard, Cause: cause}
 }
 
-// changes returns a channel that is closed at the next change of ownership,
-// descriptor or tenure.
+// changes returns a channel that is closed when the shard's ownership or descriptor next changes,
+// or the owner's runtime ([tenure]) starts or ends.
 func (r *Replica) changes() <-chan struct{} { return *r.changed.Load() }
 
 func (r *Replica) notifyChange() {

@@ -56,7 +56,7 @@ func single(t testing.TB, mutate func(*Config)) (*Replica, *fakeSequencer, *fake
 	return n.replica, seq, g
 }
 
-func TestPutAndGet(t *testing.T) {
+func TestReplicaServesPutGetAndDeleteWithCorrectRevisions(t *testing.T) {
 	r, _, _ := single(t, nil)
 	put := await(t, call(r, putReq("k", "v1")))
 	require.Equal(t, int64(2), put.Revision)

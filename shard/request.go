@@ -20,27 +20,29 @@ type Request struct {
 	// requested its revision.
 	Ctx context.Context
 
-	// Exactly one of these is set. It has user keys and has passed package api/check. Neither the
-	// replica nor the caller may modify it.
+	// Exactly one of these fields is set. The request has the client's keys, without kvd's internal
+	// prefix, and package api/check has validated it. Neither the replica nor the caller may modify
+	// it.
 	Range  *pb.RangeRequest
 	Put    *pb.PutRequest
 	Delete *pb.DeleteRangeRequest
 	Txn    *pb.TxnRequest
 	// Part is a step of a cross-shard transaction.
 	Part *kvdpb.PartRequest
-	// Session, for a Part, ends when the coordinator's member is lost. It is nil for a local
-	// coordinator.
+	// Session is used only with Part. It is canceled when the member that coordinates the
+	// transaction is lost. It is nil if this member is the coordinator.
 	Session context.Context
 
-	// Confirm, for a Range, requests only the reply's Revision, Generation and Applied, with which
-	// a gateway can read its own replica (Replica.Copy).
+	// Confirm is used only with Range. It asks for no data, only for the reply's Revision,
+	// Generation and Applied. With those, the gateway member can serve the read from its own
+	// replica (see Replica.Copy).
 	Confirm bool
 
 	// ReadRev is the revision at which to read a Range that is part of a cross-shard read. The
 	// router obtained it after the client's request arrived. If zero, the owner obtains one.
 	ReadRev int64
-	// ReadStamp is the sequencer's stamp that came with ReadRev. If it is zero, the owner requests
-	// its own, which costs another round trip.
+	// ReadStamp holds the clock reading and versions that the sequencer returned with ReadRev. If
+	// it is zero, the owner queries the sequencer itself, which costs another round trip.
 	ReadStamp ownership.Stamp
 
 	// Auth is the auth version (ownership.Stamp.AuthVersion) under which the gateway authorized the
@@ -75,7 +77,7 @@ type Reply struct {
 	Revision int64
 	// Applied is the owner's applied raft index at the time of the response.
 	Applied uint64
-	// Generation is that of the shard's descriptor at that moment.
+	// Generation is the generation of the shard's descriptor at the time of the response.
 	Generation uint64
 }
 

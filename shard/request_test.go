@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestAdmissionLimitsRejectRequests(t *testing.T) {
+func TestRequestsAboveAdmissionLimitsAreRejected(t *testing.T) {
 	r, seq, _ := single(t, func(c *Config) {
 		c.Limits.Writes, c.Limits.WriteBytes, c.Limits.Reads = 3, 1000, 2
 	})
@@ -39,7 +39,7 @@ func TestAdmissionLimitsRejectRequests(t *testing.T) {
 	await(t, call(r, putReq("x", "v")))
 }
 
-func TestWritingTransactionReadsAtOlderRevision(t *testing.T) {
+func TestWriteTransactionCanReadAtOlderRevision(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	await(t, call(r, putReq("a", "1")))
 	await(t, call(r, putReq("a", "2")))

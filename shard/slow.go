@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// slowWrites is how many slow writes a replica keeps for the current and the previous slowSpan.
+	// A replica keeps its slowWrites slowest writes for the current and the previous interval of
+	// length slowSpan.
 	slowWrites = 64
 	slowSpan   = 5 * time.Minute
 )

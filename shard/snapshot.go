@@ -75,7 +75,9 @@ func (r *Replica) RecoverFromSnapshot(src io.Reader, stop <-chan struct{}) error
 	return nil
 }
 
-// restored updates the in-memory state after a snapshot was installed.
+// restored ends this process's ownership after a snapshot was installed. It completes the writes in
+// flight that the snapshot is known to contain, or fails all of them as ambiguous if the snapshot
+// is from another epoch.
 func (r *Replica) restored() {
 	t := r.tenure.Load()
 	if t == nil {

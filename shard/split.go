@@ -46,15 +46,17 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 			return abort(err)
 		}
 	}
-	// The latch excludes concurrent splits of this shard, but an earlier split may have frozen a
-	// span. freeze checks for that.
+	// The latch excludes concurrent splits of this shard, but the owner may already have stopped
+	// serving a span for an earlier split. t.freeze checks for that.
 	if err := t.freeze(c, right); err != nil {
 		t.latches.Release(guard)
 		return abort(err)
 	}
-	// Waiting and new requests find the span frozen.
+	// Requests that were waiting for the latch, and new requests, now find that the span is no
+	// longer served.
 	t.latches.Release(guard)
-	// If the split does not apply, the span stays frozen until the next claim.
+	// Wait until pending lease revocations are applied. If the split does not apply, the span stays
+	// unavailable until the shard is claimed again.
 	if err := t.leaseLog.awaitLeaders(ctx); err != nil {
 		t.End()
 		return fmt.Errorf("split shard %d: wait for revocations: %w", r.cfg.Shard, err)
@@ -85,8 +87,8 @@ func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 	return nil
 }
 
-// SplitDone drops the frozen span once the child no longer needs it. It must be called on the
-// owner, and is idempotent.
+// SplitDone removes the split-off keys from this shard's store, once the child shard no longer
+// needs them. It must be called on the owner, and is idempotent.
 func (r *Replica) SplitDone(ctx context.Context, child uint64) error {
 	_, epoch := r.Owner()
 	err := r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_SplitDone{
@@ -101,9 +103,10 @@ func (r *Replica) SplitDone(ctx context.Context, child uint64) error {
 	return nil
 }
 
-// Seed durably creates the initial store of the pending child's local replica in dir, unless dir
-// exists. It may be repeated at any time while the split is pending, because the seed depends only
-// on the Split entry and the frozen span. It fails if that child's split is not pending here.
+// Seed durably creates, in dir, the initial store for this member's replica of the child shard of
+// an unfinished split. It does nothing if dir exists. It may be repeated at any time during the
+// split, because the result depends only on the Split entry and on the split-off keys, which no
+// longer change. It fails if this replica has no unfinished split with that child.
 func (r *Replica) Seed(child uint64, dir string) error {
 	parent := r.store.Load()
 	record, err := parent.GetLocal(shardstate.StateRecord)

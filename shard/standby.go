@@ -36,8 +36,9 @@ import (
 //     ones are rejected.
 //
 // holder.checkLatched asserts the latch of 3. The others depend on the source, and are covered by
-// TestStandbyMatchesSource (1), TestStandbyRejectsInconsistentSourceEvents (2) and
-// TestStandbyRejectsWritesOfOutdatedSession (4).
+// TestStandbyMatchesSourceAfterRandomWritesAndFaults (1),
+// TestStandbyRejectsInconsistentSourceEvents (2) and
+// TestStandbyRejectsEventsOfOutdatedMigrationSession (4).
 //
 // The pipeline takes such a write like any other, but asks for no revisions.
 func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
@@ -70,7 +71,8 @@ func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdp
 	return &kvdpb.HistoryAnswer{Start: w.span.Start, End: w.span.End, Revision: revision}, nil
 }
 
-// standbyWrite is a History request in the pipeline.
+// standbyWrite is a [Replica.History] request, which copies events of the source cluster to a
+// standby, while it is in the write pipeline.
 type standbyWrite struct {
 	holder
 	source *kvdpb.HistoryRequest
@@ -149,8 +151,8 @@ func (w *standbyWrite) fits() error {
 	case !w.t.Serves():
 		return w.first.NotOwner()
 	case !v.Span.Equal(w.span) || !served.Equal(v.Span) || w.first.Level() < version.Level2:
-		// A split is or was in progress, or the shard's log has not reached the cluster's level
-		// yet.
+		// A split is or was in progress, or the shard's log has not reached the cluster's
+		// compatibility level yet.
 		return ErrSpanMoving
 	case !complete.ContainsSpan(v.Span):
 		return &WrongRangeError{Shard: w.first.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}

@@ -25,7 +25,8 @@ type anyLeases struct{ noLeases }
 
 func (anyLeases) Register(context.Context, int64, keyspace.Span) error { return nil }
 
-// sessionAuth is the auth version of the standbys of these tests.
+// sessionAuth is the auth version that identifies the migration session of the standbys in these
+// tests.
 const sessionAuth = 1 << 62
 
 // eventsOfStore returns a store's events between two revisions.
@@ -225,7 +226,7 @@ func (s *historyStandby) equal(source *Replica, reached int64) {
 
 // A standby matches its source after random writes and faults, also if the early history was
 // compacted or events are sent twice.
-func TestStandbyMatchesSource(t *testing.T) {
+func TestStandbyMatchesSourceAfterRandomWritesAndFaults(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		source, _, sourceGroup := single(t, func(c *Config) { c.Leases = anyLeases{} })
 		defer sourceGroup.close()
@@ -259,7 +260,8 @@ func TestStandbyMatchesSource(t *testing.T) {
 			again := rapid.Int64Range(s.exact+1, max(reached+1, s.exact+1)).Draw(rt, "from")
 			events := eventsOfStore(rt, source, again, upto)
 			if rapid.Bool().Draw(rt, "torn") {
-				// The feeder crashed after only some shards had received some of the events.
+				// Simulate a migration process that crashed after it had sent some of the events to
+				// only one shard.
 				cut := rapid.Int64Range(reached, upto).Draw(rt, "cut")
 				part := slices.DeleteFunc(slices.Clone(events), func(e *kvdpb.HistoryEvent) bool { return e.Revision > cut })
 				s.feedOne(rapid.IntRange(0, len(s.nodes)-1).Draw(rt, "fed"), part)
@@ -272,8 +274,9 @@ func TestStandbyMatchesSource(t *testing.T) {
 	})
 }
 
-// Requests of an earlier session, or after the cutover, are rejected, even if they have no events.
-func TestStandbyRejectsWritesOfOutdatedSession(t *testing.T) {
+// A standby rejects History requests of an earlier migration session, or after the cutover, even if
+// they have no new events.
+func TestStandbyRejectsEventsOfOutdatedMigrationSession(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	seq.set(func() { seq.mu.auth = sessionAuth })
 	all := keyspace.All()
@@ -289,7 +292,8 @@ func TestStandbyRejectsWritesOfOutdatedSession(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 9, answer.Revision)
 
-	// The shard would mistake a partial revision for a complete one.
+	// A request that does not cover the whole shard is rejected, because the shard would mistake a
+	// partial revision for a complete one.
 	_, err = r.History(t.Context(), &kvdpb.HistoryRequest{Start: all.Start, End: keyspace.User([]byte("m")), Auth: sessionAuth + 1})
 	var wrong *WrongRangeError
 	require.ErrorAs(t, err, &wrong)

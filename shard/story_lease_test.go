@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// storyClock is the clock for lease expiry, which a story advances manually.
+// storyClock is the clock for lease expiry, which a test script (story) advances manually.
 type storyClock struct {
 	mu sync.Mutex
 	t  time.Time
@@ -41,8 +41,8 @@ func (c *storyClock) advance(d time.Duration) {
 	c.t = c.t.Add(d)
 }
 
-// storyLeases is a fake Leases. All records are in the story's shard, and the story itself finishes
-// revocations.
+// storyLeases is a fake Leases for test scripts (stories). All lease records are in the script's
+// shard, and the script itself finishes revocations.
 type storyLeases struct {
 	n *fakeNode
 
@@ -85,11 +85,12 @@ func (l *storyLeases) Expired() {
 	l.expired++
 }
 
-// orderedNode lets the stories that begin with "cluster ordered" revoke a lease in one round.
+// orderedNode is a fakeNode that implements orderedRaft, so that a lease is revoked in one Raft
+// round trip. Test scripts that begin with "cluster ordered" use it.
 type orderedNode struct{ *fakeNode }
 
-// ProposeAfter implements orderedRaft. A story changes the group only while all goroutines are
-// blocked, so all proposals have the same fate.
+// ProposeAfter implements orderedRaft. A test script changes the fake group only while all
+// goroutines are blocked, so either all of these proposals are appended or none is.
 func (n orderedNode) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) {
 	for _, c := range first {
 		if _, err := n.Propose(c); err != nil {
@@ -99,8 +100,8 @@ func (n orderedNode) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) 
 	return n.Propose(cmd)
 }
 
-// The story commands for leases. The argument "id" names a lease. Each step runs in the background
-// until the command "result" waits for it.
+// init registers the test script commands for leases. The argument "id" names a lease. Each lease
+// call runs in the background until the command "result" waits for it.
 func init() {
 	id := func(s *story) (id int64) { s.d.ScanArgs(s.t, "id", &id); return id }
 	for name, f := range map[string]func(*story, *kvdpb.LeaseCall){
@@ -111,7 +112,7 @@ func init() {
 			c.Step = &kvdpb.LeaseCall_Grant{Grant: g}
 		},
 		"keep-alive": func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_KeepAlive{KeepAlive: id(s)} },
-		// copies a lease from the source of a standby
+		// "take" copies a lease from a standby's source cluster.
 		"take": func(s *story, c *kvdpb.LeaseCall) {
 			take := &kvdpb.LeaseTake{Id: id(s), Auth: ownership.AuthStandby}
 			s.scan("ttl", &take.Ttl)
@@ -121,12 +122,14 @@ func init() {
 		"revoke":   func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Revoke{Revoke: id(s)} },
 		"drop":     func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Drop{Drop: id(s)} },
 		"list":     func(_ *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_List{List: &kvdpb.LeaseList{}} },
-		// registers a range of keys, as another shard does
+		// "register" registers a key range with a lease, as another shard does before it attaches
+		// keys.
 		"register": func(s *story, c *kvdpb.LeaseCall) {
 			span := &kvdpb.LeaseSpan{Start: keyspace.User(s.bytes("key")), End: keyspace.User(s.bytes("to"))}
 			c.Step = &kvdpb.LeaseCall_Register{Register: &kvdpb.LeaseRegister{Id: id(s), Span: span}}
 		},
-		// lists a lease's keys; with fence, first waits for puts that may attach more
+		// "attached" lists a lease's keys. With the argument "fence", it first waits for the puts
+		// that may attach more keys.
 		"attached": func(s *story, c *kvdpb.LeaseCall) {
 			users := keyspace.Users()
 			c.Step = &kvdpb.LeaseCall_Attached{Attached: &kvdpb.LeaseAttached{
@@ -147,7 +150,8 @@ func init() {
 			return s.step(call)
 		}
 	}
-	// deletes the keys that are still attached to a lease, as a revocation does
+	// "delete-attached" deletes the given keys if they are still attached to the lease, as a
+	// revocation does.
 	storyCommands["delete-attached"] = func(s *story) string {
 		txn := &pb.TxnRequest{}
 		for _, key := range s.keys("key") {
@@ -158,7 +162,7 @@ func init() {
 		}
 		return s.send(&Request{Txn: txn})
 	}
-	// advances the clock for lease expiry
+	// "pass" advances the clock for lease expiry.
 	storyCommands["pass"] = func(s *story) string {
 		var ms int
 		s.scan("ms", &ms)
@@ -167,7 +171,8 @@ func init() {
 		s.clock.advance(time.Duration(sec)*time.Second + time.Duration(ms)*time.Millisecond)
 		return ""
 	}
-	// waits until the owner has processed all due expiries and checkpoints
+	// "consult" waits until the owner has processed all lease expiries and checkpoints that are
+	// due.
 	storyCommands["consult"] = func(s *story) string {
 		owner := s.node().replica.tenure.Load().lessor
 		until(s.t, "a look at the leases", func() bool {
@@ -175,7 +180,8 @@ func init() {
 		})
 		return ""
 	}
-	// waits until all lease changes are logged, and then prints the leases in the owner's memory
+	// "leases" waits until all lease changes are logged, and then prints the leases in the owner's
+	// memory.
 	storyCommands["leases"] = func(s *story) string {
 		owner := s.node().replica.tenure.Load().lessor
 		require.NoError(s.t, owner.Ready(context.Background()))
@@ -184,7 +190,7 @@ func init() {
 		})
 		return showLeases(owner.Leases())
 	}
-	// prints the lease records in the store
+	// "records" prints the lease records in the store.
 	storyCommands["records"] = func(s *story) string {
 		require.NoError(s.t, s.g.wait(context.Background(), s.node().caughtUp))
 		var b strings.Builder
@@ -196,7 +202,8 @@ func init() {
 		}))
 		return cmp.Or(b.String(), "none\n")
 	}
-	// waits until the owner has requested revocations, and lists their leases
+	// "told" waits until the owner has requested "count" revocations, and lists the IDs of those
+	// leases.
 	storyCommands["told"] = func(s *story) string {
 		l := s.leases[s.node().index]
 		count := 0
@@ -221,9 +228,9 @@ func init() {
 		})
 		return ""
 	}
-	// waits for a step to finish, and ignores its result
+	// "ended" waits for a named request to finish, and ignores its result.
 	storyCommands["ended"] = func(s *story) string { storyCommands["result"](s); return "" }
-	// waits until a fence is queued for the lease's latch
+	// "await-fence" waits until a revocation has requested the lease's latch for writing.
 	storyCommands["await-fence"] = func(s *story) string {
 		latches := s.node().replica.tenure.Load().latches
 		until(s.t, "the fence", func() bool {

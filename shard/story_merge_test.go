@@ -18,8 +18,9 @@ func rightShard() *kvdpb.Descriptor {
 	return &kvdpb.Descriptor{Shard: fakeShard + 1, Start: keyspace.User([]byte("m")), End: keyspace.Max(), Generation: 1}
 }
 
-// The story commands for merges. Each runs one step of the given attempt on the given node. The
-// story waits for the step, unless the command gives it a name.
+// init registers the test script commands for merges. Each command runs one step of the given merge
+// attempt on the given node. The script waits for the step, unless the command has a "name"
+// argument.
 func init() {
 	step := func(f func(ctx context.Context, s *story, left, right *Replica, attempt uint64) error) func(*story) string {
 		return func(s *story) string {

@@ -16,10 +16,11 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The commands of stories about parallel commits, which begin with "cluster neighbors colocated".
+// init registers the commands of the test scripts for parallel commits, which begin with "cluster
+// neighbours colocated".
 func init() {
-	// txn puts the keys "put" if the keys "absent" do not exist, and otherwise reads the first of
-	// those.
+	// "txn" puts the keys in the argument "put" if none of the keys in "absent" exists. Otherwise
+	// it reads the first key in "absent".
 	storyCommands["txn"] = func(s *story) string {
 		txn := &pb.TxnRequest{}
 		for _, key := range s.keys("put") {
@@ -38,7 +39,7 @@ func init() {
 		s.hosts.withoutQuorum.Store(s.node().replica.Shard())
 		return ""
 	}
-	// awaited shows the keys of the shards that block this one.
+	// "awaited" prints one key of each shard whose missing transaction outcome blocks this shard.
 	storyCommands["awaited"] = func(s *story) string {
 		var keys []string
 		for _, key := range s.node().replica.Brief().AwaitedKeys {
@@ -53,7 +54,8 @@ func init() {
 		<-time.After(time.Duration(ms) * time.Millisecond)
 		return ""
 	}
-	// inquire-group asks the right shard about a group that was formed at a generation and epoch.
+	// "inquire-group" asks the right shard for the outcome of a parallel commit that began at the
+	// given generation and epoch of that shard.
 	storyCommands["inquire-group"] = func(s *story) string {
 		q := &kvdpb.TxnRecord{Anchor: rightShard().Start}
 		s.d.ScanArgs(s.t, "generation", &q.Generation)
@@ -98,7 +100,7 @@ func (h *storyHosts) add(r *Replica) {
 	}
 }
 
-// step sends a step to the newest owner of a key.
+// step sends a transaction step to the serving owner of key that has the highest epoch.
 func (h *storyHosts) step(ctx context.Context, key []byte, m *kvdpb.PartRequest) (*kvdpb.PartReply, error) {
 	var owner *Replica
 	var newest uint64
@@ -142,7 +144,8 @@ func (h *storyHosts) Settle(ctx context.Context, r *kvdpb.TxnRecord) error {
 	return nil
 }
 
-// txnName hides the random IDs of commit groups.
+// txnName returns a transaction's ID for test output. It replaces the random ID of a parallel
+// commit with "group".
 func txnName(id []byte) string {
 	if len(id) == groupIDBytes {
 		return "group"

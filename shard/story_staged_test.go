@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// stagingSink is the sink of the stories that begin with "cluster staging".
+// stagingSink is a sink that also receives the events of undecided parallel commits. Test scripts
+// that begin with "cluster staging" use it.
 type stagingSink struct {
 	*recordingSink
 
@@ -28,7 +29,8 @@ func (s *stagingSink) Staged(_ uint64, _ string, parts int, events func() ([]Eve
 }
 
 func init() {
-	// deliver-staged takes the events of the part that the replica has offered, as a hub does.
+	// "deliver-staged" fetches and prints the events of the undecided parallel commit that the
+	// replica has passed to the sink, as a watch hub does.
 	storyCommands["deliver-staged"] = func(s *story) string {
 		sink := s.node().cfg.Sink.(*stagingSink)
 		sink.offer.Lock()

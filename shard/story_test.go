@@ -24,12 +24,13 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// TestScriptedInterleavings runs the interleavings in testdata. The story decides when Raft
-// commits, loses and delivers entries, and it moves the sequencer's clock.
+// TestReplicaMatchesExpectedOutputInScriptedScenarios runs the test scripts (stories) in testdata.
+// A script decides when Raft commits, loses and delivers entries, and it advances the sequencer's
+// clock.
 //
-// A story runs in virtual time, and each command starts only when all goroutines are blocked. So
+// A script runs in virtual time, and each command starts only when all goroutines are blocked. So
 // its output does not depend on the speed of the machine.
-func TestScriptedInterleavings(t *testing.T) {
+func TestReplicaMatchesExpectedOutputInScriptedScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) { runStory(t, path) })
 	})
@@ -68,12 +69,13 @@ type story struct {
 	late     []fakeEntry
 	clock    *storyClock
 	leases   []*storyLeases
-	// members are the connected members.
+	// members holds, by name, the other members that have sent requests as transaction
+	// coordinators.
 	members map[string]*storyMember
-	// right is the story of the right neighbor, if there is one. A command can select it with an
-	// argument.
+	// right is the test state of the right neighbor shard, if there is one. A command with the
+	// argument "right" runs against it.
 	right *story
-	// hosts is set if the replicas of both shards share their members.
+	// hosts is set if the replicas of both shards run on the same members.
 	hosts *storyHosts
 }
 
@@ -117,12 +119,12 @@ var storyCommands = map[string]func(*story) string{
 	"resume":  func(s *story) string { s.node().pause(false); return "" },
 	"hold":    func(s *story) string { s.g.do(func() { s.g.mu.hold = true }); return "" },
 	"commit":  func(s *story) string { s.g.commitAll(); return "" },
-	// commits the entries so far, and keeps holding new ones
+	// "commit-so-far" commits the current entries, and leaves later proposals uncommitted.
 	"commit-so-far": func(s *story) string {
 		s.g.do(func() { s.g.mu.committed = len(s.g.mu.entries) })
 		return ""
 	},
-	// times out the proposals that have no outcome
+	// "expire" fails the lost proposals that have not got an outcome yet.
 	"expire": func(s *story) string {
 		s.g.do(func() {
 			for _, e := range s.g.mu.dropped {
@@ -132,7 +134,8 @@ var storyCommands = map[string]func(*story) string{
 		})
 		return ""
 	},
-	// times out the overwritten proposals, which otherwise never get an outcome
+	// "give-up" times out the proposals that "truncate" removed, which otherwise never get an
+	// outcome.
 	"give-up": func(s *story) string {
 		for i := range s.late {
 			if p := s.late[i].proposal; p != nil {
@@ -157,7 +160,8 @@ var storyCommands = map[string]func(*story) string{
 		require.NoError(s.t, err)
 		return fmt.Sprintf("%d keys in the store\n", n)
 	},
-	// uncommitted entries are overwritten by a new leader; "late" brings them back
+	// "truncate" drops the uncommitted entries, as a new leader would. The command "late" appends
+	// them again.
 	"truncate": func(s *story) string {
 		s.g.do(func() {
 			s.late = append(s.late, s.g.mu.entries[s.g.mu.committed:]...)
@@ -207,7 +211,7 @@ var storyCommands = map[string]func(*story) string{
 		req.Confirm = s.d.HasArg("confirm")
 		return s.send(req)
 	},
-	// creates the key if it is absent, and otherwise reads it
+	// "create" creates the key if it is absent, and otherwise reads it.
 	"create": func(s *story) string {
 		return s.send(&Request{Txn: &pb.TxnRequest{
 			Compare: []*pb.Compare{{Key: s.bytes("key"), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
@@ -239,7 +243,7 @@ var storyCommands = map[string]func(*story) string{
 	"log":     (*story).log,
 	"state":   (*story).state,
 	"release": (*story).release,
-	// ends the period after a release in which the node does not claim
+	// "let-go" allows a node that has released the shard to claim it again.
 	"let-go":  func(s *story) string { s.node().replica.driver.letGo(); return "" },
 	"split":   (*story).split,
 	"resolve": (*story).resolve,
@@ -248,7 +252,8 @@ var storyCommands = map[string]func(*story) string{
 		s.d.ScanArgs(s.t, "to", &to)
 		return s.g.installSnapshot(s.node(), s.g.nodes[to-1])
 	},
-	// the client gets its response before the sink is notified
+	// "events" prints the calls that the sink has received. It first waits for the sink, because a
+	// client gets its response before the sink is notified.
 	"events": func(s *story) string {
 		n := s.node()
 		sink := s.sinks[n.index]

@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// The commands of stories about cross-shard transactions. Each sends one step; "key" may be a list.
+// init registers the test script commands for cross-shard transactions. Each command sends one
+// transaction step. The argument "key" may be a list.
 func init() {
 	part := func(f func(s *story, m *kvdpb.PartRequest)) func(*story) string {
 		return func(s *story) string {
@@ -62,12 +63,13 @@ func init() {
 		storyCommands[name] = part(f)
 	}
 	storyCommands["txns"] = (*story).txns
-	// simulates the loss of a member that has sent requests
+	// "lose-member" simulates the loss of a member that coordinates transactions.
 	storyCommands["lose-member"] = func(s *story) string {
 		s.member().lose()
 		return ""
 	}
-	// prints "refused" for any error, for steps that can fail in two ways depending on timing
+	// "refused" is like "result", but prints "refused" for an error. It is for steps that can fail
+	// in two ways, depending on timing.
 	storyCommands["refused"] = func(s *story) string {
 		result := storyCommands["result"](s)
 		if strings.HasPrefix(result, "error: ") || result == "not owner\n" {
@@ -137,7 +139,7 @@ func (s *story) record() *kvdpb.TxnRecord {
 	return &kvdpb.TxnRecord{Anchor: keyspace.User(anchor), Participants: []*kvdpb.KeySpan{keySpan([]byte("a"), false)}}
 }
 
-// txns prints the prepared parts and transaction records in a replica's store.
+// txns prints the prepared transactions and the transaction records in a replica's store.
 func (s *story) txns() string {
 	var x shardstate.TxnTable
 	if err := x.Load(s.node().replica.Store()); err != nil {

@@ -17,18 +17,19 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// tenure is the owner's runtime for one epoch of this process, from the apply of its Claim to its
-// end. A request picks up the replica's tenure once and keeps it, so everything that belongs to an
-// ownership (latches, heads, lease, pipeline) ends together.
+// tenure is the owner's runtime for one period of ownership (epoch) of this process. It is created
+// when the process's Claim is applied. A request loads the replica's tenure once and keeps using
+// it, so all state of an ownership (latches, key cache, read lease and write pipeline) ends
+// together.
 //
-// A tenure has three phases: waiting (the claim has applied and the wait-out is running), serving
-// (Serving has applied) and over. A tenure that is over never serves again, and the next claim
-// creates a new one. Writes that are still in flight stay with the old tenure until a claim
-// applies. The new tenure takes them over if its claim directly follows the old epoch. Otherwise
-// they fail.
+// A tenure has three phases: waiting (for the read leases of earlier owners to expire), serving
+// (the Serving command has applied) and over. A tenure that is over never serves again, and the
+// next claim creates a new tenure. Writes that are still in flight stay with the old tenure until a
+// claim applies. The new tenure takes them over if its epoch directly follows the old epoch.
+// Otherwise they fail.
 type tenure struct {
-	// r is used only by the tenure's own methods. Its components use the accessors in
-	// tenure_roles.go.
+	// r is used only by the methods of this type. Its components, such as readLease and txnParts,
+	// use the accessors in tenure_roles.go instead.
 	r        *Replica
 	cfg      *Config
 	log      *zap.Logger
@@ -41,13 +42,13 @@ type tenure struct {
 	claim ownership.State
 
 	phase atomic.Int32
-	// served is the part of the shard's span that the tenure serves. It only shrinks.
+	// served is the part of the shard's span that the owner serves in this epoch. It only shrinks.
 	served atomic.Pointer[keyspace.Span]
 	// frozen is set while the shard is being merged into its left neighbor. No keys are served
 	// then.
 	frozen atomic.Bool
-	// moving is true from a split's freeze until the split has applied. freezing serializes
-	// freezes.
+	// moving is true from when the owner stops serving keys for a split until the split has
+	// applied. freezing serializes the steps in which splits and merges stop serving keys.
 	moving   atomic.Bool
 	freezing sync.Mutex
 
@@ -63,10 +64,10 @@ type tenure struct {
 	leaseLog    leaseRecords
 	attachments attachments
 
-	// ctx ends with the tenure.
+	// ctx is canceled when this period of ownership ends.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// goroutines tracks the tenure's background goroutines.
+	// goroutines tracks the background goroutines of this period of ownership.
 	goroutines sync.WaitGroup
 
 	reads atomic.Int64
@@ -123,13 +124,13 @@ func (t *tenure) Serves() bool { return t.phase.Load() == phaseServing }
 
 func (t *tenure) Over() bool { return t.phase.Load() == phaseOver }
 
-// start starts the tenure's background work.
+// start starts the goroutines of the write pipeline and the lessor.
 func (t *tenure) start() {
 	t.goroutines.Go(t.pipeline.Run)
 	t.goroutines.Go(t.lessor.Run)
 }
 
-// serve starts accepting requests, once Serving has applied.
+// serve starts accepting requests. It is called when this epoch's Serving command has applied.
 func (t *tenure) serve() {
 	if t.phase.CompareAndSwap(phaseWaiting, phaseServing) {
 		t.cfg.Workers.owned.update(t)
@@ -140,15 +141,16 @@ func (t *tenure) serve() {
 	}
 }
 
-// End permanently stops reads, revision requests and proposals. Requests that have not asked for a
-// revision are redirected to the next owner. Writes that have asked stay in flight.
+// End ends this period of ownership. It permanently stops reads, revision requests and proposals.
+// Requests that have not asked for a revision are redirected to the next owner. Writes that have
+// asked for a revision stay in flight.
 func (t *tenure) End() {
 	before := t.phase.Swap(phaseOver)
 	if before == phaseOver {
 		return
 	}
-	// Set the phase first, so that a request that still finds a latch free, or is woken when the
-	// latches close, sees it.
+	// The phase is set before the latches are closed. So a request that still acquires a latch, or
+	// that is woken because the latches close, sees that the ownership has ended.
 	t.cancel()
 	t.cfg.Workers.owned.update(t)
 	t.pipeline.Stop()
@@ -162,13 +164,14 @@ func (t *tenure) End() {
 	}
 }
 
-// wait waits for the tenure's goroutines. It must have ended.
+// wait waits for the background goroutines to exit. End must have been called.
 func (t *tenure) wait() { t.goroutines.Wait() }
 
-// narrow shrinks the span that the tenure serves.
+// narrow shrinks the key range that the owner serves to span.
 func (t *tenure) narrow(span keyspace.Span) { t.served.Store(&span) }
 
-// Serveable reports why spans cannot be served now, or nil.
+// Serveable returns nil if the owner currently serves all of spans, and otherwise an error with the
+// reason.
 func (t *tenure) Serveable(spans []keyspace.Span) error {
 	if !t.Serves() {
 		return t.NotOwner()

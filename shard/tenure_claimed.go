@@ -12,18 +12,18 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// A write that is in flight when its tenure ends has one of three outcomes, which a later entry of
-// the log decides:
+// A write that is in flight when its period of ownership ends has one of three outcomes, which a
+// later entry of the log decides:
 //
-//   - It applies after all, because the next leader had it in its log.
-//   - A claim of this process applies directly after the tenure's epoch. The original command can
-//     no longer apply, and no other replica can have served a read at or above its revisions. The
-//     write is therefore proposed again in the new epoch with the same revisions.
-//   - Any other claim applies. The write fails, because another owner may have served reads above
-//     its revisions that did not include it.
+//   - The write applies after all, because the next leader had it in its log.
+//   - This process claims the epoch that directly follows. The original command can no longer
+//     apply, and no other replica can have served a read at or above its revisions. The write is
+//     therefore proposed again in the new epoch with the same revisions.
+//   - Any other ownership claim applies. The write fails, because another owner may have served
+//     reads above its revisions that did not include it.
 
-// claimed handles an applied claim. It ends this process's previous tenure, and starts a new one if
-// the claim is its own.
+// claimed handles an applied ownership claim. It ends this process's previous period of ownership,
+// if any, and starts a new period if this process made the claim.
 func (r *Replica) claimed(o ownership.State, direct bool) {
 	old := r.tenure.Load()
 	mine := o.IsOwner(r.cfg.Member, r.cfg.Replica, r.cfg.Incarnation)
@@ -40,8 +40,11 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	r.counters.claims.Add(1)
 	t := newTenure(r, o)
 	if old != nil {
-		// Writes that followed a lost decision cannot be repeated: the part is undecided again.
-		// Nor can the deletion of a lease's keys, whose mark may be lost (leaseRecords).
+		// Take over the old epoch's writes in flight only if that is safe. It is not safe while a
+		// cross-shard transaction is undecided, because the writes may have been queued behind its
+		// decision, which was lost. It is also not safe during a lease revocation, because the
+		// lease's keys could be deleted although the entry that marks the lease as revoked was lost
+		// (see leaseRecords).
 		if direct && old.epoch+1 == t.epoch && len(r.fsm.Txns.Prepared) == 0 && old.leaseLog.leaders.Load() == 0 {
 			t.takeOver(old)
 		} else {
@@ -52,8 +55,8 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	t.start()
 }
 
-// takeOver adopts the writes in flight of the directly preceding tenure. t must not have started
-// yet.
+// takeOver adopts the writes that were still in flight when old, the directly preceding period of
+// ownership, ended. t must not have started yet.
 func (t *tenure) takeOver(old *tenure) {
 	n := 0
 	for _, f := range old.pipeline.Take(t.NotOwner()) {
@@ -83,7 +86,8 @@ func (t *tenure) relaunch(f pipeline.Flight) error {
 	return t.pipeline.Relaunch(f)
 }
 
-// inSnapshot handles a snapshot that contains the batches of the tenure's epoch below nextSeq.
+// inSnapshot completes this epoch's batches in flight whose sequence numbers are below nextSeq,
+// because an installed snapshot contains them.
 func (t *tenure) inSnapshot(nextSeq, index uint64) {
 	for {
 		seq, ok := t.pipeline.OldestSeq()
@@ -94,7 +98,7 @@ func (t *tenure) inSnapshot(nextSeq, index uint64) {
 	}
 }
 
-// failInFlight fails all writes and steps in flight with err.
+// failInFlight fails all writes and cross-shard transaction steps in flight with err.
 func (t *tenure) failInFlight(err error) {
 	for _, f := range t.pipeline.Take(err) {
 		for _, w := range f.Writes {
@@ -104,8 +108,8 @@ func (t *tenure) failInFlight(err error) {
 	}
 }
 
-// pollWaitOut polls the sequencer's clock until the wait-out is complete. It returns false if the
-// tenure or ctx ends first.
+// pollWaitOut polls the sequencer's clock until the read leases of earlier owners have expired. It
+// returns false if this ownership or ctx ends first.
 func (t *tenure) pollWaitOut(ctx context.Context, wait *ownership.WaitOut) bool {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -22,7 +22,7 @@ func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.leaseLog.propo
 func (t *tenure) Observe(s ownership.Stamp)            { t.readLease.observe(s) }
 func (t *tenure) Resent()                              { t.counters.resent.Add(1) }
 
-// Accessors of the replica, for the tenure's components.
+// The components of a [tenure], such as its read lease, reach the replica through these accessors.
 
 func (t *tenure) store() *mvcc.Store                   { return t.r.store.Load() }
 func (t *tenure) view() *shardstate.View               { return t.r.view.Load() }

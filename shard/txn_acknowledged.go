@@ -8,13 +8,14 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// acknowledgedTimeout limits how long a serializable read waits for a decision. Such a read must
-// also succeed without quorum.
+// acknowledgedTimeout limits how long a serializable read waits until the outcome of a cross-shard
+// transaction is applied. The limit is needed because such a read must also succeed without quorum.
 const acknowledgedTimeout = 500 * time.Millisecond
 
 // awaitAcknowledged lets a serializable read on the owner's member see every write that was
-// acknowledged before it, as it does in etcd. A parallel commit is acknowledged before its decision
-// is applied, so the read waits for that decision if it may affect the read's keys.
+// acknowledged before the read, as in etcd. A parallel commit (see [commitGroup]) is acknowledged
+// before its writes reach the store. So the read waits for those writes if they may affect its
+// keys.
 func (r *Replica) awaitAcknowledged(ctx context.Context) {
 	t := r.tenure.Load()
 	if t == nil {

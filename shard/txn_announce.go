@@ -12,21 +12,24 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// stagedSink extends Sink, which is released and cannot gain methods. A commit group is committed
-// once every participant has its part, so a sink that has seen all parts may deliver their events
-// before the decisions are logged.
+// stagedSink is an optional extension of [Sink], a published interface to which no method can be
+// added. A parallel commit ([commitGroup]) is committed as soon as every participating shard has
+// logged its part of the writes. So a sink that has seen all parts may deliver their events before
+// the shards log the commit decision.
 type stagedSink interface {
-	// Staged reports that the shard has applied its part of a commit group that has the given
-	// number of parts. If the group commits, the part's events are the next ones of the shard, and
-	// Applied passes them again. No key occurs in two of their revisions. The sink calls events
-	// just before it delivers them, on any goroutine.
+	// Staged reports that the shard has logged its share (part) of the writes of a parallel commit.
+	// group identifies the commit, and parts is the number of participating shards. If the group
+	// commits, these writes are the shard's next events, and Applied passes them again. No key
+	// occurs in two of their revisions. The sink calls events just before it delivers them, on any
+	// goroutine.
 	//
-	// A call with nil events withdraws the part. It precedes Applied for the decision, Restored and
-	// Closed.
+	// A call with nil events withdraws the part. That call comes before the Applied call for the
+	// decision, and before Restored and Closed.
 	Staged(shard uint64, group string, parts int, events func() ([]Event, error))
 }
 
-// offeredPart is a staged part that has been passed to the sink.
+// offeredPart is this shard's share of an undecided parallel commit, which was passed to
+// [stagedSink.Staged] so that watches can get its events early.
 type offeredPart struct {
 	group string
 	// withdrawn is closed when the store has the outcome, or the replica has stopped.
@@ -40,7 +43,9 @@ type delivery struct {
 	at     time.Time
 }
 
-// offerStaged passes a newly staged part to the sink. Any other undecided part could precede it.
+// offerStaged passes the writes of a parallel commit that this shard has just logged to the sink,
+// ahead of the commit decision. It does nothing if another transaction is undecided here, because
+// that transaction's events could come first.
 func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 	sink, ok := m.r.cfg.Sink.(stagedSink)
 	if !ok || len(m.Txns.Prepared) != 1 || m.r.offered.Load() != nil {
@@ -61,7 +66,8 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 	}
 }
 
-// withdrawDecided withdraws the offered part if its decision has been applied.
+// withdrawDecided tells the sink to drop the undecided writes that offerStaged passed to it, once
+// their commit or abort has been applied.
 func (m *machine) withdrawDecided() {
 	if o := m.r.offered.Load(); o != nil && m.Txns.Prepared[o.group] == nil {
 		m.r.withdrawStaged()
@@ -83,7 +89,9 @@ func countEffects(txns []command.Txn) (count int) {
 }
 
 // awaitDelivered lets a serializable read see every event that this member's watches have seen, as
-// it does in etcd. Without quorum, reads stop waiting acknowledgedTimeout after the delivery.
+// in etcd. Watches may get the events of a parallel commit before they are in the store, so a read
+// of those keys waits for the store. The wait ends acknowledgedTimeout after the events were
+// delivered, so that reads also succeed without quorum.
 func (r *Replica) awaitDelivered(ctx context.Context) {
 	o := r.offered.Load()
 	if o == nil {

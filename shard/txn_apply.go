@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// commitRecord decodes a commit's record. The commit is void if the transaction already has an
-// outcome, which can only be an abort. All replicas then drop its effects.
+// commitRecord decodes the record with which t commits a cross-shard transaction. void is true if
+// the transaction already has an outcome, which can only be an abort. All replicas then drop the
+// effects of t.
 func (m *machine) commitRecord(t *command.Txn) (r *kvdpb.TxnRecord, void bool, err error) {
 	r = &kvdpb.TxnRecord{}
 	if err := proto.Unmarshal(t.Record, r); err != nil {
@@ -27,7 +28,7 @@ func (m *machine) commitRecord(t *command.Txn) (r *kvdpb.TxnRecord, void bool, e
 	return r, false, nil
 }
 
-// stageCommit writes a commit's record.
+// stageCommit adds the record of a committed cross-shard transaction to the store's batch.
 func (m *machine) stageCommit(staged *mvcc.Batch, r *kvdpb.TxnRecord) error {
 	return m.setLocal(staged, shardstate.TxnRecordName(r.GetTxn()), r)
 }
@@ -95,7 +96,8 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 		}
 	}
 	for _, txn := range c.GetForgets() {
-		// If a split has moved the anchor key, only the child may remove the record.
+		// The record is stored at the transaction's anchor key. If a split has moved that key to
+		// the child shard, only the child may remove the record.
 		if r := x.Records[string(txn)]; r != nil && m.Span.Contains(r.GetAnchor()) {
 			m.forgotten.add(r)
 			delete(x.Records, string(txn))
@@ -120,8 +122,9 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 	return nil
 }
 
-// commitStaged writes the staged writes of a commit group, and the record that lets other
-// participants find out that the group committed.
+// commitStaged adds the writes of a committed parallel commit, which p has held so far, to the
+// store's batch. It also adds a record from which the other participating shards can learn that the
+// commit succeeded.
 func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command.Txn, error) {
 	txns, err := decodeStaged(p.Staged)
 	if err != nil {
@@ -137,7 +140,8 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 	return txns, m.stageCommit(staged, r)
 }
 
-// decodeStaged returns the writes of a staged part. It returns none for nil.
+// decodeStaged decodes the writes that a parallel commit has logged in one shard. It returns no
+// writes if s is nil.
 func decodeStaged(s *kvdpb.StagedWrites) ([]command.Txn, error) {
 	if len(s.GetBatch()) == 0 {
 		return nil, nil
@@ -149,7 +153,8 @@ func decodeStaged(s *kvdpb.StagedWrites) ([]command.Txn, error) {
 	return b.Txns, nil
 }
 
-// reportCommits adds the commits that the store has just applied to the member's ledger.
+// reportCommits adds the cross-shard commits that the store has just applied to the member's ledger
+// of such commits (see package crossshard).
 func (m *machine) reportCommits() {
 	for _, c := range m.commits {
 		crossshard.MemberOf(m.r.cfg.Txns).Ledger().Applied(m.r.cfg.Shard, c)
@@ -157,7 +162,8 @@ func (m *machine) reportCommits() {
 	m.commits = nil
 }
 
-// tellTransactions reports the result of a transaction command to the tenure of its epoch.
+// tellTransactions reports the result of a command with cross-shard transaction steps to the write
+// pipeline, if this process proposed the command.
 func (m *machine) tellTransactions(c *kvdpb.ShardTransactions, rejection shardstate.Rejection, index uint64) {
 	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }

@@ -9,15 +9,18 @@ import (
 )
 
 const (
-	// blockedAfter is the age from which a failed inquiry marks a part as blocking.
+	// blockedAfter is how long a prepared transaction must have been undecided before a failed
+	// query for its outcome marks the shard as blocked.
 	blockedAfter = 2 * time.Second
-	// maxAwaited limits the keys in a replica's status.
+	// maxAwaited limits the number of keys that [Replica.awaitedKeys] reports in the replica's
+	// status.
 	maxAwaited = 8
 )
 
-// canCommit returns false if a cross-shard transaction is known not to finish in this shard now,
-// because the shard lacks quorum or is blocked. The parts that such a transaction has logged in
-// other shards would stop all writes there (invariant 3 of txnParts), so it must log none.
+// canCommit returns false if a cross-shard transaction is known to be unable to finish in this
+// shard now, because the shard lacks quorum or is blocked by another transaction. Such a
+// transaction must not prepare in any shard, because an undecided Prepare stops all writes in its
+// shard (invariant 3 of txnParts).
 //
 // The result affects only availability. A transaction that is rejected has written nothing, and its
 // gateway retries it.
@@ -25,7 +28,9 @@ func (x *txnParts) canCommit() bool {
 	return x.blocking.Load() == 0 && crossshard.MemberOf(x.t.cfg.Txns).HasQuorum(x.t.cfg.Shard)
 }
 
-// inquiryFailed notes that the shards of some keys have not reported the outcome of a part.
+// inquiryFailed records that the shards holding keys did not report the outcome of the prepared
+// transaction id. Once the transaction has been undecided for blockedAfter, this shard counts as
+// blocked.
 func (x *txnParts) inquiryFailed(id string, keys [][]byte) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -45,8 +50,9 @@ func (x *txnParts) setAwaitedLocked(p *txnPart, keys [][]byte) {
 	p.awaited = keys
 }
 
-// awaitedKeys returns keys of the shards that this shard's writes wait for, or nil if this replica
-// is not the owner of a blocked shard.
+// awaitedKeys returns keys that identify the shards for which this shard's writes are waiting,
+// because those shards do not report the outcome of a transaction. It returns nil unless this
+// replica is the owner of such a blocked shard.
 func (r *Replica) awaitedKeys() (keys [][]byte) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() || t.parts.blocking.Load() == 0 {

@@ -12,13 +12,15 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// commit is the anchor's part of a cross-shard transaction while it is in the pipeline.
+// commit is the write that commits a cross-shard transaction, while it is in the write pipeline of
+// the transaction's last shard (the anchor).
 type commit struct {
 	*holder
 	part *txnPart
 }
 
-// doCommit sends the anchor's part into the pipeline like any write.
+// doCommit commits a cross-shard transaction in its last shard (the anchor). It sends this shard's
+// effects and the transaction's record through the write pipeline, like any write.
 func (x *txnParts) doCommit(req *Request, c *kvdpb.PartCommit) {
 	txn := &kvdpb.TxnRecord{Txn: req.Part.GetTxn(), Anchor: c.GetRecord().GetAnchor(), Participants: c.GetRecord().GetParticipants()}
 	record, err := proto.Marshal(txn)
@@ -51,8 +53,9 @@ func (x *txnParts) doCommit(req *Request, c *kvdpb.PartCommit) {
 	w.send(w)
 }
 
-// Answer implements pipeline.Sender. It ends the part and records the outcome even if the
-// coordinator has already got an ambiguous result, because the participants will ask for it.
+// Answer implements pipeline.Sender. It removes the transaction from the table of active
+// transactions and remembers its outcome. It does so even if the coordinator has already got an
+// ambiguous result, because the participating shards will ask for the outcome.
 func (w commit) Answer(o pipeline.Outcome) {
 	p := w.part
 	x := p.x

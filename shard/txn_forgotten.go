@@ -9,26 +9,31 @@ import (
 )
 
 const (
-	// A replica remembers a forgotten commit for one to two times forgottenAge, unless more than
-	// maxForgotten others follow it sooner. Neither limit matters for safety.
+	// After the record of a committed transaction is removed, a replica remembers the commit for
+	// one to two times forgottenAge. It drops the commit earlier if more than maxForgotten other
+	// commits follow. Neither limit matters for safety.
 	forgottenAge = 30 * time.Second
 	maxForgotten = 1 << 15
 )
 
-// forgottenCommits lets an anchor tell a transaction that never committed from one whose record was
-// removed (invariant 8 of txnParts). Every replica fills it while it applies the log, so a new
-// owner knows what its predecessors forgot. It is not part of the replicated state.
+// forgottenCommits remembers the cross-shard commits whose records were removed recently. With it,
+// the shard that decides a transaction (its anchor) can tell a transaction that never committed
+// from one whose record is gone (invariant 8 of txnParts). Every replica fills it while it applies
+// the log, so a new owner knows which records earlier owners removed. It is not part of the
+// replicated state.
 //
 // Invariant: if a commit is anchored in this shard's span and the replica holds no record of it,
-// then the commit is in recent or older, or its revision is at most horizon.
-// TestForgottenCommitsAreRememberedOrBelowTheHorizon checks this.
+// then the commit is in the list recent or older, or its revision is at most horizon.
+// TestRemovedCommitCacheReportsHighestEvictedRevision checks this.
 //
-// Lookups happen only after a lost response, so they scan and the apply goroutine only appends.
+// Lookups happen only after a lost response. So they scan the lists, and the apply goroutine only
+// appends.
 type forgottenCommits struct {
 	mu            sync.Mutex
 	recent, older []forgottenCommit
 	horizon       int64
-	// timer drops the older generation. It runs only while there is something to drop.
+	// timer periodically drops the commits in older and moves those in recent there. It runs only
+	// while there are commits to drop.
 	timer *time.Timer
 }
 
@@ -37,7 +42,8 @@ type forgottenCommit struct {
 	revision int64
 }
 
-// add is called by the apply goroutine before it removes a record.
+// add remembers the commit in r, and ignores an abort. The apply goroutine calls it before it
+// removes the record.
 func (f *forgottenCommits) add(r *kvdpb.TxnRecord) {
 	if r.GetRevision() == 0 {
 		return
@@ -53,16 +59,18 @@ func (f *forgottenCommits) add(r *kvdpb.TxnRecord) {
 	}
 }
 
-// skipTo is called by the apply goroutine when the replica takes over state without applying the
-// log that produced it: at open, from a snapshot, and in a merge. Any commit up to revision may
-// have been forgotten there.
+// skipTo raises the horizon, the revision up to which commits may be missing from f. The apply
+// goroutine calls it when the replica takes over state without applying the log that produced it:
+// when it opens, installs a snapshot or completes a merge. That log may have removed the record of
+// any commit up to revision.
 func (f *forgottenCommits) skipTo(revision int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.horizon = max(f.horizon, revision)
 }
 
-// lookup returns the revision of a forgotten commit, or 0 and the horizon if it is not remembered.
+// lookup returns the commit revision of a transaction whose record was removed, or 0 if f does not
+// remember the transaction. Commits with revisions up to horizon may be missing from f.
 func (f *forgottenCommits) lookup(txn []byte) (revision, horizon int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The horizon covers every commit that is evicted, by age or by count.
-func TestForgottenCommitsAreRememberedOrBelowTheHorizon(t *testing.T) {
+// Whether a commit is evicted by age or by count, the reported horizon must be at least its
+// revision.
+func TestRemovedCommitCacheReportsHighestEvictedRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f forgottenCommits
 		defer f.close()

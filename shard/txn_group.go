@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
-// commitGroup commits the transactions that one group commit took together, in one round of Raft
-// (parallel commit, since level 6).
+// commitGroup commits a group of cross-shard transactions whose shards are all owned by this
+// member, in one Raft round trip. This protocol is called parallel commit, and requires cluster
+// compatibility level 6.
 //
 // # The protocol
 //
@@ -57,7 +58,7 @@ import (
 // Watches do not wait for the decisions on a member that has applied all parts (stagedSink).
 //
 // Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
-// tests/model/parallel.pml covers 1 to 6, and the stories parallel_* in testdata cover 1 and 3 to
+// tests/model/parallel.pml covers 1 to 6, and the scripts parallel_* in testdata cover 1 and 3 to
 // 7.
 type commitGroup struct {
 	txns     []*parallelTxn
@@ -69,17 +70,17 @@ type commitGroup struct {
 
 	mu struct {
 		sync.Mutex
-		// unstaged counts the parts that have not been applied.
+		// unstaged counts the participating shards that have not yet applied their Prepare.
 		unstaged int
-		// aborted means that one part will never be staged.
+		// aborted means that the Prepare of one participating shard will never be applied.
 		aborted bool
 	}
 }
 
 const (
 	groupIDBytes = 16
-	// answerApartFrom is the size of a group whose responses would delay the apply goroutine too
-	// long.
+	// answerApartFrom is the number of transactions in a group from which the responses are sent on
+	// another goroutine, because sending them would delay the apply goroutine too long.
 	answerApartFrom = 64
 )
 
@@ -115,14 +116,16 @@ func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.S
 			FirstRevision: writes[0].Revision, LastRevision: g.revision, Generations: generations, Epochs: epochs,
 		}}
 		p.encodeMembers()
-		// This fails only if the tenure has ended, and then the pipeline fails the step.
+		// add fails only if the ownership has ended, and then the pipeline fails the Prepare
+		// anyway.
 		p.x.add(p)
 		steps[p.x.t.pipeline] = pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: func(err error) { g.staged(p, err) }}
 	}
 	return steps
 }
 
-// partIn returns the group's part in a shard, and creates it if necessary.
+// partIn returns the group's share (part) of the writes in the shard that t owns, and creates it if
+// necessary.
 func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
 	for _, p := range g.parts {
 		if p.x.t == t {
@@ -135,9 +138,10 @@ func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
 	return p
 }
 
-// encodeMembers adds the writes and leases of the part's transactions to its Prepare.
+// encodeMembers fills in p.prepared with the writes and leases that the transactions of a parallel
+// commit have in this shard.
 func (p *txnPart) encodeMembers() {
-	// A history is the kind of batch in which every effect has its position in the transaction.
+	// Use the History encoding, because it stores the sub-revision of every effect.
 	batch := command.Batch{History: true, Txns: make([]command.Txn, 0, len(p.members))}
 	var first, last []byte
 	for _, m := range p.members {
@@ -163,18 +167,19 @@ func (p *txnPart) encodeMembers() {
 	}
 }
 
-// staged is called once for each part, when it has been applied or has failed.
+// staged is called once for each participating shard, when its Prepare has been applied or has
+// failed. The group commits when the last Prepare has been applied.
 func (g *commitGroup) staged(p *txnPart, err error) {
 	x := p.x
 	if err != nil {
-		// The part's tenure has ended, which has released its latches.
+		// The shard's ownership has ended, which has already released the latches.
 		x.remove(p)
 		g.fail(err)
 		return
 	}
 	x.mu.Lock()
-	// The part's floor stays 0: no decision may pass it. Parts that are prepared later get larger
-	// revisions than the group.
+	// Leave p.floor at 0, so that no other transaction's commit is logged here before this group is
+	// decided. Transactions that prepare later get larger revisions than the group.
 	p.phase, x.mu.learned = partPrepared, max(x.mu.learned, g.revision)
 	x.mu.Unlock()
 	x.recover()
@@ -191,8 +196,9 @@ func (g *commitGroup) staged(p *txnPart, err error) {
 	}
 }
 
-// fail handles a part that was not staged, or may not have been. In the second case, the other
-// participants query the outcome themselves.
+// fail fails the group's transactions after one shard's Prepare failed with err. If that Prepare is
+// known not to be in the log, fail aborts the group. If err is ambiguous, the other participating
+// shards query the outcome themselves.
 func (g *commitGroup) fail(err error) {
 	if !errors.As(err, new(*AmbiguousError)) {
 		err = pipeline.ErrNotStaged
@@ -208,13 +214,14 @@ func (g *commitGroup) fail(err error) {
 	}
 }
 
-// commit queues the decisions and responds to the clients.
+// commit queues the commit decision in every participating shard, and responds to the clients.
 func (g *commitGroup) commit() {
 	for _, p := range g.parts {
 		p.x.acknowledged.Store(&p.done)
 		p.x.decide(p.id, g.revision, true)
 	}
-	// All shards open together, so that the next group can have all of them.
+	// Resume the pipelines only after all decisions are queued, so that the next group can include
+	// all of these shards.
 	for _, p := range g.parts {
 		p.x.t.pipeline.Decided()
 	}
@@ -234,7 +241,8 @@ func (g *commitGroup) answer() {
 	}
 }
 
-// decisionApplied releases the latches of a part, and removes the records after the last part.
+// decisionApplied releases the group's latches in a shard that has applied the commit or abort.
+// After the last shard, it removes the group's records from all shards.
 func (g *commitGroup) decisionApplied(p *txnPart) {
 	p.x.acknowledged.CompareAndSwap(&p.done, nil)
 	close(p.done)

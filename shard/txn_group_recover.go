@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// stagedTxns returns the writes of a staged part, and none for any other part.
+// stagedTxns returns the writes that p has logged for a parallel commit. It returns none if p does
+// not belong to a parallel commit.
 func (p *txnPart) stagedTxns() []command.Txn {
 	txns, err := decodeStaged(p.prepared.GetStaged())
 	if err != nil {
@@ -21,8 +22,9 @@ func (p *txnPart) stagedTxns() []command.Txn {
 	return txns
 }
 
-// stagedKeys returns the keys that a new owner has to latch for a staged part. Keys that were only
-// read need no latch: the part has its revisions, and every later write gets a larger one.
+// stagedKeys returns the keys that a new owner must latch for an undecided parallel commit: the
+// keys that it writes. Keys that were only read need no latch, because the commit already has its
+// revisions and every later write gets a larger revision.
 func (p *txnPart) stagedKeys() (spans []*kvdpb.KeySpan) {
 	for _, txn := range p.stagedTxns() {
 		for i := range txn.Effects {
@@ -33,9 +35,9 @@ func (p *txnPart) stagedKeys() (spans []*kvdpb.KeySpan) {
 	return spans
 }
 
-// inquireGroup asks the other participants of a staged part, and returns the group's outcome
-// (invariant 3 of commitGroup). One participant that knows the outcome is enough. If the outcome
-// remains unknown, awaited has the keys of the participants that it depends on.
+// inquireGroup determines the outcome of an undecided parallel commit by querying its other
+// participating shards (invariant 3 of commitGroup). One shard that knows the outcome is enough. If
+// the outcome remains unknown, awaited has one key of each shard whose response is still needed.
 func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb.PartReply, awaited [][]byte, _ error) {
 	type answer struct {
 		reply *kvdpb.PartReply
@@ -72,13 +74,15 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 	return result.reply, awaited, result.err
 }
 
-// answerFrozen responds to a step that reaches a frozen shard. Only an inquiry about a commit group
-// can succeed (invariant 7 of commitGroup).
+// answerFrozen responds to a cross-shard transaction step that reaches a shard that is frozen for a
+// merge. Only a query for the outcome of a parallel commit can succeed (invariant 7 of
+// commitGroup), and the response is "aborted".
 //
-// A shard freezes without parts and records. If it froze after the group was formed, it has not
-// staged its part and never will, or all participants have applied the decision. A replica that
-// lags, or whose keys have been absorbed, may instead have frozen before the group was formed. Its
-// generation or epoch is then older than the one in the inquiry.
+// A shard freezes only when it has no prepared transactions and no transaction records. If it froze
+// after the commit group was formed, then either it has not logged the group's Prepare and never
+// will, or all participants have applied the decision. A replica that lags, or whose keys have been
+// merged away, may instead have frozen before the group was formed. Its generation or epoch is then
+// older than the one in the query, and the query fails.
 func (x *txnParts) answerFrozen(req *Request) {
 	q, v := req.Part.GetInquire().GetRecord(), x.t.view()
 	frozeLater := v.Generation() > q.GetGeneration() || v.Generation() == q.GetGeneration() && v.Ownership.Epoch >= q.GetEpoch()

@@ -65,11 +65,14 @@ func (x *txnParts) prepareApplied(p *txnPart) {
 	x.recover()
 }
 
-// decisionApplied ends a part, and sends the decisions that waited for it.
+// decisionApplied finishes a prepared transaction whose commit or abort has been applied. It
+// releases the latches, and queues the decisions of other transactions that had to wait for this
+// one.
 func (x *txnParts) decisionApplied(d *decision) {
 	x.mu.Lock()
-	// The table decides, not d.part. An abort that was sent during the Prepare has no part, and if
-	// it was repeated afterward, the first of the two decisions has already ended the part.
+	// Look the transaction up in byID instead of using d.part. d.part is nil for an abort that was
+	// sent while the Prepare was in flight. And if that abort was repeated afterward, the first of
+	// the two decisions has already removed the transaction.
 	p := x.mu.byID[d.txn]
 	if p != nil && p.phase != partPrepared {
 		p = nil
@@ -79,8 +82,8 @@ func (x *txnParts) decisionApplied(d *decision) {
 		told = append(told, p.waiting...)
 		p.waiting = nil
 		x.removeLocked(p)
-		// The record of a commit group replaces its part under one lock, so an inquiry finds one of
-		// them.
+		// For a parallel commit, add the record under the same lock that removed p, so that a query
+		// for the outcome always finds one of the two.
 		if r := x.applied.Records[d.txn]; r != nil && p.prepared.Staged != nil && !x.mu.closed {
 			x.mu.records[d.txn] = &settling{record: r, since: time.Now()}
 		}
@@ -109,8 +112,8 @@ func (x *txnParts) decisionApplied(d *decision) {
 	}
 }
 
-// abortApplied responds to an inquiry once its abort entry has applied. The transaction has an
-// outcome by then.
+// abortApplied responds to a query for a transaction's outcome, once the abort entry that the query
+// caused has applied. By then the transaction has an outcome.
 func (x *txnParts) abortApplied(q *inquiry) {
 	id := string(q.record.GetTxn())
 	r := x.applied.Records[id]
@@ -127,15 +130,16 @@ func (x *txnParts) abortApplied(q *inquiry) {
 	x.recover()
 }
 
-// prepareFailed ends a part whose Prepare is not in the log.
+// prepareFailed releases the latches of a transaction whose Prepare is not in the log, and returns
+// err to the coordinator.
 func (x *txnParts) prepareFailed(p *txnPart, err error) {
 	x.remove(p)
 	p.w.letGo()
 	p.req.Done(nil, err)
 }
 
-// decisionFailed handles a decision that could not be logged, so that the part's outcome is queried
-// again.
+// decisionFailed handles a commit or abort decision that could not be logged. It marks the decision
+// as not sent, and fails the requests that were waiting for it.
 func (x *txnParts) decisionFailed(p *txnPart, err error) {
 	x.mu.Lock()
 	p.sent = false

@@ -25,24 +25,27 @@ import (
 )
 
 // parallelTxn is a cross-shard transaction whose shards all have their owner on this member. It
-// takes the same steps as a single-shard write: it acquires its latches, shard by shard in key
-// order like every coordinator, is evaluated, and waits in the committer. The committer then
-// commits it as part of a commitGroup.
+// takes the same steps as a single-shard write: it acquires its latches (shard by shard in key
+// order, like every coordinator), is evaluated, and waits for the member's group commit. It then
+// commits as part of a [commitGroup].
 //
 // This is an optimization that may always be refused. The request then fails with a
-// WrongRangeError, which guarantees that nothing was written, and the gateway uses the anchor
-// commit (txnParts). That protocol handles everything else: shards with different owners, ranges
-// that cross shards, range deletes, reads at old revisions and very large transactions.
+// WrongRangeError, which guarantees that nothing was written, and the gateway falls back to the
+// general protocol, the anchor commit ([txnParts]). That protocol handles everything else: shards
+// with different owners, ranges that cross shards, range deletes, reads at old revisions and very
+// large transactions.
 type parallelTxn struct {
 	// w has the request and sends the response. It holds no latches.
 	w *write
-	// parts are in key order. The first one is in the shard that received the request.
+	// parts has one element per shard, in key order. The first element is for the shard that
+	// received the request.
 	parts []parallelPart
 	heavy bool
 	out   pipeline.CrossWrite
 }
 
-// parallelPart holds a transaction's latches in one shard, and its effects there in out.Txn.
+// parallelPart is the share of a [parallelTxn] in one shard. It holds the transaction's latches in
+// that shard, and out.Txn holds the effects there.
 type parallelPart struct {
 	holder
 	txn    *parallelTxn
@@ -53,12 +56,13 @@ type parallelPart struct {
 const (
 	// maxParallelBytes limits a transaction's effects in one shard.
 	maxParallelBytes = 4 << 20
-	// maxParticipantKey limits the first keys of the shards, which every entry of a group repeats.
+	// maxParticipantKey limits the length of a shard's first key in a parallel commit, because the
+	// log entry in each participating shard lists the first keys of all of them.
 	maxParticipantKey = 1 << 10
 )
 
-// beginParallel takes over an admitted write whose keys exceed its shard. It returns false, and has
-// done nothing, if the write does not qualify for a parallel commit.
+// beginParallel starts a parallel commit for an admitted write that also has keys in other shards.
+// It returns false, and has done nothing, if the write does not qualify for a parallel commit.
 func (w *write) beginParallel(heavy bool) bool {
 	if w.req.Txn == nil || eval.NeedsBounds(w.req.Txn) {
 		return false
@@ -93,8 +97,8 @@ func (w *write) beginParallel(heavy bool) bool {
 	return true
 }
 
-// inKeyOrder reports whether tenures are sorted and distinct. Lookups that race with a change of
-// ownership may return others.
+// inKeyOrder reports whether the owners' spans start at strictly increasing keys. That may not hold
+// if the owners were looked up during a change of ownership.
 func inKeyOrder(owners []*tenure) bool {
 	for i := 1; i < len(owners); i++ {
 		if bytes.Compare(owners[i-1].Served().Start, owners[i].Served().Start) >= 0 {
@@ -104,7 +108,8 @@ func inKeyOrder(owners []*tenure) bool {
 	return true
 }
 
-// admit counts the transaction in all pipelines. The first part inherits the write's admission.
+// admit counts the transaction against the admission limits of all its shards, and then starts
+// acquiring latches. The first shard has already admitted the write.
 func (x *parallelTxn) admit() {
 	for i := range x.parts {
 		p := &x.parts[i]
@@ -128,13 +133,14 @@ func (x *parallelTxn) admit() {
 	x.register(0)
 }
 
-// partOf returns the part that has latched a key.
+// partOf returns the transaction's share in the shard that holds key.
 func (x *parallelTxn) partOf(key []byte) *parallelPart {
 	i := sort.Search(len(x.parts), func(i int) bool { return bytes.Compare(x.parts[i].spans[0].Start, key) > 0 })
 	return &x.parts[max(i-1, 0)]
 }
 
-// findLeases assigns to each part the leases that its keys may be attached to.
+// findLeases adds the lease of each put in txn to the element of x.parts whose shard holds the
+// put's key.
 func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
 	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
 		if put := op.GetRequestPut(); put.GetLease() != 0 {
@@ -147,7 +153,8 @@ func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
 	}
 }
 
-// register registers the leases of the parts from i on, and then acquires the latches.
+// register registers the transaction's leases in the shards of x.parts[i:], and then acquires the
+// latches.
 func (x *parallelTxn) register(i int) {
 	if i == len(x.parts) {
 		x.acquire(0)
@@ -166,7 +173,8 @@ func (x *parallelTxn) register(i int) {
 	})
 }
 
-// acquire acquires the latches of the parts from i on, and then evaluates the transaction.
+// acquire acquires the transaction's latches in the shards of x.parts[i:], and then evaluates the
+// transaction.
 func (x *parallelTxn) acquire(i int) {
 	for ; i < len(x.parts); i++ {
 		p := &x.parts[i]
@@ -208,7 +216,8 @@ func (x *parallelTxn) serveable() bool {
 	return true
 }
 
-// evaluate computes the effects under the latches, and hands them to the committer.
+// evaluate computes the transaction's effects under its latches, and queues them for the member's
+// group commit.
 func (x *parallelTxn) evaluate() {
 	w := x.w
 	w.trace.evaluate()
@@ -224,8 +233,8 @@ func (x *parallelTxn) evaluate() {
 	}
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
-		// The lease may exist and only its registration may have been dropped. Fall back to the
-		// anchor commit, which checks that.
+		// The lease may exist, and only its registration in the shard may have been dropped. Fall
+		// back to the general cross-shard protocol (txnParts), which can tell the two cases apart.
 		x.Abandon(pipeline.ErrNotStaged)
 	case err != nil:
 		x.Abandon(err)
@@ -236,7 +245,8 @@ func (x *parallelTxn) evaluate() {
 	}
 }
 
-// send distributes the effects to the parts and queues the transaction.
+// send sorts the transaction's effects by shard, and queues the transaction for the member's group
+// commit.
 func (x *parallelTxn) send() {
 	w := x.w
 	for i := range w.result.Effects {
@@ -263,8 +273,9 @@ func (x *parallelTxn) send() {
 	w.t.cfg.Workers.committer.EnqueueCross(&x.out)
 }
 
-// confirm responds to a transaction without effects, once the read leases of the parts from i on
-// cover g. The revision g was requested under all latches, so the transaction read the state at g.
+// confirm responds to a transaction that changed nothing, once the read lease of each shard in
+// x.parts[i:] is valid at the sequencer's response g. g was requested while all latches were held,
+// so the transaction read the state at the revision in g.
 func (x *parallelTxn) confirm(i int, g ownership.Grant, err error) {
 	switch {
 	case errors.Is(err, errOldReading), err == nil && !x.serveable():
@@ -290,7 +301,8 @@ func (x *parallelTxn) letGo() {
 	}
 }
 
-// Abandon ends a transaction that was not staged.
+// Abandon releases the latches of a transaction that has not reached any shard's log, and fails it
+// with err.
 func (x *parallelTxn) Abandon(err error) {
 	x.letGo()
 	x.fail(err)

@@ -17,8 +17,10 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// txnParts are the cross-shard transactions that a tenure takes part in (anchor commit). The staged
-// parts of parallel commits are in the same table (commitGroup).
+// txnParts tracks the cross-shard transactions in which this shard takes part, for one period of
+// ownership ([tenure]). A transaction's share in one shard is called a part. This type implements
+// the general commit protocol (anchor commit). The parts of parallel commits ([commitGroup]) are
+// in the same table.
 //
 // # The protocol
 //
@@ -46,8 +48,8 @@ import (
 //     revision. That check and the queuing of the decision happen under one lock.
 //  5. A transaction without a record is aborted only by an entry in the anchor's log, and only if
 //     its commit is not in the pipeline.
-//  6. A record is forgotten only when every participant has applied the outcome,
-//     as its own log says.
+//  6. A record is removed (forgotten) only when every participant has applied the outcome in its
+//     own log.
 //  7. A shard freezes without records (6), and once it has surrendered it commits nothing. So a
 //     part that is undecided then, and anchored there, has not committed and never will. The shard
 //     that is to absorb those keys aborts such parts itself, as an exception to 5. No shard
@@ -60,7 +62,7 @@ import (
 //
 // Assertions check the latches of 1 and 2 (holder.checkLatched) and the order of 3. Every build
 // rejects a decision that violates 4. The rest involves other shards or owners, and is covered by
-// tests/model/commit.pml and by these stories in testdata: txn_owner_change (2), txn_order (4),
+// tests/model/commit.pml and by these scripts in testdata: txn_owner_change (2), txn_order (4),
 // txn_anchor (5), merge_anchor_surrendered (7) and txn_forgotten (6, 8).
 //
 // The latches of an unprepared part are released when the coordinator's member is lost, or when the
@@ -74,23 +76,29 @@ type txnParts struct {
 	t *tenure
 	// applied is the replicated state. Only the apply goroutine may access it.
 	applied *shardstate.TxnTable
-	// forgotten belongs to the replica, and outlives the tenure.
+	// forgotten remembers the commits whose records were removed. It belongs to the replica, and
+	// outlives this period of ownership.
 	forgotten *forgottenCommits
-	// acknowledged is the done channel of the last parallel commit, until its decision is applied.
+	// acknowledged is set while the last parallel commit has been acknowledged to its clients but
+	// not yet applied here. The channel is closed when the commit is applied.
 	acknowledged atomic.Pointer[chan struct{}]
-	// began is when the tenure began. blocking counts the parts whose awaited is set.
+	// began is when this period of ownership began. blocking counts the transactions whose outcome
+	// other shards have failed to report for a long time (txnPart.awaited).
 	began    time.Time
 	blocking atomic.Int32
 
 	mu struct {
 		sync.Mutex
 		closed bool
-		// dismissed is set once the tenure no longer grants latches to coordinators.
+		// dismissed is set once the owner stops granting latches to transaction coordinators,
+		// because it is handing the shard over.
 		dismissed bool
 		byID      map[string]*txnPart
-		// learned is the highest revision in any decision so far.
+		// learned is the highest commit revision of any cross-shard transaction that this owner has
+		// seen so far.
 		learned int64
-		// records holds the outcomes of transactions anchored here, until a Forget removes them.
+		// records holds the outcomes of the transactions that this shard has decided (as their
+		// anchor), until a Forget step removes them.
 		records map[string]*settling
 		// surrendered is the span that the right neighbor has given up in a merge, or nil.
 		surrendered *keyspace.Span
@@ -109,11 +117,13 @@ const (
 	partCommitting
 )
 
-// txnPart is one transaction's part in this shard.
+// txnPart is the state of one cross-shard transaction in this shard: its latches, its phase and its
+// prepared writes.
 type txnPart struct {
 	x  *txnParts
 	id string
-	// w holds the latches, and takes the commit of an anchor through the pipeline.
+	// w holds the transaction's latches. If this shard commits the transaction (as its anchor), w
+	// also carries the commit through the write pipeline.
 	w     holder
 	latch *kvdpb.PartLatch
 
@@ -123,46 +133,50 @@ type txnPart struct {
 	req      *Request
 	deadline time.Time
 	timer    *time.Timer
-	// unwatch stops monitoring the coordinator's member. orphan means that the member was lost.
+	// unwatch stops monitoring the member that coordinates the transaction. orphan means that this
+	// member was lost.
 	unwatch  func() bool
 	orphan   bool
 	prepared *kvdpb.Prepared
 	since    time.Time
-	// hold is the Prepare's hold on the queue. The transaction's revision will be larger than
-	// floor.
+	// hold keeps the shard's queued writes from requesting revisions while the transaction is
+	// prepared. floor is a lower bound: the transaction's revision will be larger.
 	hold  pipeline.Hold
 	floor int64
-	// decided is set once the outcome is known, and sent once the decision is in the pipeline. lazy
-	// is set if the decision is a lazy step.
+	// decided is set once the transaction's outcome is known, and sent once that decision is in the
+	// write pipeline. lazy is set if the decision may wait for the shard's next log entry.
 	decided, sent, lazy bool
 	revision            int64
 	waiting             []*Request
-	// awaited has a key of each shard that has failed to report the outcome for a long time.
+	// awaited has one key from each shard that has failed to report the transaction's outcome for a
+	// long time.
 	awaited [][]byte
 
-	// group is set if this tenure staged the part for a parallel commit. members then hold its
-	// latches.
+	// group is set if this owner prepared these writes for a parallel commit. In that case the
+	// transactions in members hold the latches, instead of w.
 	group   *commitGroup
 	members []*parallelPart
-	// done is closed when the decision of such a part has been applied.
+	// done is closed when the commit or abort of the parallel commit has been applied in this
+	// shard.
 	done chan struct{}
 }
 
-// settling is an outcome that some participants may not have applied yet.
+// settling is the recorded outcome of a cross-shard transaction that some participating shards may
+// not have applied yet.
 type settling struct {
 	record *kvdpb.TxnRecord
 	since  time.Time
 }
 
-// partTimeout is how long an unprepared part keeps its latches if its coordinator is silent.
-// Coordinators send several keep-alives within this time.
+// partTimeout is how long a cross-shard transaction that has not prepared keeps its latches if its
+// coordinator sends nothing. Coordinators send several keep-alives within this time.
 const partTimeout = 3 * time.Second
 
-// maxTxnID bounds the ids of transactions, in bytes.
+// maxTxnID is the maximum length of a transaction ID, in bytes.
 const maxTxnID = 64
 
-// init loads the prepared parts and transaction records from the replicated state. It runs on the
-// apply goroutine, before the tenure starts.
+// init loads the prepared transactions and the transaction records from the replicated state, and
+// latches the prepared keys again. It runs on the apply goroutine, before the new owner starts.
 func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Span) {
 	x.t, x.applied, x.forgotten = t, state, &t.r.fsm.forgotten
 	x.began = time.Now()
@@ -180,8 +194,8 @@ func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Spa
 		if prepared.Staged != nil {
 			p.setSpans(p.stagedKeys(), prepared.GetLeases())
 		}
-		// This cannot block: the parts' latches did not conflict before, and no request holds a
-		// latch yet.
+		// This cannot block: the latches of the prepared transactions did not conflict under the
+		// previous owner, and no other request holds a latch yet.
 		if t.latches.Acquire(&p.w.guard, p.w.latches, p) != latch.Granted {
 			t.log.DPanic("latches of prepared transactions conflict")
 		}
@@ -245,8 +259,8 @@ func (t *tenure) replyPart(req *Request, m *kvdpb.PartReply) {
 	req.Done(&Reply{Part: m, Revision: m.GetRevision(), Applied: t.appliedIndex(), Generation: t.view().Generation()}, nil)
 }
 
-// latchedLocked returns the request's part if it was latched in this epoch and has not advanced
-// further.
+// latchedLocked returns the state of the request's transaction, if the transaction got its latches
+// in this epoch and has not begun to prepare or commit. Otherwise it returns nil.
 func (x *txnParts) latchedLocked(req *Request) *txnPart {
 	p := x.mu.byID[string(req.Part.GetTxn())]
 	if p == nil || p.phase != partLatched || req.Part.GetEpoch() != x.t.epoch || x.mu.closed {
@@ -255,7 +269,8 @@ func (x *txnParts) latchedLocked(req *Request) *txnPart {
 	return p
 }
 
-// take removes a latched part from the table. The caller must release its latches.
+// take removes the request's transaction from the table and returns it, if the transaction holds
+// its latches and has not begun to prepare or commit. The caller must release the latches.
 func (x *txnParts) take(req *Request) *txnPart {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -266,9 +281,9 @@ func (x *txnParts) take(req *Request) *txnPart {
 	return p
 }
 
-// doRelease releases the latches that the coordinator holds or is waiting for. A coordinator that
-// gave up while waiting sends no epoch. Its latches may have been granted concurrently, and must be
-// released too.
+// doRelease releases the latches that a transaction's coordinator holds or is waiting for. A
+// coordinator that gave up while waiting sends no epoch. Its latches may have been granted
+// concurrently, and must be released too.
 func (x *txnParts) doRelease(req *Request) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
@@ -279,7 +294,8 @@ func (x *txnParts) doRelease(req *Request) {
 	}
 	latched := p != nil && p.phase == partLatched
 	if p != nil {
-		// If the part is not latched yet, begin will notice that it was removed.
+		// If the latches are not granted yet, txnPart.begin will notice that p was removed, and
+		// release them.
 		x.removeLocked(p)
 	}
 	x.mu.Unlock()
@@ -313,7 +329,8 @@ func (p *txnPart) stopWaiting() {
 	}
 }
 
-// doLatch handles a coordinator's latch request, which creates the part.
+// doLatch handles a coordinator's request for latches, which is the first step of a cross-shard
+// transaction in this shard.
 func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	p := &txnPart{x: x, id: string(req.Part.GetTxn()), latch: l, req: req}
 	p.w = holder{first: x.t, t: x.t, req: req}
@@ -343,7 +360,8 @@ func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	}
 }
 
-// register registers the part's leases and then acquires its latches.
+// register registers the leases that the transaction may attach keys to, and then acquires its
+// latches.
 func (p *txnPart) register() {
 	p.x.t.attachments.ensure(p.w.leases, p.w.spans, func(refused bool, err error) {
 		if err != nil {
@@ -366,8 +384,8 @@ func (p *txnPart) acquire() {
 
 func (p *txnPart) latchWaitCanceled(err error) { p.refuse(err) }
 
-// add inserts a new part into the table. It returns false if the tenure has ended, or if the
-// transaction already has a part or a record.
+// add inserts a new transaction into the table. It returns false if this replica's ownership has
+// ended, or if the shard already has an entry or a recorded outcome for the transaction.
 func (x *txnParts) add(p *txnPart) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -378,7 +396,8 @@ func (x *txnParts) add(p *txnPart) bool {
 	return true
 }
 
-// refuse fails a part that never acquired its latches.
+// refuse fails a transaction's latch request with err, and removes the transaction from the table.
+// The transaction must hold no latches.
 func (p *txnPart) refuse(err error) {
 	p.x.remove(p)
 	p.w.t.pipeline.Discharge(p.w.out.Size)
@@ -395,14 +414,17 @@ func (p *txnPart) Latched(_ *latch.Guard, ok bool) {
 	p.granted()
 }
 
-// granted continues once the part holds its latches, on a goroutine that may read from disk.
+// granted is called once the transaction holds its latches. It continues on a worker goroutine,
+// because the next step may read from disk.
 func (p *txnPart) granted() { p.w.first.cfg.Workers.Go(p.begin) }
 
-// begin responds to the latch request with the requested values.
+// begin reads the values that the coordinator's latch request asked for, and responds to that
+// request. It also starts the timer that releases the latches if the coordinator falls silent.
 func (p *txnPart) begin() {
 	err := p.req.Ctx.Err()
 	if err == nil {
-		// A split may have frozen a span while the part waited.
+		// The owner may have stopped serving the keys for a split while the transaction waited for
+		// its latches.
 		err = p.w.t.Serveable(p.w.spans)
 	}
 	reply := &kvdpb.PartReply{Floor: p.w.t.r.fsm.published.Load()}
@@ -430,7 +452,7 @@ func (p *txnPart) begin() {
 	}
 	x.mu.Unlock()
 	if closed {
-		// The tenure is over, or the coordinator has given up.
+		// This replica's ownership is ending or has ended, or the coordinator has given up.
 		p.w.t.latches.Release(&p.w.guard)
 		p.refuse(p.w.first.NotOwner())
 		return
@@ -456,9 +478,9 @@ func (x *txnParts) expire(p *txnPart) {
 	p.w.letGo()
 }
 
-// orphaned handles the loss of the coordinator's member. An unprepared part releases its latches,
-// and a prepared part queries its outcome soon. If the coordinator is still running, its attempt
-// fails and it retries.
+// orphaned handles the loss of the member that coordinates a transaction. If the transaction has
+// not prepared, its latches are released. If it has, the shard soon queries its outcome. If the
+// coordinator is in fact still running, its attempt fails and it retries.
 func (x *txnParts) orphaned(p *txnPart) {
 	x.mu.Lock()
 	p.orphan = true
@@ -467,8 +489,8 @@ func (x *txnParts) orphaned(p *txnPart) {
 	x.expire(p)
 }
 
-// dismiss releases the held and pending latches of all unprepared parts, because the tenure is
-// ending.
+// dismiss releases the latches of all cross-shard transactions that have not prepared, and rejects
+// those that are still waiting for latches. It is called when the owner hands the shard over.
 func (x *txnParts) dismiss() {
 	x.mu.Lock()
 	x.mu.dismissed = true
@@ -499,9 +521,10 @@ func (x *txnParts) doTouch(req *Request) {
 	x.t.replyPart(req, &kvdpb.PartReply{})
 }
 
-// doConfirm ends the part of a read-only transaction. The revision was requested under all of the
-// transaction's latches, so only another owner could have changed the keys up to that revision. The
-// read lease proves that no other owner was serving.
+// doConfirm finishes a read-only cross-shard transaction in this shard, and releases its latches.
+// The revision was requested while all of the transaction's latches were held, so only another
+// owner could have changed the keys up to that revision. The read lease proves that no other owner
+// was serving.
 func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 	s := stampOf(c)
 	x.t.readLease.observe(s)
@@ -524,8 +547,9 @@ func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 	})
 }
 
-// close ends the parts of a tenure that has ended. The pipeline responds to the steps that it
-// holds.
+// close is called when this replica's ownership has ended. It stops the transactions' timers, and
+// fails the requests that wait for a decision to be logged. The write pipeline itself fails the
+// steps that are queued in it.
 func (x *txnParts) close() {
 	x.mu.Lock()
 	x.mu.closed = true
@@ -559,14 +583,16 @@ func (x *txnParts) settled(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("%d transactions are not settled: %w", left, ctx.Err())
 		}
-		// A queued Forget does not wake the pipeline.
+		// Wake the pipeline, because queuing the removal of a transaction record (Forget) does not
+		// wake it.
 		x.t.pipeline.Kick()
 		pause.For(ctx, settlePace)
 	}
 }
 
-// attachable adds the leases that the part's keys can be attached to, to the latch reply. If a
-// registration was dropped meanwhile, the coordinator must restart the transaction.
+// attachable lists, in the reply to a latch request, the leases that the transaction's keys can be
+// attached to. If the registration of a lease was dropped meanwhile, it returns ErrLatchLost, so
+// that the coordinator restarts the transaction.
 func (p *txnPart) attachable(reply *kvdpb.PartReply) error {
 	hull := hullOf(p.w.spans)
 	for _, id := range p.w.leases {

@@ -15,8 +15,8 @@ import (
 // maxScanPage bounds a page of a scan, in bytes of keys and values.
 const maxScanPage = 512 << 10
 
-// maxLatchValues bounds the bytes of values in the reply to a latch. The coordinator fetches the
-// others if it needs them.
+// maxLatchValues bounds the total size of the values in the reply to a coordinator's latch request.
+// Further values are omitted, and the coordinator fetches them separately if it needs them.
 const maxLatchValues = 2 << 20
 
 // read fetches the values and key metadata that a latch request asks for, under the latches.
@@ -55,10 +55,10 @@ func (p *txnPart) read(reply *kvdpb.PartReply) error {
 	return nil
 }
 
-// covers reports whether the part has latched all keys of span.
+// covers reports whether the transaction has latched all keys of span.
 func (p *txnPart) covers(span keyspace.Span) bool { return p.w.coverage().Covers(span) }
 
-// writes reports whether the part has latched key for writing.
+// writes reports whether the transaction has latched key for writing.
 func (p *txnPart) writes(key []byte) bool { return p.w.coverage().WritesKey(key) }
 
 func partValue(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
@@ -69,7 +69,7 @@ func partValue(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
 	return v
 }
 
-// doScan reads a page of a range under the part's latches.
+// doScan reads one page of a key range for a cross-shard transaction that has latched the range.
 func (x *txnParts) doScan(req *Request, s *kvdpb.PartScan) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)

@@ -15,7 +15,8 @@ import (
 // TxnResolver finishes cross-shard transactions whose coordinator has failed. Package router
 // implements it.
 type TxnResolver interface {
-	// Inquire asks the anchor of a transaction for its outcome.
+	// Inquire queries a transaction's outcome from the shard that decides it, which is the shard
+	// that holds record.Anchor.
 	Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error)
 	// Settle tells all participants the outcome, and returns nil once each of
 	// them has applied it.
@@ -23,13 +24,15 @@ type TxnResolver interface {
 }
 
 const (
-	// inquireAfter is how long a prepared part waits before it queries its outcome, while the
-	// coordinator's member is connected. settleAfter is the age at which a record's outcome is sent
-	// to the participants again. Without a failure, both steps finish within milliseconds.
+	// inquireAfter is how long a shard waits for the outcome of a prepared transaction before it
+	// queries the outcome, while the coordinator's member is still connected. settleAfter is the
+	// age at which a recorded outcome is sent to the participating shards again. Without a failure,
+	// a transaction finishes within milliseconds, so neither timeout is reached.
 	inquireAfter = time.Second
 	settleAfter  = 2 * time.Second
 	// recoverInterval is the interval between checks for unfinished transactions. inquiryTimeout
-	// limits one inquiry, and recoverParallel the number of concurrent inquiries.
+	// limits a query for a transaction's outcome, and recoverParallel limits the number of
+	// concurrent queries.
 	recoverInterval = 250 * time.Millisecond
 	inquiryTimeout  = 2 * time.Second
 	recoverParallel = 16
@@ -53,7 +56,7 @@ func (x *txnParts) recover() {
 	})
 }
 
-// idleLocked reports whether there are no prepared parts and no transaction records.
+// idleLocked reports whether the shard has no prepared transactions and no transaction records.
 func (x *txnParts) idleLocked() bool {
 	if len(x.mu.records) > 0 {
 		return false
@@ -77,8 +80,8 @@ func (x *txnParts) recovered() bool {
 	return false
 }
 
-// recoverOnce queries the outcomes of overdue parts, and resends the outcomes of old records to
-// their participants.
+// recoverOnce queries the outcomes of transactions that have been prepared for too long, and
+// resends old recorded outcomes to their participating shards.
 func (x *txnParts) recoverOnce() {
 	now := time.Now()
 	var questions []*kvdpb.Prepared
@@ -117,12 +120,14 @@ func (x *txnParts) recoverOnce() {
 	}
 	// The tasks never return an error.
 	_ = g.Wait()
-	// A queued Forget does not wake the pipeline.
+	// Wake the pipeline, because queuing the removal of a transaction record (Forget) does not wake
+	// it.
 	x.t.pipeline.Kick()
 }
 
-// neighbourSurrendered aborts all current and future parts that are anchored in a span (invariant
-// 7).
+// neighbourSurrendered is called when the right neighbor has given up span in a merge. It aborts
+// all prepared transactions, now and in the future, whose outcome that neighbor would have decided
+// as their anchor (invariant 7 of [txnParts]).
 func (x *txnParts) neighbourSurrendered(span keyspace.Span) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -142,8 +147,9 @@ func (x *txnParts) abortSurrenderedLocked() {
 	x.sendDueLocked()
 }
 
-// inquire finds out the outcome of a part: from its anchor, or from the other participants if it is
-// staged.
+// inquire queries the outcome of a prepared transaction, and logs it if it is known. It queries the
+// shard that decides the transaction (the anchor), or all other participating shards for a parallel
+// commit.
 func (x *txnParts) inquire(ctx context.Context, q *kvdpb.Prepared) {
 	var reply *kvdpb.PartReply
 	var err error

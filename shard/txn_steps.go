@@ -17,8 +17,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// decision is a transaction's outcome that is about to be logged on a participant. part is nil if
-// this tenure does not know the transaction.
+// decision is the outcome of a cross-shard transaction that is about to be logged in a
+// participating shard. revision is 0 for an abort. part is nil if this owner has not prepared the
+// transaction.
 type decision struct {
 	txn      string
 	revision int64
@@ -26,7 +27,8 @@ type decision struct {
 	waiting  []*Request
 }
 
-// inquiry is a pending query to the anchor about a transaction for which it has no record.
+// inquiry is a query for the outcome of a transaction of which this shard has no record. It gets
+// its response once an abort has been logged for the transaction.
 type inquiry struct {
 	record *kvdpb.TxnRecord
 	req    *Request
@@ -83,7 +85,8 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 		case !follows(seen[string(e.GetKey())], e) || subs[e.GetSub()] || e.GetSub() < 0:
 			return rpctypes.ErrGRPCDuplicateKey
 		case e.GetEnded() != nil && p.x.t.Level() < version.Level1:
-			// The shard's log will reach the cluster's level shortly, so let the coordinator retry.
+			// The shard's log will reach the cluster's compatibility level shortly, so let the
+			// coordinator retry.
 			return ErrLatchLost
 		case ke.Bulk != nil && (p.x.t.Level() < version.Level5 || !p.w.coverage().Writes(ke.BulkSpan())):
 			return ErrLatchLost
@@ -100,9 +103,9 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 	return nil
 }
 
-// follows reports whether e may follow before, the previous effect on the same key or nil. A
-// deletion may follow a put if it carries that put. A put may follow the deletion of a key that
-// existed before the transaction.
+// follows reports whether one transaction may have the effect e after before, its previous effect
+// on the same key (nil if there is none). A deletion may follow a put if the deletion's Ended field
+// describes that put. A put may follow the deletion of a key that existed before the transaction.
 func follows(before, e *kvdpb.KeyEffect) bool {
 	switch {
 	case before == nil || (before.GetTombstone() && before.GetEnded() == nil && !e.GetTombstone()):
@@ -129,8 +132,8 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		x.sendDueLocked()
 		x.mu.Unlock()
 	case p != nil && revision != 0:
-		// A committed transaction has prepared all its parts, so this Prepare is about to apply
-		// here.
+		// A transaction commits only after it has prepared in all its shards, so its Prepare is
+		// about to apply here. Make the sender retry.
 		x.mu.Unlock()
 		req.Done(nil, x.t.NotOwner())
 	default:
@@ -147,7 +150,8 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 	}
 }
 
-// decide sends the outcome of a part to the log, if the part is prepared and still undecided.
+// decide queues the outcome of a transaction for the log, if the transaction is prepared here and
+// still undecided. A revision of 0 means an abort.
 func (x *txnParts) decide(id string, revision int64, lazy bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -158,7 +162,8 @@ func (x *txnParts) decide(id string, revision int64, lazy bool) {
 	}
 }
 
-// decideLocked notes the outcome of a prepared part.
+// decideLocked records in memory the outcome of a prepared transaction: its commit revision, or 0
+// for an abort.
 func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 	if p.decided {
 		if p.revision != revision {
@@ -171,8 +176,8 @@ func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 	x.mu.learned = max(x.mu.learned, revision)
 }
 
-// sendDueLocked queues the decisions that may be applied now. It must do so under the lock, or
-// another goroutine could queue a later decision first.
+// sendDueLocked queues the transaction outcomes that may be logged now. It must do so under the
+// lock, or another goroutine could queue an outcome with a higher revision first.
 func (x *txnParts) sendDueLocked() {
 	due := x.dueLocked()
 	if len(due) > 0 {
@@ -180,7 +185,8 @@ func (x *txnParts) sendDueLocked() {
 	}
 }
 
-// dueLocked returns the decisions that may be applied now (invariant 4).
+// dueLocked returns the transaction outcomes that may be logged now: all aborts, and in revision
+// order the commits that no undecided transaction can precede (invariant 4 of [txnParts]).
 func (x *txnParts) dueLocked() []pipeline.Step {
 	var due []pipeline.Step
 	var commits []*txnPart
@@ -216,15 +222,16 @@ func (p *txnPart) dueLocked() pipeline.Step {
 	return s
 }
 
-// send queues a step other than the decision of a prepared part.
+// send queues a transaction step in the write pipeline, or fails the step if the pipeline rejects
+// it. The decisions of prepared transactions use sendDueLocked instead.
 func (x *txnParts) send(s pipeline.Step) {
 	if err := x.t.pipeline.EnqueueStep(s); err != nil {
 		s.Done(err)
 	}
 }
 
-// doInquire returns the outcome of a transaction that is anchored here. It aborts a transaction
-// that has no outcome and is not about to commit.
+// doInquire responds to a query for the outcome of a transaction whose record belongs in this shard
+// (its anchor). It aborts a transaction that has no outcome and is not about to commit.
 func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 	record := &kvdpb.TxnRecord{Txn: req.Part.GetTxn(), Anchor: q.GetRecord().GetAnchor(), Participants: q.GetRecord().GetParticipants()}
 	if err := x.t.Serveable([]keyspace.Span{keyspace.Key(record.GetAnchor())}); err != nil {
@@ -259,9 +266,10 @@ func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 	x.send(x.abortStep(&inquiry{record: record, req: req}))
 }
 
-// outcomeOf answers an inquiry from a record that this replica has applied. An abort record proves
-// only that the transaction will not commit from now on: it is also written for a transaction that
-// committed and was forgotten (invariant 8).
+// outcomeOf builds the response to a query for a transaction's outcome, from a record that this
+// replica has applied. An abort record proves only that the transaction will not commit from now
+// on. Such a record is also written for a transaction that committed earlier and whose commit
+// record was removed (invariant 8 of [txnParts]).
 func (x *txnParts) outcomeOf(r *kvdpb.TxnRecord) *kvdpb.PartReply {
 	revision := r.GetRevision()
 	if revision == 0 {

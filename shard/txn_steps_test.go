@@ -14,7 +14,7 @@ import (
 )
 
 // Concurrent decisions enter the log in revision order, whichever goroutine runs first.
-func TestConcurrentDecisionsAreLoggedInRevisionOrder(t *testing.T) {
+func TestConcurrentCrossShardCommitsAreLoggedInRevisionOrder(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	await(t, call(r, putReq("x", "0")))
 	step := func(txn string, p *kvdpb.PartRequest) *Request {
@@ -64,9 +64,10 @@ func TestConcurrentDecisionsAreLoggedInRevisionOrder(t *testing.T) {
 	}
 }
 
-// An abort that arrives during the Prepare is sent at once. If it is repeated after the Prepare has
-// applied, two decisions for one part are in the log. The part must end only once.
-func TestAbortThatIsLoggedTwiceEndsItsPartOnce(t *testing.T) {
+// An abort that arrives while the Prepare is in flight is proposed immediately. If it is repeated
+// after the Prepare has applied, the log has two aborts for one transaction. The shard must release
+// the transaction only once.
+func TestDuplicateAbortReleasesCrossShardTransactionOnce(t *testing.T) {
 	r, _, g := single(t, nil)
 	step := func(p *kvdpb.PartRequest) <-chan answer {
 		p.Txn, p.Epoch = []byte("t"), 1
@@ -102,7 +103,8 @@ func TestAbortThatIsLoggedTwiceEndsItsPartOnce(t *testing.T) {
 	await(t, second)
 	await(t, call(r, putReq("k", "v")))
 
-	// A hand-over waits until the count of admitted requests is zero.
+	// Drain returns only if the count of admitted requests is exactly zero, so it detects a double
+	// release.
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	require.NoError(t, r.tenure.Load().pipeline.Drain(ctx))

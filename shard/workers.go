@@ -24,8 +24,8 @@ type Workers struct {
 	}
 }
 
-// workersPerCore sets the default limit of NewWorkers. It is above one because tasks may wait for
-// the disk.
+// workersPerCore is the default number of worker goroutines per core. It is more than 1 because
+// tasks may wait for the disk.
 const workersPerCore = 8
 
 // NewWorkers returns a pool of at most limit goroutines. Zero selects a default based on the number

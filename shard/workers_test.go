@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWorkersAreBounded(t *testing.T) {
+func TestWorkerPoolRunsAllTasksWithinConcurrencyLimit(t *testing.T) {
 	w := NewWorkers(3)
 	var running, most, ran atomic.Int64
 	var wg sync.WaitGroup

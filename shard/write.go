@@ -40,7 +40,7 @@ type write struct {
 // raft command.
 const maxEffectBytes = multiraft.MaxCommand - (64 << 10)
 
-// doWrite begins a request that may have effects.
+// doWrite starts serving a request that may modify keys.
 func (t *tenure) doWrite(req *Request) {
 	w := &write{holder: holder{first: t, t: t, req: req, trace: newWriteTrace(req)}, began: time.Now()}
 	heavy := w.prepare()
@@ -145,7 +145,8 @@ func (w *write) evaluate() {
 		err = w.compute(&reader)
 	}
 	reader.close()
-	// Bulk deletes count with their keys, so that large ones get a command of their own.
+	// Count the size of the keys that bulk deletes remove, so that a large delete gets a raft
+	// command of its own.
 	w.out.Bytes += int(reader.bulkBytes)
 	switch {
 	case err != nil:
@@ -160,13 +161,15 @@ func (w *write) evaluate() {
 	}
 }
 
-// beginEvaluation returns an error if the write must end now that it has its latches.
+// beginEvaluation is called once the write has its latches. It returns an error if the client has
+// given up, or if the owner no longer serves the write's keys.
 func (w *write) beginEvaluation() error {
 	w.trace.evaluate()
 	if err := w.req.Ctx.Err(); err != nil {
 		return err
 	}
-	// A split may have frozen the span while the write waited for its latches.
+	// The owner may have stopped serving the keys for a split while the write waited for its
+	// latches.
 	return w.t.Serveable(w.spans)
 }
 
@@ -207,9 +210,10 @@ func (w *write) Answer(o pipeline.Outcome) {
 	w.succeed(o.Index)
 }
 
-// answerRead responds to a request that turned out to have no effects, as a linearizable read. It
-// requests the revision while the latches are held, so the evaluation saw the state at that
-// revision. The read lease must cover the clock reading that comes with the revision.
+// answerRead responds to a write request that turned out to change nothing, by treating it as a
+// linearizable read. It requests the current revision while the latches are held, so the evaluation
+// saw the state at that revision. The read lease must be valid at the sequencer clock reading that
+// comes with the revision.
 func (w *write) answerRead() {
 	w.t.Confirm(w.req.Ctx, func(g ownership.Grant, err error) {
 		if err = w.checkConfirmed(g, err); err != nil {
@@ -222,7 +226,8 @@ func (w *write) answerRead() {
 	})
 }
 
-// checkConfirmed returns an error unless the result of tenure.Confirm allows a response.
+// checkConfirmed checks the result (g, err) of [tenure.Confirm] before a response is sent. It also
+// returns an error if the owner has stopped serving, or if the auth version has changed.
 func (w *write) checkConfirmed(g ownership.Grant, err error) error {
 	switch {
 	case !w.t.Serves():
@@ -266,7 +271,8 @@ func isRead(txn *pb.TxnRequest) bool {
 	return true
 }
 
-// attach registers the leases of a write, then has it acquire its latches.
+// attach registers the leases that the write may attach keys to (see [attachments]), and then
+// acquires the write's latches.
 func (w *write) attach(heavy bool) {
 	w.t.attachments.ensure(w.leases, w.spans, func(refused bool, err error) {
 		if err != nil {

@@ -38,29 +38,34 @@ import (
 //  5. A request without effects reports the revision just before that of the next write in the
 //     chain. By invariant 3, its keys had at that revision the state that it read.
 //
-// TestChainMatchesSerialExecution compares chains with the same requests sent one at a time.
+// TestBatchedWritesToOneKeyMatchSerialExecution compares chains with the same requests sent one at
+// a time.
 type writeChain struct {
-	// head holds the latches of the whole chain. It is the first of links.
+	// head is the first request of the chain (links[0]). It holds the latches of all requests in
+	// the chain.
 	head  *write
 	links []chainLink
-	// out counts as one admitted write, with the size of all links.
+	// out is the chain as the pipeline sees it. Admission control counts it as one write, with the
+	// total size of all its requests.
 	out pipeline.Write
 }
 
-// chainLink is an evaluated request of a chain.
+// chainLink is one evaluated request of a [writeChain].
 type chainLink struct {
 	*write
-	// writes counts the requests with effects up to and including this one.
+	// writes counts the chain's requests that modify keys, up to and including this request.
 	writes int64
 	// err is the error of its evaluation.
 	err error
 }
 
-// errRestart means that a request must start again after its chain.
+// errRestart marks a request that could not be part of a [writeChain]. It is executed again after
+// the chain has applied.
 var errRestart = errors.New("the request cannot be part of its chain")
 
-// startChain builds and sends a chain whose head is the evaluated write w. It returns false if no
-// request can follow w, which the caller then sends alone.
+// startChain combines w, which is already evaluated, with the requests that wait for its latches
+// into one [writeChain], and sends the chain. It returns false if no request can follow w. The
+// caller then sends w alone.
 func (w *write) startChain() bool {
 	c, reader := &writeChain{head: w}, &chainReader{latchedReader: latchedReader{t: w.t}}
 	c.add(w, nil)

@@ -14,11 +14,12 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
-// chainReader reads single keys as they will be after the earlier writes of a chain. Those writes
-// have provisional revisions.
+// chainReader reads single keys as they will be after the earlier writes of a [writeChain]. Those
+// writes have no revisions yet, so the reader returns placeholders (see pipeline.Provisional).
 type chainReader struct {
 	latchedReader
-	// written has the last version of each key that the first seen writes of the chain change.
+	// written has the latest version of each key that the chain has changed so far. seen is the
+	// number of the chain's writes that it reflects.
 	written map[string]chainVersion
 	seen    int
 	// bytes is the size of the keys and values that have been read.
@@ -30,12 +31,14 @@ type chainVersion struct {
 	value []byte
 }
 
-// maxChainReadBytes limits the responses that wait in memory for one chain.
+// maxChainReadBytes limits how much data the requests of one [writeChain] read, because their
+// responses stay in memory until the chain has applied.
 const maxChainReadBytes = 4 << 20
 
 // advance makes the effects of the chain's writes visible to the next request.
 func (r *chainReader) advance(chain []*pipeline.Write) {
-	// An open snapshot may be older than the latches of the next request.
+	// Close any open snapshot. It may have been taken before the next request's keys were latched,
+	// and could miss writes to them.
 	r.close()
 	if r.written == nil {
 		r.written = map[string]chainVersion{}
@@ -90,11 +93,14 @@ func (r *chainReader) Count(_ context.Context, span keyspace.Span, _ int64) (int
 	return 1, nil
 }
 
-// CanBulkDelete implements eval.BulkDeleter. A bulk delete would not see the chain's effects.
+// CanBulkDelete implements eval.BulkDeleter. It returns false, because a bulk delete reads the
+// store and would miss the earlier writes of the same [writeChain].
 func (r *chainReader) CanBulkDelete() bool { return false }
 
-// revisionBound returns the lowest revision B such that the transaction treats all revisions above
-// B alike. If the cluster has reached B, provisional revisions give the same result as real ones.
+// revisionBound returns the lowest revision B such that the transaction's compares and filters
+// treat all revisions above B alike. Once the cluster has reached B, the transaction can be
+// evaluated with placeholder revisions (pipeline.Provisional) and gives the same result as with the
+// real revisions.
 func revisionBound(txn *pb.TxnRequest) (bound int64) {
 	if txn == nil {
 		return 0
@@ -117,7 +123,8 @@ func revisionBound(txn *pb.TxnRequest) (bound int64) {
 	return bound
 }
 
-// resolveResponse replaces the provisional revisions in a response.
+// resolveResponse replaces the placeholder revisions in a response with the revisions that the
+// chain was assigned.
 func (c *writeChain) resolveResponse(r *eval.Result) {
 	c.resolveKeys(r.Put.GetPrevKv())
 	c.resolveKeys(r.Delete.GetPrevKvs()...)

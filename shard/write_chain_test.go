@@ -77,7 +77,7 @@ func randomHotRequest(rng *rand.Rand, revision int64) Request {
 	return Request{Txn: txn}
 }
 
-func TestChainMatchesSerialExecution(t *testing.T) {
+func TestBatchedWritesToOneKeyMatchSerialExecution(t *testing.T) {
 	chained, _, _ := single(t, nil)
 	serial, _, _ := single(t, nil)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -108,7 +108,7 @@ func TestChainMatchesSerialExecution(t *testing.T) {
 	require.Less(t, chained.applied.Load(), serial.applied.Load()*2/3, "few requests shared an entry")
 }
 
-func TestPutsOfOneKeyShareAnEntry(t *testing.T) {
+func TestQueuedPutsToOneKeyShareOneRaftEntry(t *testing.T) {
 	r, _, _ := single(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	canceled := putReq("hot", "never")
@@ -125,7 +125,7 @@ func TestPutsOfOneKeyShareAnEntry(t *testing.T) {
 	require.NoError(t, r.tenure.Load().pipeline.Drain(t.Context()), "all admissions are returned")
 }
 
-func TestChainRevealsNothingUnlessItCommits(t *testing.T) {
+func TestBatchedWritesToOneKeyReturnNoResultBeforeCommit(t *testing.T) {
 	for _, commits := range []bool{true, false} {
 		r, seq, _ := single(t, nil)
 		await(t, call(r, putReq("hot", "1")))
@@ -154,7 +154,7 @@ func TestChainRevealsNothingUnlessItCommits(t *testing.T) {
 	}
 }
 
-func TestChainDoesNotHideAnOutdatedAuthVersion(t *testing.T) {
+func TestQueuedWriteToHotKeyFailsWithOutdatedAuthVersion(t *testing.T) {
 	r, _, _ := single(t, nil)
 	outdated := putReq("hot", "2")
 	outdated.Auth = 7

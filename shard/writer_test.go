@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Writers are recorded only after the shard's log has reached the required level.
-func TestWritersAreRecordedFromLevel3(t *testing.T) {
+// The client that wrote a key is recorded only after the shard's log has reached compatibility
+// level 3.
+func TestWriteRecordsClientIdentityFromCompatibilityLevel3(t *testing.T) {
 	var level atomic.Uint32
 	level.Store(uint32(version.Level2))
 	g := newFakeGroup(t)
