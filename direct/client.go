@@ -14,7 +14,7 @@ import (
 // New is like clientv3.New, but the client sends each request directly to the owner of its keys.
 func New(cfg clientv3.Config) (*clientv3.Client, error) {
 	cfg.DialOptions = append(slices.Clip(cfg.DialOptions),
-		// The stock client's service config only selects round_robin. It is safe to replace,
+		// Ignore the service config of etcd's client, which only selects round_robin. That is safe,
 		// because this package's policy falls back to round_robin.
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":[{"`+policyName+`":{}}]}`),
@@ -26,11 +26,13 @@ func New(cfg clientv3.Config) (*clientv3.Client, error) {
 // request is one attempt of a request, shared with the picker. One goroutine at a time uses it.
 type request struct {
 	routes *routes
-	// route is the route of the first key, or nil if unknown. whole means that it covers all keys.
+	// route is the cached route for the request's smallest key, or nil if unknown. whole means that
+	// the route's range contains all keys of the request.
 	route *route
 	whole bool
 	began time.Duration
-	// directed is set if the picker chose the connection by route instead of by round robin.
+	// directed is set if the picker chose the connection to the keys' owner, instead of using round
+	// robin.
 	directed bool
 	// conn is the connection on which the request is in flight.
 	conn *conn
@@ -52,7 +54,7 @@ func (r *routes) intercept(ctx context.Context, method string, req, reply any, c
 	case codes.Canceled, codes.DeadlineExceeded, codes.Unavailable:
 		answered = false
 		if q.directed {
-			// The owner may be down, so the next request must not wait for it.
+			// Forget the route. The owner may be down, and the next request must not wait for it.
 			r.forget(q.route)
 		}
 	}

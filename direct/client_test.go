@@ -72,7 +72,7 @@ func TestRequestsGoToTheOwner(t *testing.T) {
 	}
 }
 
-func TestRoutesFollowShardChanges(t *testing.T) {
+func TestClientRoutesFollowOwnerChangesSplitsAndMerges(t *testing.T) {
 	w := newFakeCluster(t, 3, []string{"m"}, 1, 2)
 	cli := w.client(t)
 	w.until(t, cli, "a", 1)
@@ -168,8 +168,9 @@ func TestUnresponsiveOwnerIsSkipped(t *testing.T) {
 	close(owner.hold)
 }
 
-// Servers that do not support the served-by query, such as etcd, are used in round-robin order.
-func TestEtcdServersUseRoundRobin(t *testing.T) {
+// Servers that do not report which member executed a request, such as etcd, are used in round-robin
+// order.
+func TestClientUsesRoundRobinWithEtcdServers(t *testing.T) {
 	w := newFakeCluster(t, 3, nil, 2)
 	for _, m := range w.members {
 		m.stock = true
@@ -188,7 +189,7 @@ func TestEtcdServersUseRoundRobin(t *testing.T) {
 	}, testTimeout, time.Millisecond, "they do not take turns")
 }
 
-func TestInvalidServedByRepliesAreHarmless(t *testing.T) {
+func TestRequestsSucceedDespiteInvalidRoutingMetadata(t *testing.T) {
 	encode := func(m *kvdpb.ServedBy) []byte {
 		b, err := proto.Marshal(m)
 		require.NoError(t, err)

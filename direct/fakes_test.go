@@ -46,7 +46,8 @@ type member struct {
 	server *grpc.Server
 
 	mu sync.Mutex
-	// stock makes the member ignore the served-by query, like etcd. garbage replaces its reply.
+	// stock makes the member behave like etcd, which does not report who executed a request. If
+	// garbage is set, the member sends it in place of that report.
 	stock   bool
 	garbage []byte
 	// hold blocks requests until it is closed.
@@ -112,7 +113,8 @@ func (w *fakeCluster) taken() []uint64 {
 	return took
 }
 
-// take records a request for the given keys, and replies to its served-by query.
+// take records a request for the given keys, and reports their owner if the request asks for it
+// (see package servedby).
 func (m *member) take(ctx context.Context, keys ...string) error {
 	m.w.mu.Lock()
 	m.w.took = append(m.w.took, m.id)

@@ -12,7 +12,8 @@ const maxNesting = 8
 // keys is the smallest range that covers all keys of a request. That is enough to tell whether one
 // shard holds them, because shards are contiguous.
 type keys struct {
-	// first and last are the smallest and the largest key that is named.
+	// first and last are the smallest and the largest key that the request names, including the
+	// start keys of ranges.
 	first, last []byte
 	// end is the largest exclusive range end. endless is set if a range has no upper bound.
 	end     []byte

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-func TestRouteCoversRequestKeys(t *testing.T) {
+func TestRouteMatchesOnlyRequestsWithAllKeysInItsRange(t *testing.T) {
 	at := &route{start: []byte("d"), end: []byte("m")}
 	last := &route{start: []byte("d")}
 	b := func(s string) []byte { return []byte(s) }

@@ -42,7 +42,8 @@ type conn struct {
 	balancer.SubConn
 	ready atomic.Bool
 	// member is the ID of the member at this endpoint, or 0 if unknown. mute is set if the server
-	// does not identify itself. tried is set while a request is in flight to identify it.
+	// does not report its member ID, as with etcd. tried is set while a request is in flight to
+	// learn the ID.
 	member      atomic.Uint64
 	mute, tried atomic.Bool
 	// waiting counts the requests in flight. heard is the time of the last response or, if later,
@@ -150,8 +151,9 @@ func (c *conns) of(sub balancer.SubConn) *conn {
 	return nil
 }
 
-// to returns a usable connection to the owner of a request's keys, or nil. If there is none, one
-// request at a time tries a connection whose member is unknown.
+// to returns a usable connection to the owner of a request's keys, or nil. If no connection is
+// known to lead to the owner, it returns a connection whose member ID is still unknown, but to only
+// one request at a time.
 func (c *conns) to(q *request) *conn {
 	if q.route == nil || !q.whole {
 		return nil
@@ -194,7 +196,9 @@ func (q *request) leave(answered bool) {
 	q.conn = nil
 }
 
-// ask adds the served-by query to a request if the client needs to learn or revalidate the route.
+// ask adds metadata to a request that asks the server which member executed it (see package
+// servedby). It does so only if the client needs to learn the connection's member ID, or to learn
+// or revalidate the route.
 func (q *request) ask(res balancer.PickResult) balancer.PickResult {
 	c := q.conn
 	switch {

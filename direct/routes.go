@@ -20,7 +20,7 @@ const (
 	revalidateInterval = time.Second
 )
 
-// route is the owner of a key range.
+// route records which member owns a key range.
 type route struct {
 	// An empty end means that the range has no upper bound.
 	start, end []byte
@@ -36,7 +36,8 @@ func (r *route) holds(k keys) bool {
 		(len(r.end) == 0 || !k.endless && bytes.Compare(k.last, r.end) < 0 && bytes.Compare(k.end, r.end) <= 0)
 }
 
-// due selects one request per revalidateInterval to check the route.
+// due reports whether the calling request should revalidate the route. It returns true for one
+// request per revalidateInterval.
 func (r *route) due(now time.Duration) bool {
 	last := r.asked.Load()
 	return now-time.Duration(last) >= revalidateInterval && r.asked.CompareAndSwap(last, int64(now))
@@ -75,8 +76,8 @@ func (r *routes) find(k keys) (at *route, whole bool) {
 	return all[i], all[i].holds(k)
 }
 
-// learn stores the route reported to a request that began at the given time. Routes learned since
-// then take precedence.
+// learn caches the route m, which the server reported in response to a request that started at the
+// time began. It ignores m if an overlapping route was learned after that time.
 func (r *routes) learn(m *kvdpb.ServedBy, began time.Duration) {
 	if m.OwnerMemberId == 0 || len(m.End) > 0 && bytes.Compare(m.Start, m.End) >= 0 {
 		return
