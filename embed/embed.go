@@ -80,8 +80,9 @@ func (m *Member) Err() error {
 // Endpoints returns the member's client URLs, for clientv3.Config.
 func (m *Member) Endpoints() []string { return append([]string(nil), m.endpoints...) }
 
-// Close stops the member and waits for it. That may take a few seconds, because it finishes
-// requests and hands over its shards. It may be called at any time and repeatedly.
+// Close stops the member and waits until it has stopped. That may take a few seconds, because the
+// member finishes its requests and transfers its shards to other members. Close may be called at
+// any time and repeatedly.
 func (m *Member) Close() {
 	m.stop()
 	<-m.done

@@ -75,7 +75,7 @@ func TestRestartOnNewPortsKeepsData(t *testing.T) {
 }
 
 // Start does not wait for quorum, so one goroutine can start all members of a cluster.
-func TestSeveralMembersInOneProcess(t *testing.T) {
+func TestTwoMembersInOneProcessFormACluster(t *testing.T) {
 	a, b := loopback.Address(t), loopback.Address(t)
 	var members []*Member
 	for name, peer := range map[string]string{"a": a, "b": b} {
@@ -93,7 +93,7 @@ func TestSeveralMembersInOneProcess(t *testing.T) {
 	require.Len(t, list.Members, 2)
 }
 
-func TestCloseWhileStarting(t *testing.T) {
+func TestCloseStopsMemberThatIsWaitingForQuorum(t *testing.T) {
 	peer := "http://" + loopback.Address(t)
 	m := started(t, Config{DataDir: t.TempDir(), Flags: []string{
 		"--name=a", "--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer,

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGuideMatchesExampleAndModules(t *testing.T) {
+func TestEmbeddingGuideMatchesExampleCodeAndGoMod(t *testing.T) {
 	read := func(path string) string {
 		content, err := os.ReadFile(path)
 		require.NoError(t, err)

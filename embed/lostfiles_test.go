@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLostDirectoryStopsOnlyTheMember(t *testing.T) {
+func TestMovingDataDirectoryStopsMemberButNotProcess(t *testing.T) {
 	c := Config{DataDir: filepath.Join(t.TempDir(), "data")}
 	m := started(t, c)
 	awaitReady(t, m)
