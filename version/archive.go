@@ -1,5 +1,6 @@
 package version
 
-// archived is filled in by `git archive` (see .gitattributes), so that an archive of the source,
-// which has no history, still knows its commit, that one's time, and how git describes it by tags.
+// archived is filled in by `git archive` (see .gitattributes) with the commit hash, the commit time
+// and the output of `git describe`. A source archive has no git history, so this is how a build
+// from it learns its version.
 const archived = "$Format:%H %ct %(describe:tags=true)$"

@@ -15,8 +15,9 @@ const (
 	development = "(devel)" // what Go calls a module whose version it does not know
 )
 
-// The linker's stamp counts most. An archive comes before what Go knows: unpacked within somebody's
-// repository, Go would take that one's commit for ours.
+// init determines Version and Commit, unless the linker has set Version. The information from `git
+// archive` takes precedence over Go's build information. If the archive was unpacked inside another
+// repository, Go would report that repository's commit as kvd's.
 func init() {
 	if Version != unstamped {
 		return
@@ -30,8 +31,9 @@ func init() {
 	}
 }
 
-// fromArchive reads "commit seconds description". The description is missing where no tag leads to
-// the commit; the version is then written as Go writes that of an untagged commit.
+// fromArchive parses the line that `git archive` fills in: "commit seconds description". The
+// description is missing if no tag is reachable from the commit. The version is then a Go
+// pseudo-version, as for any untagged commit.
 func fromArchive(line string) (version, commit string, ok bool) {
 	fields := strings.Fields(line)
 	if len(fields) < 2 || !fullCommit.MatchString(fields[0]) {
@@ -50,12 +52,14 @@ func fromArchive(line string) (version, commit string, ok bool) {
 
 var (
 	fullCommit = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
-	// untagged is how the version of an untagged commit ends: its time and its first digits.
+	// untagged matches the end of a Go pseudo-version: the commit time and the first 12 digits of
+	// the commit hash.
 	untagged = regexp.MustCompile(`[-.][0-9]{14}-([0-9a-f]{12})(\+.*)?$`)
 )
 
-// fromBuild reads what Go wrote into the binary: the version that `go install` was asked for, or
-// that of the repository in which `go build` ran. kvd may be a part of another program.
+// fromBuild reads the version and commit from the build information that Go embeds in the binary.
+// That is the version passed to `go install`, or the version of the repository in which `go build`
+// ran. kvd may be the main module or a dependency of another program.
 func fromBuild(info *debug.BuildInfo) (version, commit string) {
 	version, commit = unstamped, unknown
 	kvd := &info.Main
@@ -77,7 +81,8 @@ func fromBuild(info *debug.BuildInfo) (version, commit string) {
 	return kvd.Version, commit
 }
 
-// dependency finds kvd among the modules of another program, or what that program has in its place.
+// dependency returns kvd's module from the dependencies of another program, or its replacement if
+// the program's go.mod replaces it. It returns nil if kvd is not a dependency.
 func dependency(modules []*debug.Module) *debug.Module {
 	for _, m := range modules {
 		if m.Path != module {

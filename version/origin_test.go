@@ -29,7 +29,8 @@ func TestVersionOfAnArchive(t *testing.T) {
 	}
 }
 
-// TestArchiveIsFilledIn: git archive writes commit and time where fromArchive looks for them.
+// TestArchiveIsFilledIn checks that `git archive` writes the commit and its time where fromArchive
+// expects them.
 func TestArchiveIsFilledIn(t *testing.T) {
 	head, err := exec.Command("git", "rev-parse", "HEAD").Output()
 	if err != nil {

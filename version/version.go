@@ -21,8 +21,8 @@ func Etcd() string { return etcd.Version }
 // Cluster is the etcd cluster version that kvd reports, such as "3.7.0".
 func Cluster() string { return etcd.Cluster(etcd.Version) + ".0" }
 
-// Print writes what `kvd --version` shows. The first line is etcd's, since scripts and etcd's
-// test-suites parse it.
+// Print writes the output of `kvd --version`. The first line has etcd's format, because scripts and
+// etcd's test suites parse it.
 func Print(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "etcd Version: %s\nkvd Version: %s\nGit SHA: %s\nGo Version: %s\nGo OS/Arch: %s/%s\n",
 		Etcd(), Version, Commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
