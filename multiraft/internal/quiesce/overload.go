@@ -8,9 +8,11 @@ import (
 const (
 	// MaxWorkers is the largest number of step workers. It is Dragonboat's default.
 	MaxWorkers = 16
-	// lateDivisor defines when a step worker is late: after 1/lateDivisor of a tick.
+	// lateDivisor defines when a step worker counts as late: when it needs more than the tick
+	// interval divided by this number to process a tick.
 	lateDivisor = 4
-	// minActive is how many replicas must be active for their ticks to matter.
+	// minActive is the minimum number of active replicas for a host to count as overloaded. The
+	// ticks of fewer replicas cost too little to matter.
 	minActive = 100
 )
 
@@ -22,16 +24,19 @@ const (
 //
 // Workers are numbered from 0. Times are positive durations since any fixed instant.
 type Overload struct {
-	// ticked is when each worker got its first tick since its last round, or 0.
+	// ticked holds, for each step worker, the time of the oldest tick that it has not processed
+	// yet, or 0 if there is none.
 	ticked [MaxWorkers]atomic.Int64
-	// late is set if a round was late since the last Update.
+	// late is set if a step worker has processed a tick late since the last Update.
 	late atomic.Bool
-	// until is the tick at which the overload ends. Only the clock's goroutine uses it.
+	// until is the number of the tick at which the overload ends. Only the goroutine that delivers
+	// the ticks uses it.
 	until      uint64
 	overloaded atomic.Bool
 }
 
-// Ticked records that the clock has given ticks to a set of workers, with one bit for each.
+// Ticked records that Raft ticks were delivered to some step workers. workers has one bit set for
+// each of them.
 func (o *Overload) Ticked(workers uint64, now time.Duration) {
 	for worker := range o.ticked {
 		if workers>>worker&1 != 0 {
@@ -40,18 +45,20 @@ func (o *Overload) Ticked(workers uint64, now time.Duration) {
 	}
 }
 
-// Pending reports whether a worker has got ticks since its last round.
+// Pending reports whether a step worker has ticks that it has not processed yet.
 func (o *Overload) Pending(worker uint64) bool { return o.ticked[worker].Load() != 0 }
 
-// Stepped records that a worker has finished a round. The worker calls it.
+// Stepped records that a step worker has processed its pending ticks, and notes if it was late. The
+// worker itself calls it.
 func (o *Overload) Stepped(worker uint64, now, tick time.Duration) {
 	if at := time.Duration(o.ticked[worker].Swap(0)); at != 0 && now-at > tick/lateDivisor {
 		o.late.Store(true)
 	}
 }
 
-// Update is called by the clock at each tick, with the number of replicas that were not quiescent
-// at the previous tick. The overload lasts as long as a group needs to become idle.
+// Update decides whether the host is overloaded, and must be called at each tick. active is the
+// number of replicas that were not quiescent at the previous tick. Once detected, an overload lasts
+// for as long as a group needs to become idle.
 func (o *Overload) Update(now, election uint64, active int) {
 	if o.late.Swap(false) && active >= minActive {
 		o.until = now + quietElections*election

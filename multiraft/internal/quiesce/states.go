@@ -19,14 +19,17 @@ func (s State) Quiescent() bool { return s == Idle || s == Asleep || s == Waking
 type conditions uint8
 
 const (
-	// quiet: the replica knows its leader, and has had no activity for quietElections.
+	// quiet means that the replica knows its leader, and has had no activity for quietElections
+	// election timeouts.
 	quiet conditions = 1 << iota
-	// sleepAnnounced: the leader's heartbeats are marked.
+	// sleepAnnounced means that the leader's heartbeats carry SleepMark, which tells the group to
+	// sleep.
 	sleepAnnounced
-	// onTimeForIdle and onTimeForSleep: the last message is as recent as that state expects.
+	// onTimeForIdle and onTimeForSleep mean that the last message arrived recently enough for the
+	// heartbeat interval of an idle group and of a sleeping group, respectively.
 	onTimeForIdle
 	onTimeForSleep
-	// noClients: this member has no clients of the group.
+	// noClients means that no client of the group is connected to this member.
 	noClients
 	follower
 	overloaded
@@ -44,19 +47,23 @@ const (
 )
 
 const (
-	// quietElections is after how many election timeouts without activity a replica is idle.
+	// quietElections is the number of election timeouts without activity after which a replica is
+	// idle.
 	quietElections = 2
 	// sleepFactor is the ratio of the heartbeat intervals of a sleeping and an idle leader.
 	sleepFactor = 5
 )
 
-// rule is one row of the table.
+// rule is one row of the state table. It names a state, the conditions under which a replica is in
+// that state, and how often the replica then gets a tick.
 type rule struct {
 	state State
 	when  conditions
-	// leader also applies to a replica that knows no leader.
+	// leader and follower are the tick rates for those two roles. A replica that knows no leader
+	// uses the leader's rate.
 	leader, follower rate
-	// wakeLeader makes a follower respond to the last heartbeat again.
+	// wakeLeader makes a follower wake its sleeping leader, by responding to the last heartbeat
+	// again.
 	wakeLeader bool
 }
 

@@ -6,14 +6,15 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// SleepMark is the LogIndex of a marked heartbeat or response. Raft does not use the field there.
+// SleepMark is the LogIndex value that flags a heartbeat or heartbeat response as "ready to sleep".
+// Raft does not use the LogIndex field in those messages.
 const SleepMark = 1
 
-// Role is a replica's position in its group.
+// Role is a replica's Raft role, as far as it matters for quiescence.
 type Role uint8
 
 const (
-	// Exempt is a replica that must get every tick.
+	// Exempt is the role of a replica that never becomes quiescent and must get every tick.
 	Exempt Role = iota
 	// Leaderless is a replica that has lost its leader.
 	Leaderless
@@ -21,36 +22,42 @@ const (
 	Leader
 )
 
-// Tracker holds the state of one replica. All times are tick numbers. Only the clock's goroutine
-// calls Step and BeforeLeaderTick. The other methods are safe for concurrent use and take no lock.
+// Tracker holds the quiescence state of one replica. All times are tick numbers. Only the goroutine
+// that delivers the ticks calls Step and BeforeLeaderTick. The other methods are safe for
+// concurrent use and take no lock.
 type Tracker struct {
 	// Unattended, if not nil, reports whether this member has no clients of the group.
 	Unattended func() bool
 
 	state State
-	// lastHeard is when the last message arrived. lastActive ignores plain heartbeats.
+	// lastHeard is the tick at which the last message arrived. lastActive is the tick of the last
+	// activity, which excludes heartbeats that confirm no read.
 	lastHeard, lastActive atomic.Uint64
 	// canSleep is set while the replica is quiescent and this member has no clients.
 	canSleep atomic.Bool
-	// announced is set while the leader's heartbeats are marked.
+	// announced is set while the leader's heartbeats carry SleepMark, which tells the group to
+	// sleep.
 	announced atomic.Bool
-	// asked has a bit for each follower that was sent a heartbeat since the leader's last tick, and
-	// agreed for each follower that has marked its response.
+	// asked and agreed are bit sets of followers. asked has the followers that were sent a
+	// heartbeat since the leader's last tick. agreed has the followers whose response carried
+	// SleepMark.
 	asked, agreed atomic.Uint64
 }
 
-// Decision says what the clock must do with a replica at one tick.
+// Decision tells the code that delivers Raft ticks what to do with a replica at the current tick.
 type Decision struct {
 	State State
 	// Interval is n if the replica gets one in n ticks, and 0 if it gets none.
 	Interval uint64
 	// ShrinkQueues is set when the replica becomes quiescent.
 	ShrinkQueues bool
-	// WakeLeader asks for the last heartbeat to be delivered to the replica again.
+	// WakeLeader asks the caller to deliver the last heartbeat to this follower again. The
+	// follower's response wakes the sleeping leader.
 	WakeLeader bool
 }
 
-// Step moves the replica to its state for the tick now. election is the election timeout in ticks.
+// Step computes the replica's state at tick number now, and returns what the caller must do.
+// election is the election timeout in ticks.
 func (t *Tracker) Step(now, election uint64, role Role, hostOverloaded bool) Decision {
 	c := t.conditions(now, election, role, hostOverloaded)
 	rule := c.rule()
@@ -89,7 +96,8 @@ func (t *Tracker) conditions(now, election uint64, role Role, hostOverloaded boo
 	return c
 }
 
-// BeforeLeaderTick decides whether the heartbeats of the leader's next tick announce sleep.
+// BeforeLeaderTick decides whether the heartbeats of the leader's next tick tell the group to
+// sleep. They do if the leader can sleep and all followers have agreed.
 func (t *Tracker) BeforeLeaderTick() {
 	asked, agreed := t.asked.Swap(0), t.agreed.Swap(0)
 	t.announced.Store(t.canSleep.Load() && asked != 0 && asked == agreed)
@@ -102,7 +110,9 @@ func PlainHeartbeat(m *raftpb.Message) bool {
 
 func bitOf(replica uint64) uint64 { return 1 << (replica % 64) }
 
-// Sending records an outgoing plain heartbeat or response, and marks it if appropriate.
+// Sending records an outgoing heartbeat or heartbeat response that confirms no read. It sets
+// SleepMark on a heartbeat if the leader has announced sleep, and on a response if the follower can
+// sleep.
 func (t *Tracker) Sending(m *raftpb.Message) {
 	mark := t.canSleep.Load()
 	if m.Type == raftpb.Heartbeat {

@@ -9,9 +9,9 @@ import (
 
 const election = 5
 
-// TestQuiescenceStateTable covers each rule for each role that reaches it, and both sides of each
-// time limit.
-func TestQuiescenceStateTable(t *testing.T) {
+// TestStepChoosesStateAndTickRateFromRoleAndActivity covers each rule for each role that reaches
+// it, and both sides of each time limit.
+func TestStepChoosesStateAndTickRateFromRoleAndActivity(t *testing.T) {
 	const now = 100
 	reached := map[State]bool{}
 	for name, c := range map[string]struct {
@@ -57,7 +57,7 @@ func TestQuiescenceStateTable(t *testing.T) {
 	require.Len(t, reached, len(table))
 }
 
-func TestAllReplicasAgreeToSleep(t *testing.T) {
+func TestGroupSleepsOnlyIfAllReplicasAgree(t *testing.T) {
 	var leader Tracker
 	leader.canSleep.Store(true)
 	round := func(responses ...raftpb.Message) bool {
