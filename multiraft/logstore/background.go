@@ -24,15 +24,18 @@ import (
 //  4. Terms, votes, snapshots and a follower's entries are written synchronously, and that sync
 //     covers all earlier writes. A former leader thus never acknowledges an unsynced entry.
 
-// maxHeldAcks limits the withheld acknowledgements of a replica. Raft tolerates their loss.
+// maxHeldAcks limits how many follower acknowledgements are delayed for one leader. Beyond that,
+// the oldest is dropped, which Raft tolerates.
 const maxHeldAcks = 256
 
-// background is a replica's state for the rules above.
+// background tracks a leader's log writes that are being synced in the background, and the follower
+// acknowledgements that wait for those syncs.
 type background struct {
 	// writes counts the background writes that are not synced yet.
 	writes int
 	held   []heldAck
-	// acknowledged is the highest index in an acknowledgement that has passed HoldAck.
+	// acknowledged is the highest log index in any acknowledgement that HoldAck has let through to
+	// Raft.
 	acknowledged uint64
 	// membership is the highest index at which the log may have a membership change.
 	membership uint64
@@ -43,14 +46,16 @@ type heldAck struct {
 	deliver func(raftpb.Message)
 }
 
-// leaderAppend is the end of a leader's log after a background write.
+// leaderAppend holds the term and last index that a leader's log has on disk once a background
+// write is synced.
 type leaderAppend struct {
 	r          *replica
 	term, last uint64
 }
 
-// HoldAck reports whether a leader must not see an acknowledgement yet. In that case the store
-// calls deliver after the leader's sync.
+// HoldAck reports whether a follower's acknowledgement must be delayed, because the local leader
+// has not synced the acknowledged entry yet. In that case, the store calls deliver with the
+// acknowledgement after the sync.
 func (s *Store) HoldAck(m *raftpb.Message, deliver func(raftpb.Message)) bool {
 	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.To})
 	if r == nil {
@@ -78,8 +83,9 @@ func (r *replica) passAckLocked(index uint64) bool {
 	return true
 }
 
-// onlyAppendsLocked reports whether all that an update writes are entries that a leader may sync in
-// the background. It must be called before the update changes the replica's record.
+// onlyAppendsLocked reports whether an update writes nothing but a leader's new entries, so that it
+// may be synced in the background. It must be called before the update changes the replica's cached
+// state record.
 func (r *replica) onlyAppendsLocked(u *raftpb.Update) bool {
 	rec := &r.mu.record
 	if len(u.EntriesToSave) == 0 || !r.mu.stored || !raftpb.IsEmptySnapshot(u.Snapshot) || commitsMembership(u) ||
@@ -91,8 +97,9 @@ func (r *replica) onlyAppendsLocked(u *raftpb.Update) bool {
 		!slices.ContainsFunc(u.EntriesToSave, func(e raftpb.Entry) bool { return e.Type == raftpb.ConfigChangeEntry })
 }
 
-// beginBackground starts to withhold the acknowledgements of appends. It returns false, and changes
-// nothing, if an acknowledgement is already ahead of the disk.
+// beginBackground starts to delay the acknowledgements for the given leaders, whose appends will be
+// synced in the background. It returns false, and changes nothing, if Raft has already been given
+// an acknowledgement of an entry that is not synced.
 func beginBackground(appends []leaderAppend) bool {
 	for i, a := range appends {
 		a.r.mu.Lock()
@@ -118,7 +125,8 @@ func (a leaderAppend) synced() {
 	r.mu.Lock()
 	b := &r.mu.background
 	b.writes--
-	// A synchronous write may have been noted first, and in a later term it may have cut the log.
+	// Advance the synced position only if this write is still the newest. A synchronous write may
+	// have been recorded first, and in a later term that write may have truncated the log.
 	if on := &r.mu.synced; on.term == a.term && on.last < a.last {
 		on.advance(a.term, a.last)
 	}

@@ -66,7 +66,7 @@ func (l *slowLeader) durable() uint64 {
 	return last
 }
 
-func TestAcknowledgementsWaitForTheBackgroundSync(t *testing.T) {
+func TestFollowerAcksAreDelayedUntilLeadersBackgroundSync(t *testing.T) {
 	l := newSlowLeader(t)
 	position := encoded(l.table)
 	l.stall.Lock()
@@ -83,7 +83,7 @@ func TestAcknowledgementsWaitForTheBackgroundSync(t *testing.T) {
 	require.False(t, l.holds(5))
 }
 
-func TestHeldAcknowledgementsAreBounded(t *testing.T) {
+func TestNumberOfDelayedFollowerAcksIsLimited(t *testing.T) {
 	l := newSlowLeader(t)
 	l.stall.Lock()
 	l.save(leaderUpdate(4, 4, nil))
@@ -95,7 +95,7 @@ func TestHeldAcknowledgementsAreBounded(t *testing.T) {
 	require.Len(t, l.delivered, maxHeldAcks)
 }
 
-func TestWritesThatMustWaitForTheirSync(t *testing.T) {
+func TestWritesOtherThanPlainLeaderAppendsWaitForSync(t *testing.T) {
 	changeMembership := func(u *raftpb.Update) { u.EntriesToSave[0].Type = raftpb.ConfigChangeEntry }
 	with := func(change func(*raftpb.Update)) func(*slowLeader) []raftpb.Update {
 		return func(*slowLeader) []raftpb.Update { return []raftpb.Update{leaderUpdate(4, 5, change)} }

@@ -27,7 +27,8 @@ const (
 	kindTrailer = 5
 	lastKind    = 12
 
-	// headBytes is how many leading bytes of each record survey passes to its callback.
+	// headBytes is how many leading bytes of each record the file scan (survey) passes to its
+	// callback.
 	headBytes = 64
 )
 
@@ -35,7 +36,7 @@ var zeroBlock [logBlock]byte
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// chunk is a piece of a record.
+// chunk is one fragment of a record in a Pebble write-ahead log or manifest.
 type chunk struct {
 	// begins and ends are true for the first and the last chunk of a record.
 	begins, ends bool
@@ -43,7 +44,7 @@ type chunk struct {
 	// synced is a lower bound on the file's durable length when the chunk was written.
 	synced  uint64
 	payload []byte
-	// size counts the header as well.
+	// size is the length of the chunk in bytes, including its header.
 	size int
 }
 
@@ -77,17 +78,19 @@ func parseChunk(b []byte) (c chunk, ok bool) {
 type extent struct {
 	// validEnd is the offset at which the initial run of valid chunks ends.
 	validEnd int64
-	// closed is true if that run ends with the trailer of a cleanly closed log.
+	// closed is true if the valid chunks end with the trailer of a cleanly closed write-ahead log.
 	closed bool
-	// torn is true if invalid bytes follow the run, or if the file ends in the middle of a record.
+	// torn is true if invalid bytes follow the valid chunks, or if the file ends in the middle of a
+	// record.
 	torn bool
 	// later is true if another record begins after the invalid bytes. proven is true if a later
 	// chunk shows that the invalid bytes had been synced, which rules out a torn write.
 	later, proven bool
 }
 
-// survey scans a file's chunks. It calls record with the offset and the first bytes of each
-// complete record. number is the file number of a write-ahead log, or 0 for a manifest.
+// survey scans the chunks of a write-ahead log or manifest, and returns how much of the file is
+// valid. It calls record with the offset and the first bytes of each complete record. number is the
+// file number of a write-ahead log, or 0 for a manifest.
 func survey(r io.Reader, number uint32, record func(at int64, head []byte) error) (x extent, err error) {
 	block := make([]byte, logBlock)
 	var head []byte
@@ -154,8 +157,9 @@ func trailer(b []byte, number uint32) bool {
 		binary.LittleEndian.Uint32(b[7:]) == number+1
 }
 
-// search looks for valid chunks of the same file after the first invalid chunk, and sets later and
-// proven. Length fields are unreliable there, so it tries every offset.
+// search looks for valid chunks of the same file after the first invalid chunk, to tell corruption
+// from a torn write. It stores the result in x.later and x.proven. Length fields are unreliable
+// after an invalid chunk, so it tries every offset.
 func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) error {
 	for at++; ; at = 0 {
 		if bytes.Equal(block[at:n], zeroBlock[at:n]) {

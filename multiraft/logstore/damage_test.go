@@ -123,7 +123,7 @@ var damages = map[string]func(t *testing.T, rng *rand.Rand, fs vfs.FS, path, oth
 
 const allDamageSeeds = 16
 
-// damageSeeds is the number of random places for each kind of corruption.
+// damageSeeds is the number of random seeds that are tried for each kind of corruption.
 var damageSeeds uint64 = allDamageSeeds
 
 // After a process kill and the corruption of one file, the store must either return all
@@ -220,7 +220,7 @@ func TestPowerLossIsNotReportedAsCorruption(t *testing.T) {
 				}
 				acked.Store(i)
 				if i%5 == 0 {
-					// This one is not synced.
+					// Make a write that is not synced.
 					if err := s.RemoveEntriesTo(2, 1, i); err != nil {
 						done <- err
 						return
@@ -261,7 +261,8 @@ func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
 	must(t, err)
 	for round := range 3 {
 		must(t, s.SaveBootstrapInfo(9, uint64(round+1), raftpb.Bootstrap{Join: true}))
-		// From a few bytes, which fill no block, to several write-ahead logs.
+		// The amount of data grows with each round, from less than one block to several write-ahead
+		// logs.
 		last := fillLogs(t, s, 3*(1+round*100))
 		// Copy all files atomically, because the store keeps writing and removing files.
 		killed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
@@ -275,9 +276,9 @@ func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
 	must(t, s.Close())
 }
 
-// Directories from kvd's first release have no ledger. Corruption in the middle of a log is still
-// detected.
-func TestLogsWithoutALedger(t *testing.T) {
+// Directories from kvd's first release have no file that records the synced lengths (the ledger).
+// Corruption in the middle of a write-ahead log must still be detected.
+func TestWALCorruptionIsDetectedWithoutRecordOfSyncedLengths(t *testing.T) {
 	live := vfs.NewCrashableMem()
 	s := open(t, live)
 	defer func() { must(t, s.Close()) }()
@@ -306,7 +307,7 @@ func TestLogsWithoutALedger(t *testing.T) {
 	err = try(func(b []byte) []byte { b[len(b)/2] ^= 4; return b })
 	require.ErrorIs(t, err, ErrCorrupt)
 	require.ErrorContains(t, err, log+" is damaged at byte ")
-	// Without a ledger, a truncated last record looks like a torn write.
+	// If the synced length is not recorded, a truncated last record looks like a torn write.
 	require.ErrorIs(t, try(func(b []byte) []byte { return b[:len(b)-1] }), errSilent, "this cannot be told from a crash")
 }
 

@@ -17,14 +17,17 @@ const (
 	kindState     byte = 2
 	kindSnapshot  byte = 3
 	kindEntry     byte = 4
-	// kindFiled rows record where large commands are in the spool. They exist since level 4.
+	// kindFiled is the key prefix of the rows that record where a large command is stored in the
+	// separate command files (the spool). These rows exist since compatibility level 4.
 	kindFiled byte = 5
-	// kindLineage is ignored by older releases. See lineage.go.
+	// kindLineage is the key prefix of the table that detects rolled-back logs (see lineage.go).
+	// Older releases ignore these rows.
 	kindLineage byte = 6
 
-	// filedMark is the first byte of an entry row whose command is stored in the spool. The
-	// command's location and the rest of the entry follow. It cannot be confused with Dragonboat's
-	// encoding, which starts with 0x7f or a field number (0 to 7, with or without 0x80).
+	// filedMark is the first byte of an entry's row if the entry's command is stored in a separate
+	// command file (the spool). The command's location and the rest of the entry follow. The byte
+	// cannot be confused with Dragonboat's encoding, which starts with 0x7f or a field number (0 to
+	// 7, with or without 0x80).
 	filedMark byte = 0x40
 	placeLen       = 8 + 8 + 4 + 4
 

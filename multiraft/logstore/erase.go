@@ -22,7 +22,8 @@ const erasePoll = 10 * time.Millisecond
 // command files, tables and write-ahead logs. It changes no replica's log, and writes continue
 // meanwhile. The caller must wait for it before calling Erase again or closing the store.
 func (s *Store) Erase(ctx context.Context) error {
-	// The remaining commands move into tables, and then all tables are copied.
+	// Estimate the disk space needed. The live commands move from the command files into Pebble's
+	// tables, and then all tables are rewritten.
 	needed := s.db.Metrics().Total().TablesSize + 2*s.spool.liveBytes()
 	if err := pebbleerase.CheckSpace(s.opts.FS, s.opts.Dir, needed); err != nil {
 		return err
@@ -37,7 +38,8 @@ func (s *Store) Erase(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		// Pebble can panic if a waiting compaction is canceled.
+		// Run the compaction without cancellation, because Pebble can panic if a waiting compaction
+		// is canceled.
 		return s.db.Compact(context.WithoutCancel(ctx), []byte{0}, []byte{0xff}, false)
 	})
 	if err != nil {
@@ -51,7 +53,8 @@ func (s *Store) Erase(ctx context.Context) error {
 	return nil
 }
 
-// eraseCommandFiles removes all current command files. Writes wait for one file at a time.
+// eraseCommandFiles removes all existing files of large commands, after it has moved their live
+// commands into Pebble. It blocks writes for only one file at a time.
 func (s *Store) eraseCommandFiles(ctx context.Context) error {
 	files, err := s.spool.seal()
 	if err != nil {
@@ -65,7 +68,8 @@ func (s *Store) eraseCommandFiles(ctx context.Context) error {
 	return s.tidy()
 }
 
-// vacate moves the commands that are still needed out of a sealed file.
+// vacate moves the commands that are still needed from a command file into Pebble. The file must be
+// sealed, so that it gets no new commands.
 func (s *Store) vacate(f *spoolFile) error {
 	s.gate.Lock()
 	defer s.gate.Unlock()
@@ -77,8 +81,8 @@ func (s *Store) vacate(f *spoolFile) error {
 	return err
 }
 
-// seal ends all writing to the current files and returns them. tidy removes each one once it is
-// unneeded.
+// seal stops all writing to the existing command files, and returns them. Store.tidy removes each
+// sealed file once no log entry refers to it.
 func (p *spool) seal() (files []*spoolFile, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,8 +103,8 @@ func (p *spool) liveBytes() (sum int64) {
 	return sum
 }
 
-// eraseWriteAheadLogs flushes until all current write-ahead logs are gone. Pebble keeps obsolete
-// logs in order to overwrite them, and each flush takes one of those.
+// eraseWriteAheadLogs flushes the database repeatedly, until all existing write-ahead logs are
+// gone. Pebble keeps obsolete logs for recycling, and each flush uses up one of them.
 func (s *Store) eraseWriteAheadLogs(ctx context.Context) error {
 	fs := s.opts.FS.(*notingFS)
 	fs.erasing.Store(true)

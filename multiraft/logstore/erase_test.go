@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// suffixesWith returns the kinds of files that contain a text.
+// suffixesWith returns the extensions of the store's files that contain the given text.
 func suffixesWith(t *testing.T, fs vfs.FS, text string) map[string]bool {
 	found := map[string]bool{}
 	for _, dir := range []string{"log", "wal"} {
@@ -37,8 +37,8 @@ func suffixesWith(t *testing.T, fs vfs.FS, text string) map[string]bool {
 	return found
 }
 
-// Two logs share all files, and one of them is truncated. The other must survive a power loss at
-// any step.
+// Two Raft logs share all files. One log is truncated, and Erase must remove its entries from every
+// file. The other log must survive a power loss at any step.
 func TestEraseRemovesTruncatedEntries(t *testing.T) {
 	const erased, kept, last, secret = 777, 2, 6, " 777/1/"
 	mem := vfs.NewCrashableMem()

@@ -12,7 +12,8 @@ import (
 // switches to a new file or between two writes, and it may do so on a goroutine of its own.
 type failStopFS struct {
 	vfs.FS
-	// stop does not return. It is nil while the store opens or closes, when errors are returned.
+	// stop exits the process and does not return. It is nil while the store opens or closes, and
+	// write errors are then returned to the caller instead.
 	stop atomic.Pointer[func(error)]
 }
 
@@ -28,7 +29,8 @@ func (f *failStopFS) check(name string, err error) error {
 	return err
 }
 
-// guard wraps a file that was opened for writing, if it is a write-ahead log.
+// guard wraps a write-ahead log that was opened for writing, so that its write errors exit the
+// process. It returns all other files unchanged.
 func (f *failStopFS) guard(name string, file vfs.File, err error) (vfs.File, error) {
 	if _, manifest, ok := parseName(f.PathBase(name)); !ok || manifest {
 		return file, err
@@ -51,7 +53,8 @@ func (f *failStopFS) ReuseForWrite(from, to string, category vfs.DiskWriteCatego
 	return f.guard(to, file, err)
 }
 
-// OpenDir implements vfs.FS. The directory is synced for each new write-ahead log.
+// OpenDir implements vfs.FS. Errors on the directory also exit the process, because Pebble syncs
+// the directory for each new write-ahead log.
 func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 	dir, err := f.FS.OpenDir(name)
 	if err != nil {

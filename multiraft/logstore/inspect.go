@@ -30,14 +30,16 @@ var ErrLost = errors.New("files of the raft log are missing")
 type inspection struct {
 	s      *Store
 	ledger *ledger
-	// needed is the number of the oldest write-ahead log that is not in tables yet.
+	// needed is the number of the oldest write-ahead log whose contents have not been flushed to
+	// tables yet.
 	needed uint64
 	// next is the sequence number that the next batch must have, or 0 before the first batch.
 	next uint64
 }
 
-// inspect opens the ledger, and returns an error that wraps ErrLost or ErrCorrupt if the store must
-// not be opened.
+// inspect checks the store's files for loss and corruption, and opens the file that records their
+// synced lengths (the ledger). It returns an error that wraps ErrLost or ErrCorrupt if the store
+// must not be opened.
 func (s *Store) inspect() (*ledger, error) {
 	desc, err := pebble.Peek(s.opts.Dir, s.opts.FS)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -68,7 +70,8 @@ func corrupt(path string, at int64, what string) error {
 	return fmt.Errorf("%w: %s is damaged at byte %d: %s", ErrCorrupt, path, at, what)
 }
 
-// survey opens the file at path and scans its chunks.
+// survey opens the write-ahead log or manifest at path, and scans it to find how much of it is
+// valid.
 func (i *inspection) survey(path string, number uint32, record func(at int64, head []byte) error) (extent, error) {
 	f, err := i.s.opts.FS.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -103,8 +106,9 @@ func (i *inspection) manifest(path string) error {
 	return i.checkEnd(path, x, i.ledger.claimed(true, number))
 }
 
-// checkEnd returns an error if a torn write cannot explain where a file stops being readable.
-// confirmed is the file's synced length according to the ledger, or 0 if it is unknown.
+// checkEnd returns an error if a file becomes unreadable at a point that a torn write cannot
+// explain. confirmed is the length up to which the file is known to have been synced, or 0 if that
+// is unknown.
 func (i *inspection) checkEnd(path string, x extent, confirmed int64) error {
 	switch {
 	case x.validEnd < confirmed && confirmed-x.validEnd > numberedHeader:

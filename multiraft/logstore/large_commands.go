@@ -38,16 +38,19 @@ import (
 // few commands. tidy moves such commands back into their rows.
 
 const (
-	// filedBytes is the minimum size of a command that is written to the spool.
+	// filedBytes is the minimum size of a command that is stored in a separate command file (the
+	// spool) instead of in Pebble.
 	filedBytes = 8 << 10
-	// Writing to the spool costs an extra sync. A write uses it only if its large commands total at
-	// least worthBytes, and at least the duration of a sync times assumedDiskRate (bytes per
-	// second). The second condition matters on slow disks.
+	// Writing commands to the separate command files (the spool) costs an extra sync. A write
+	// therefore uses them only if its large commands total at least worthBytes, and at least the
+	// duration of a sync times assumedDiskRate (in bytes per second). The second condition matters
+	// on slow disks.
 	worthBytes      = 128 << 10
 	assumedDiskRate = 200 << 20
 )
 
-// filed is an entry whose command is in the spool.
+// filed describes a log entry whose command is stored in a separate command file (the spool)
+// instead of in Pebble.
 type filed struct {
 	index uint64
 	place place
@@ -56,8 +59,9 @@ type filed struct {
 
 func (f filed) release() { f.in.live.Add(-int64(f.place.length)) }
 
-// file writes all large commands of the updates to the spool, and returns their locations in order.
-// It returns nil if the commands should stay in their rows.
+// file writes all large commands of the updates to the separate command files (the spool), and
+// returns their locations in order. It returns nil if the commands should be stored in Pebble
+// instead.
 func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
 	var cmds [][]byte
 	var sum int64
@@ -68,8 +72,8 @@ func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
 			}
 		}
 	}
-	// The spool is not used with NoSync, because a row could survive a power loss without its
-	// command.
+	// The separate command files are not used with NoSync, because an entry's row in Pebble could
+	// survive a power loss without its command.
 	if sum < worthBytes || s.opts.NoSync || s.opts.Level == nil || s.opts.Level() < version.Level4 ||
 		float64(sum) < assumedDiskRate*time.Duration(s.quickest.Load()).Seconds() {
 		return nil, nil
@@ -83,7 +87,8 @@ func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
 	return all, nil
 }
 
-// putFiledLocked adds the rows of an entry whose command was filed.
+// putFiledLocked adds to a batch the two rows of an entry whose command is in a separate command
+// file: the entry without its command, and the command's location.
 func (r *replica) putFiledLocked(b *pebble.Batch, e raftpb.Entry, f filed) error {
 	f.index, e.Cmd = e.Index, nil
 	rest, err := e.Marshal()
@@ -95,7 +100,8 @@ func (r *replica) putFiledLocked(b *pebble.Batch, e raftpb.Entry, f filed) error
 	return errors.Join(b.Set(filedKey(r.id, f.index), row[1:], nil), b.Set(entryKey(r.id, f.index), append(row, rest...), nil))
 }
 
-// cutFiledLocked deletes the filed entries from an index on.
+// cutFiledLocked deletes the entries at or after index whose commands are in separate command
+// files.
 func (r *replica) cutFiledLocked(b *pebble.Batch, index uint64) error {
 	for n := len(r.mu.filed); n > 0 && r.mu.filed[n-1].index >= index; n-- {
 		f := r.mu.filed[n-1]
@@ -108,7 +114,8 @@ func (r *replica) cutFiledLocked(b *pebble.Batch, index uint64) error {
 	return nil
 }
 
-// filedBelowLocked returns the number of filed entries below an index.
+// filedBelowLocked returns how many entries below index have their commands in separate command
+// files.
 func (r *replica) filedBelowLocked(index uint64) int {
 	n := 0
 	for n < len(r.mu.filed) && r.mu.filed[n].index < index {
@@ -117,7 +124,8 @@ func (r *replica) filedBelowLocked(index uint64) int {
 	return n
 }
 
-// releaseLocked forgets the first n filed entries, whose rows were deleted.
+// releaseLocked removes the first n entries from the replica's list of commands in separate files,
+// and marks their space as unused. Their rows must already have been deleted.
 func (r *replica) releaseLocked(n int) {
 	for _, f := range r.mu.filed[:n] {
 		f.release()
@@ -125,8 +133,8 @@ func (r *replica) releaseLocked(n int) {
 	r.mu.filed = slices.Delete(r.mu.filed, 0, n)
 }
 
-// entry decodes an entry's row, and reads its command from the spool if it is filed. The caller
-// holds the gate.
+// entry decodes the row of a log entry. If the command is in a separate command file, entry reads
+// it from there. The caller holds s.gate.
 func (s *Store) entry(row []byte, index uint64) (raftpb.Entry, error) {
 	row, ok := bytes.CutPrefix(row, []byte{filedMark})
 	if !ok {
@@ -143,7 +151,8 @@ func (s *Store) entry(row []byte, index uint64) (raftpb.Entry, error) {
 	return e, err
 }
 
-// readEntry is like entry, but an unreadable filed command is fatal, as a corrupt table is.
+// readEntry is like entry, but an unreadable command file is a fatal error, just like a corrupt
+// Pebble table.
 func (s *Store) readEntry(row []byte, index uint64) (raftpb.Entry, error) {
 	e, err := s.entry(row, index)
 	if err != nil && bytes.HasPrefix(row, []byte{filedMark}) {
@@ -152,7 +161,8 @@ func (s *Store) readEntry(row []byte, index uint64) (raftpb.Entry, error) {
 	return e, err
 }
 
-// openFiled opens the spool in dir, and frees the files that are no longer needed.
+// openFiled opens the files of large commands (the spool) in dir, and frees the files that are no
+// longer needed.
 func (s *Store) openFiled(dir string) (err error) {
 	if s.spool, err = openSpool(s.opts.FS, dir, s.opts.MemtableBytes); err != nil {
 		return err
@@ -163,8 +173,9 @@ func (s *Store) openFiled(dir string) (err error) {
 	return s.tidy()
 }
 
-// loadFiled rebuilds the replicas' lists of filed entries. It verifies the commands after each
-// replica's snapshot, which the replica will read at startup.
+// loadFiled rebuilds each replica's list of the entries whose commands are in separate command
+// files. It verifies the commands that follow each replica's snapshot, because the replica will
+// read them at startup.
 func (s *Store) loadFiled() error {
 	return s.scan([]byte{kindFiled}, []byte{kindFiled + 1}, func(key, value []byte) (bool, error) {
 		if len(key) != entryKeyLen {
@@ -196,8 +207,8 @@ func (s *Store) loadFiled() error {
 	})
 }
 
-// tidy frees the spool files that no entry refers to. If the spool is mostly garbage, it first
-// moves the live commands out of the emptiest files.
+// tidy frees the command files that no log entry refers to. If the files hold mostly garbage, it
+// first moves the live commands of the emptiest files into Pebble.
 func (s *Store) tidy() error {
 	s.gate.Lock()
 	defer s.gate.Unlock()
@@ -239,8 +250,8 @@ func (s *Store) makeDurable() error {
 	return s.commit(b)
 }
 
-// unfile moves a spool file's live commands back into their rows. The caller holds the gate
-// exclusively.
+// unfile moves the live commands of a command file into the Pebble rows of their entries, so that
+// the file can be freed. The caller holds s.gate exclusively.
 func (s *Store) unfile(file *spoolFile) error {
 	b := s.db.NewBatch()
 	defer b.Close()

@@ -28,8 +28,8 @@ func filingOptions(fs vfs.FS, level version.Level) Options {
 	return Options{Dir: "log", WALDir: "wal", FS: fs, MemtableBytes: smallFile, Level: func() version.Level { return level }}
 }
 
-// openFiling opens a store that assumes fast syncs, so that it uses the spool even on a busy
-// machine.
+// openFiling opens a store that assumes fast syncs, so that it writes large commands to separate
+// files even on a busy machine.
 func openFiling(t *testing.T, o Options) *Store {
 	t.Helper()
 	s, err := Open(o)
@@ -88,7 +88,8 @@ func tailOf(t *testing.T, s *Store, shard uint64) tail {
 	return tail{snapshot.Index, all}
 }
 
-// checkFiled checks invariants 1 and 2 of large_commands.go, including for entries that raft no
+// checkFiled checks that the rows in Pebble, the in-memory lists and the command files agree about
+// all large commands (invariants 1 and 2 of large_commands.go). It includes entries that Raft no
 // longer reads.
 func checkFiled(t *testing.T, s *Store) {
 	t.Helper()
@@ -116,9 +117,9 @@ func checkFiled(t *testing.T, s *Store) {
 	require.Equal(t, 2*listed, rows)
 }
 
-// The spool is not used below level 4, with NoSync, or if the extra sync costs more than it saves.
-// One log may mix inline and filed commands.
-func TestSpoolUseDependsOnLevelSizeAndSyncCost(t *testing.T) {
+// Separate command files are not used below compatibility level 4, with NoSync, or if the extra
+// sync costs more than it saves. One log may have commands both in Pebble and in separate files.
+func TestUseOfCommandFilesDependsOnLevelSizeAndSyncCost(t *testing.T) {
 	fs := vfs.NewMem()
 	var want tail
 	for _, c := range []struct {
@@ -153,12 +154,13 @@ func TestSpoolUseDependsOnLevelSizeAndSyncCost(t *testing.T) {
 	must(t, s.Close())
 }
 
-// crashSeeds are random seeds. Each is also the share of unsynced data that survives, in thirds.
+// crashSeeds are the random seeds of the crash test. Each seed also sets the share of unsynced data
+// that survives a crash, in thirds.
 var crashSeeds = []uint64{0, 1, 2, 3}
 
-// TestSpoolStaysConsistentThroughCrashes simulates a power loss during each kind of log operation.
-// Every log must then be in its state from before or after that operation.
-func TestSpoolStaysConsistentThroughCrashes(t *testing.T) {
+// TestLogsWithLargeCommandsStayConsistentThroughCrashes simulates a power loss during each kind of
+// log operation. Every log must then be in its state from before or after that operation.
+func TestLogsWithLargeCommandsStayConsistentThroughCrashes(t *testing.T) {
 	for _, seed := range crashSeeds {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		mem := vfs.NewCrashableMem()
@@ -226,9 +228,10 @@ func TestSpoolStaysConsistentThroughCrashes(t *testing.T) {
 	}
 }
 
-// A log that is never truncated has one command in each spool file, and a busy log fills the rest.
-// The number of files must stay bounded, while reads, writes and truncations run concurrently.
-func TestUntruncatedLogPinsFewSpoolFiles(t *testing.T) {
+// A log that is never truncated has one command in each command file, and a busy log fills the rest
+// of the files. The number of files must stay bounded, while reads, writes and truncations run
+// concurrently.
+func TestUntruncatedLogKeepsFewLargeCommandFilesOnDisk(t *testing.T) {
 	const rounds = 60
 	fs := vfs.NewCrashableMem()
 	s := openFiling(t, filingOptions(fs, version.Level4))
@@ -269,8 +272,9 @@ func (f freeSpaceFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: f.free, TotalBytes: f.free}, nil
 }
 
-// A full spool accepts no commands until a log is truncated.
-func TestSpoolStopsGrowingAtItsLimit(t *testing.T) {
+// Once the command files have reached their size limit, they accept no more commands until a log is
+// truncated.
+func TestLargeCommandFilesStopGrowingAtSizeLimit(t *testing.T) {
 	t.Run("unknown disk", func(t *testing.T) { fillSpool(t, vfs.NewMem(), baseFiles) })
 	t.Run("small disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile}, baseFiles) })
 	t.Run("medium disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile * freeSpaceDivisor}, 40) })
@@ -298,8 +302,9 @@ func fillSpool(t *testing.T, fs vfs.FS, limit int) {
 	must(t, s.Close())
 }
 
-// A spool file is removed only after the deletion of its rows is durable, even with NoSync.
-func TestSpoolFilesAreRemovedOnlyAfterTheirRows(t *testing.T) {
+// A command file is removed only after the deletion of the Pebble rows that refer to it is durable,
+// even with NoSync.
+func TestLargeCommandFileIsRemovedOnlyAfterItsEntriesAreDeleted(t *testing.T) {
 	const count = 2 * spareFiles
 	for _, noSync := range []bool{false, true} {
 		fs := vfs.NewCrashableMem()
@@ -324,8 +329,8 @@ func TestSpoolFilesAreRemovedOnlyAfterTheirRows(t *testing.T) {
 	}
 }
 
-// A corrupt spool file is reported both by a read and by the next Open.
-func TestCorruptSpoolFilesAreReported(t *testing.T) {
+// A corrupt command file is reported both by a read and by the next Open.
+func TestCorruptLargeCommandFilesAreReported(t *testing.T) {
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
@@ -350,8 +355,8 @@ func TestCorruptSpoolFilesAreReported(t *testing.T) {
 	}
 }
 
-// If any step of writing a command to the spool fails, its entry must not be stored.
-func TestFailedSpoolWriteStoresNoEntry(t *testing.T) {
+// If any step of writing a large command to its file fails, the command's entry must not be stored.
+func TestFailedWriteOfLargeCommandStoresNoEntry(t *testing.T) {
 	for _, kind := range []errorfs.OpKind{errorfs.OpOpen, errorfs.OpFileWriteAt, errorfs.OpFileSyncData} {
 		s := openFiling(t, filingOptions(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == kind && strings.HasSuffix(op.Path, spoolSuffix) {

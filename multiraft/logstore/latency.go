@@ -6,7 +6,8 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// WriteLatency returns Stats.Writes without the cost of the other figures.
+// WriteLatency returns the histogram of write durations (Stats.Writes). It is cheaper than calling
+// Stats.
 func (s *Store) WriteLatency() histogram.Snapshot { return s.writes.Snapshot() }
 
 // Probe syncs a write that changes nothing, which adds a sample to WriteLatency.

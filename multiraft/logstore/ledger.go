@@ -30,13 +30,13 @@ type ledger struct {
 	mu struct {
 		sync.Mutex
 		generation uint64
-		// claims are ordered from the oldest file to the newest.
+		// claims holds the synced length of each file, ordered from the oldest file to the newest.
 		claims []claim
 		buf    []byte
 	}
 }
 
-// claim records the synced length of a file.
+// claim records up to which length a write-ahead log or manifest has been synced.
 type claim struct {
 	manifest bool
 	number   uint64
@@ -46,15 +46,17 @@ type claim struct {
 const (
 	ledgerName  = "synced"
 	ledgerMagic = "kvdsync1"
-	// ledgerSlot is the size of each of the two slots, in bytes.
+	// ledgerSlot is the size, in bytes, of each of the two copies (slots) in the ledger file.
+	// Writes alternate between them.
 	ledgerSlot = 1 << 10
 	claimBytes = 1 + 8 + 8
-	// mostClaims limits the number of claims. It exceeds the number of relevant files: the
-	// manifest, its successor, and one write-ahead log per memtable.
+	// mostClaims limits the number of files whose synced length the ledger records. It exceeds the
+	// number of relevant files: the manifest, its successor, and one write-ahead log per memtable.
 	mostClaims = 16
 )
 
-// openLedger opens or creates the ledger of a store.
+// openLedger opens or creates the file that records the synced lengths of a store's write-ahead
+// logs and manifests.
 func openLedger(fs vfs.FS, dir string) (*ledger, error) {
 	err := fs.MkdirAll(dir, 0o755)
 	var file vfs.File
@@ -66,7 +68,8 @@ func openLedger(fs vfs.FS, dir string) (*ledger, error) {
 	}
 	l := &ledger{file: file}
 	b := make([]byte, 2*ledgerSlot)
-	// An unreadable ledger is treated as having no claims.
+	// Ignore a read error. An unreadable ledger file is treated as if it recorded no synced
+	// lengths.
 	n, _ := file.ReadAt(b, 0)
 	for slot := 0; slot < n; slot += ledgerSlot {
 		if generation, claims, ok := decodeLedger(b[slot:min(n, slot+ledgerSlot)]); ok && generation > l.mu.generation {
@@ -74,8 +77,8 @@ func openLedger(fs vfs.FS, dir string) (*ledger, error) {
 		}
 	}
 	if l.mu.generation == 0 && len(bytes.Trim(b, "\x00")) > 0 {
-		// A crash cannot invalidate both slots, and continuing without the ledger could hide other
-		// corruption.
+		// The file has data, but neither of its two copies is valid. A crash cannot cause that, so
+		// report corruption. Continuing without the ledger could hide other corruption.
 		return nil, errors.Join(corrupt(fs.PathJoin(dir, ledgerName), 0, "it does not belong to this store"), file.Close())
 	}
 	if n < len(b) {
@@ -104,7 +107,8 @@ func decodeLedger(b []byte) (generation uint64, claims []claim, ok bool) {
 	return binary.BigEndian.Uint64(b[len(ledgerMagic):]), claims, true
 }
 
-// writeLocked writes the claims into the older of the two slots.
+// writeLocked writes the synced lengths to the ledger file. It overwrites the older of the file's
+// two copies, so that a torn write leaves the other copy intact.
 func (l *ledger) writeLocked() error {
 	l.mu.generation++
 	b := append(l.mu.buf[:0], ledgerMagic...)
@@ -124,7 +128,8 @@ func (l *ledger) writeLocked() error {
 	return err
 }
 
-// claimed returns how much of a file is known to be durable.
+// claimed returns how many bytes of a write-ahead log or manifest are known to be durable, or 0 if
+// the file is not recorded.
 func (l *ledger) claimed(manifest bool, number uint64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,19 +169,21 @@ func (l *ledger) confirmed(manifest bool, number uint64, bytes int64) {
 	}
 	l.mu.claims[i].bytes = max(l.mu.claims[i].bytes, bytes)
 	if l.writeLocked() == nil && first {
-		// Sync a file's first claim, so that the file is known to exist even after a power loss.
+		// Sync the ledger when it first records a file, so that the file is known to exist even
+		// after a power loss.
 		_ = l.file.SyncData()
 	}
 }
 
-// forget drops the claim for a write-ahead log that is being removed or recycled.
+// forget drops the recorded length of a write-ahead log that is being removed or recycled.
 func (l *ledger) forget(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.claims = slices.DeleteFunc(l.mu.claims, func(c claim) bool { return !c.manifest && c.number == number })
 }
 
-// notingFS is a file system that records syncs in the ledger.
+// notingFS is a file system that records the synced length of each write-ahead log and manifest in
+// the store's [ledger].
 type notingFS struct {
 	vfs.FS
 	ledger *ledger
@@ -244,7 +251,8 @@ func parseName(name string) (number uint64, manifest, ok bool) {
 	return 0, false, false
 }
 
-// notedFile records its syncs in the ledger. It must be written sequentially from offset 0.
+// notedFile is a write-ahead log or manifest that records its length in the [ledger] after each
+// sync. It must be written sequentially from offset 0.
 type notedFile struct {
 	vfs.File
 	ledger   *ledger

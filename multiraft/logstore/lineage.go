@@ -14,31 +14,37 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// The member's lineage table is stored with the entries that depend on it. A position is a sequence
-// number of Pebble. Those follow the order of the write-ahead log, and also grow under releases
-// that ignore the table.
+// This file stores the member's lineage table, which detects Raft logs that were rolled back (see
+// package lineage). The table is written together with the entries that depend on it. Positions in
+// the table are Pebble sequence numbers. These follow the order of the write-ahead log, and they
+// also grow while a release runs that ignores the table.
 //
 // Concurrent batches commit in any order, so each step worker has its own rows, with the key
-// kindLineage part[1] slot[1]. One part is the whole table, and the other has the changes since.
+// kindLineage part[1] slot[1]. One part holds the whole table, and the other holds the changes
+// since the whole table was written.
 const (
 	wholeTable   byte = 0
 	tableChanges byte = 1
 	lineageSlots      = 32
 
-	// lineageDelay is how long the acknowledgements that committed an entry wait for the next
-	// write. An image from that time lacks them. It also lacks the commit index, so the entry
-	// counts as uncommitted, unless its shard has been flushed in the meantime.
+	// lineageDelay is how long the lineage table may stay unsaved after an entry has committed,
+	// while it waits for the next write to carry it. A disk image taken during that time lacks the
+	// table's record of the acknowledgements that committed the entry. The image also lacks the
+	// commit index, so the entry counts as uncommitted there, unless its shard has been flushed in
+	// the meantime.
 	lineageDelay = 250 * time.Millisecond
 )
 
-// lineageWriter stores a lineage table. A nil writer stores nothing.
+// lineageWriter persists the [lineage.Table], which detects rolled-back Raft logs, in the log
+// store. A nil writer stores nothing.
 type lineageWriter struct {
 	db    *pebble.DB
 	table *lineage.Table
-	// slots are indexed by step worker. Workers count from 1, and flush uses slot 0.
+	// slots has the state of each step worker's own copy of the table. Workers are numbered from 1,
+	// and the flush method uses slot 0.
 	slots [lineageSlots]lineageSlot
-	// needed is the table's version when an entry was last committed, and saved is a version that
-	// is on disk.
+	// needed is the version that the lineage table had when a Raft entry last committed. saved is a
+	// version of the table that is known to be on disk.
 	needed, saved atomic.Uint64
 	wake          chan struct{}
 	cancel        context.CancelFunc
@@ -46,14 +52,16 @@ type lineageWriter struct {
 }
 
 type lineageSlot struct {
-	// Mutex is held until the slot's batch is committed.
+	// Mutex is held until the Pebble batch with this slot's row is committed.
 	sync.Mutex
-	// base is the version of the slot's whole table.
+	// base is the version at which this slot last stored the whole lineage table. Later writes
+	// store only the changes since that version.
 	base uint64
 	buf  []byte
 }
 
-// openLineage loads the table and durably starts a new run in it. It must be the first write.
+// openLineage loads the lineage table, which detects rolled-back logs, and durably records the
+// start of this process in it. It must be the store's first write.
 func (s *Store) openLineage() error {
 	w := &lineageWriter{db: s.db, table: s.opts.Lineage, wake: make(chan struct{}, 1)}
 	if w.table == nil {
@@ -88,7 +96,8 @@ func (s *Store) openLineage() error {
 	return nil
 }
 
-// takePosition makes a write without effect and returns its position.
+// takePosition commits a write that has no effect, and returns its Pebble sequence number. The
+// lineage table uses that number as a position in the log.
 func takePosition(db *pebble.DB, commit func(*pebble.Batch) error) (uint64, error) {
 	b := db.NewBatch()
 	defer b.Close()
@@ -102,8 +111,8 @@ func takePosition(db *pebble.DB, commit func(*pebble.Batch) error) (uint64, erro
 	return uint64(b.SeqNum()), nil
 }
 
-// commit adds the table to a step worker's batch, syncs the batch by calling sync, and publishes
-// its position.
+// commit adds the lineage table to a step worker's batch, and writes the batch by calling sync. It
+// then records the batch's sequence number in the table as the last synced position.
 func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error) error {
 	if w == nil {
 		return sync()
@@ -115,7 +124,8 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 	raise(&w.saved, version)
 	position := uint64(b.SeqNum())
 	if position == 0 {
-		// Pebble takes over a batch that is larger than half a memtable, including its number.
+		// Pebble takes ownership of a batch that is larger than half a memtable, and clears its
+		// sequence number. Get a position from an extra write instead.
 		position, err = takePosition(w.db, commitSynced)
 	}
 	w.table.Synced(position)
@@ -124,7 +134,8 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 
 func commitSynced(b *pebble.Batch) error { return b.Commit(pebble.Sync) }
 
-// synced publishes the position of a sync that has covered writes.
+// synced updates the lineage table after a sync that has made the given writes durable. position is
+// the sequence number of that sync.
 func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 	if w == nil {
 		return
@@ -135,8 +146,8 @@ func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 	w.table.Synced(position)
 }
 
-// flush writes the table without publishing a position. Otherwise idle members would keep changing
-// each other's tables.
+// flush writes the lineage table to disk, but does not record that write in the table as a new
+// synced position. Otherwise idle members would keep changing each other's tables.
 func (w *lineageWriter) flush(b *pebble.Batch) error {
 	version, err := w.save(b, 0, func() error { return commitSynced(b) })
 	if err != nil {
@@ -146,8 +157,9 @@ func (w *lineageWriter) flush(b *pebble.Batch) error {
 	return nil
 }
 
-// save adds the table to a batch, writes the batch by calling commit, and returns the table's
-// version. commit need not sync, because a slot's later rows follow in the write-ahead log.
+// save adds the lineage table to a batch, writes the batch by calling commit, and returns the
+// table's version. commit need not sync, because the worker's later rows follow this row in the
+// write-ahead log.
 func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error) (version uint64, err error) {
 	if w == nil {
 		return 0, commit()
@@ -179,7 +191,8 @@ func raise(v *atomic.Uint64, to uint64) {
 	}
 }
 
-// entryCommitted schedules a write of the table. A busy store makes it with the next entries.
+// entryCommitted schedules a write of the lineage table, because a Raft entry has committed. In a
+// busy store, the next write of entries carries the table, so no extra write is needed.
 func (w *lineageWriter) entryCommitted() {
 	if w != nil {
 		raise(&w.needed, w.table.Version())

@@ -28,7 +28,7 @@ func encoded(table *lineage.Table) []byte {
 	return b
 }
 
-func TestLineageRejectsRolledBackLogButAcceptsPowerLoss(t *testing.T) {
+func TestRolledBackLogIsDetectedButPowerLossIsAccepted(t *testing.T) {
 	fs, peer := vfs.NewCrashableMem(), newLineage(2)
 	s, table := openWithLineage(t, fs)
 	// The third batch is too large for a memtable.
@@ -44,7 +44,8 @@ func TestLineageRejectsRolledBackLogButAcceptsPowerLoss(t *testing.T) {
 		require.NoError(t, restarted.Merge(2, encoded(peer)))
 	}
 
-	// A release without the table runs in between.
+	// Simulate a downgrade and an upgrade: a release that ignores the lineage table writes to the
+	// store in between. That must not look like a rollback.
 	fs = fs.CrashClone(vfs.CrashCloneCfg{})
 	older := open(t, fs)
 	require.NoError(t, older.RemoveNodeData(3, 1))
@@ -53,7 +54,7 @@ func TestLineageRejectsRolledBackLogButAcceptsPowerLoss(t *testing.T) {
 	require.NoError(t, upgraded.Merge(2, encoded(peer)))
 }
 
-func TestLastAcknowledgementIsStoredWithoutAnotherEntry(t *testing.T) {
+func TestPeerLogPositionIsSavedAfterCommitWithoutFurtherWrites(t *testing.T) {
 	fs, peer, restoredPeer := vfs.NewCrashableMem(), newLineage(2), newLineage(2)
 	s, table := openWithLineage(t, fs)
 	peer.Begin(1)

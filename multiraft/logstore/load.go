@@ -63,8 +63,8 @@ func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState
 		return raftio.RaftState{}, raftio.ErrNoSavedLog
 	}
 	state := raftio.RaftState{FirstIndex: snapshot,
-		// A snapshot covers only committed entries, and may have reached the disk before the commit
-		// index did.
+		// Raise the commit index to the snapshot's index. A snapshot covers only committed entries,
+		// and may have reached the disk before the commit index did.
 		State: raftpb.State{Term: rec.term, Vote: rec.vote, Commit: max(rec.commit, snapshot)}}
 	if rec.last <= snapshot {
 		return state, nil

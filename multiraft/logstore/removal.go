@@ -17,8 +17,9 @@ func (s *Store) DeniesVote(m *raftpb.Message) bool {
 	return r.mu.removal.DeniesVote(m)
 }
 
-// loadRemoval reads the uncommitted entries of a replica that is not yet shared. It stops at an
-// unreadable entry, which is reported when raft reads it.
+// loadRemoval scans a replica's uncommitted entries for a pending removal of a replica. No other
+// goroutine may have access to r yet. The scan stops at an unreadable entry, which is reported
+// later when Raft reads it.
 func (s *Store) loadRemoval(r *replica) {
 	next, last := max(r.mu.record.commit, r.mu.snapshot)+1, r.mu.record.last
 	if next > last {

@@ -63,10 +63,12 @@ func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
 type write struct {
 	// batch is nil while nothing has to be written.
 	batch *pebble.Batch
-	// places are the locations of the large commands in the spool that are not in batch yet.
+	// places lists the large commands that were written to separate command files, and whose
+	// entries have not been added to batch yet.
 	places []filed
-	// slow is set if the syncer syncs the batch. appends then lists what may be synced in the
-	// background, and mustWait is set if the batch has anything else.
+	// slow is set if the disk is slow, so that the syncer's goroutine syncs the batch. In that
+	// case, appends lists the leaders' appends that may be synced in the background. mustWait is
+	// set if the batch also has other data, for whose sync the caller must wait.
 	slow, mustWait bool
 	appends        []leaderAppend
 }
@@ -87,7 +89,7 @@ func (s *Store) commitWrite(w *write, worker uint64, began time.Time) (synced bo
 	return false, nil
 }
 
-// save adds one replica's update to a write.
+// save adds one replica's update to the batch of w, and updates the replica's cached state.
 func (s *Store) save(w *write, r *replica, u *raftpb.Update) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,9 +157,10 @@ func (s *Store) save(w *write, r *replica, u *raftpb.Update) error {
 	return nil
 }
 
-// commitsMembership reports whether an update applies a membership change, whose commit index must
-// be durable. A restarted replica uses the membership at its commit index. If all survivors went
-// back to the previous membership, they could wait forever for the vote of a member that is lost.
+// commitsMembership reports whether an update commits a membership change. The commit index of such
+// an update must be synced, because a restarted replica uses the membership at its commit index. If
+// all surviving replicas went back to the previous membership, they could wait forever for the vote
+// of a member that is lost.
 func commitsMembership(u *raftpb.Update) bool {
 	for i := range u.CommittedEntries {
 		if u.CommittedEntries[i].Type == raftpb.ConfigChangeEntry {
@@ -270,7 +273,7 @@ func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
 }
 
 // removeEntries deletes the entries below index, and returns how many of them had their commands in
-// the spool.
+// separate command files.
 func (s *Store) removeEntries(id raftio.NodeInfo, index uint64) (filed int, err error) {
 	s.gate.RLock()
 	defer s.gate.RUnlock()

@@ -16,25 +16,28 @@ import (
 
 const (
 	spoolSuffix = ".cmds"
-	// pageBytes is the alignment of commands, so that a write never modifies an earlier write's
-	// page.
+	// pageBytes is the alignment of the commands in a command file, so that a write never modifies
+	// a disk page that holds an earlier write.
 	pageBytes = 4 << 10
-	// spareFiles is the number of files kept for reuse, about as many as one snapshot frees.
-	// Overwriting a file is cheaper than creating one and syncing its growing length.
+	// spareFiles is the number of unused command files that are kept for reuse, about as many as
+	// one snapshot frees. Overwriting a file is cheaper than creating one and syncing its growing
+	// length.
 	spareFiles = 6
-	// wastedFiles is the amount of garbage that is always tolerated, in multiples of the file size.
+	// wastedFiles is the amount of garbage in the command files that is always tolerated, in
+	// multiples of the file size.
 	wastedFiles = 4
-	// The spool is on the disk of the write-ahead log, which may be small. It holds up to baseFiles
-	// files on any disk. The logs of more than about 30 busy shards need more, so it grows up to
-	// maxFiles while it is smaller than the free space divided by freeSpaceDivisor.
+	// Limits of the number of command files. They are on the disk of the write-ahead log, which may
+	// be small. Up to baseFiles files are allowed on any disk. The logs of more than about 30 busy
+	// shards need more, so up to maxFiles files are allowed while their total size is below the
+	// free space divided by freeSpaceDivisor.
 	baseFiles        = 32
 	maxFiles         = 256
 	freeSpaceDivisor = 16
 )
 
-// spool is a set of files to which large commands are appended. It does not know which entries they
-// belong to, so the caller must release each command that it no longer needs. See
-// large_commands.go.
+// spool is a set of append-only files that store the large commands of Raft entries outside Pebble.
+// It does not know which entries the commands belong to, so the caller must release each command
+// that it no longer needs. See large_commands.go.
 type spool struct {
 	fs  vfs.FS
 	dir string
@@ -46,7 +49,7 @@ type spool struct {
 	mu struct {
 		sync.Mutex
 		files map[uint64]*spoolFile
-		// last is the highest number that a file has had.
+		// last is the highest file number that has been assigned.
 		last uint64
 		// current is the file being appended to, or nil. out is its open handle.
 		current *spoolFile
@@ -58,22 +61,24 @@ type spool struct {
 // spoolFile is one file of a spool.
 type spoolFile struct {
 	number uint64
-	// used is the number of bytes written, or 0 for a spare. The spool's lock guards it.
+	// used is the number of bytes written to the file, or 0 if the file is kept for reuse. spool.mu
+	// guards it.
 	used int64
 	// live is the number of used bytes that are still needed.
 	live atomic.Int64
-	// sealed, under the spool's lock, means that the file must be removed and not reused.
+	// sealed means that the file must be removed instead of reused, because its contents are being
+	// erased. spool.mu guards it.
 	sealed bool
 }
 
-// place is a command's location in the spool, and its CRC-32C.
+// place is the location of a large command in the command files, and the command's CRC-32C.
 type place struct {
 	file, at    uint64
 	length, sum uint32
 }
 
-// openSpool lists the existing files. Each counts as full, and has no live commands until claim is
-// called.
+// openSpool lists the existing command files in dir. Each file counts as full. Its commands count
+// as garbage until the claim method marks them as live.
 func openSpool(fsys vfs.FS, dir string, fileBytes int64) (*spool, error) {
 	p := &spool{fs: fsys, dir: dir, fileBytes: fileBytes}
 	p.mu.files = make(map[uint64]*spoolFile)
@@ -101,7 +106,8 @@ func (p *spool) path(number uint64) string {
 	return p.fs.PathJoin(p.dir, fmt.Sprintf("%06d%s", number, spoolSuffix))
 }
 
-// claim marks a command from a previous run as live, and returns its file.
+// claim marks a command that was written before the store was opened as still needed, and returns
+// its file.
 func (p *spool) claim(at place) (*spoolFile, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,7 +182,8 @@ func (p *spool) turnLocked() error {
 	if err != nil {
 		return err
 	}
-	// Sync the directory even for a spare, because the run that created it may have crashed first.
+	// Sync the directory even if the file is reused, because the process that created the file may
+	// have crashed before it synced the directory.
 	dir, err := p.fs.OpenDir(p.dir)
 	if err == nil {
 		err = errors.Join(dir.Sync(), dir.Close())
@@ -224,8 +231,9 @@ func (p *spool) read(at place) ([]byte, error) {
 	return cmd, nil
 }
 
-// emptiest returns the partly live, full file with the fewest live bytes. It returns nil unless the
-// garbage in such files exceeds their live bytes by more than wastedFiles files.
+// emptiest returns the command file that is best to compact: among the finished files that still
+// have live commands, the one with the fewest live bytes. It returns nil unless the garbage in
+// those files exceeds their live bytes by more than the size of wastedFiles files.
 func (p *spool) emptiest() (found *spoolFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -258,7 +266,7 @@ func (p *spool) unneeded() (all []*spoolFile) {
 	return all
 }
 
-// retire keeps an unneeded file as a spare, or removes it.
+// retire keeps a command file that is no longer needed for reuse, or removes it.
 func (p *spool) retire(f *spoolFile) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,7 +13,8 @@ type Stats struct {
 	// Fsyncs has the durations of the write-ahead log's syncs. Writes has the durations of complete
 	// writes, including the wait for the sync.
 	Fsyncs, Writes histogram.Snapshot
-	// WrittenBytes is what was written to the write-ahead log and the spool.
+	// WrittenBytes is the number of bytes written to the write-ahead log and to the files of large
+	// commands.
 	WrittenBytes uint64
 	// Committed is the sum of the commit indexes of all replicas that are in use.
 	Committed uint64

@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// formatVersion is stamped into the store; raising it is a one-way upgrade.
+	// formatVersion is the Pebble format version of the store. Raising it is an upgrade that cannot
+	// be rolled back.
 	formatVersion = pebble.FormatValueSeparation
 
 	// MemtableBytes is the default memtable size. The memory is used as soon as that much is
@@ -53,7 +54,8 @@ type FS = vfs.FS
 // Format is the version of the key and value layout.
 const Format = 1
 
-// Name goes, like Format, into Dragonboat's flag file.
+// Name identifies this log store implementation. Dragonboat records it, together with Format, in
+// its flag file.
 const Name = "kvd-logstore"
 
 // Options say how to open a Store.
@@ -66,7 +68,8 @@ type Options struct {
 	NoSync bool
 	// Level returns the data directory's compatibility level. Nil means level 0.
 	Level func() version.Level
-	// Lineage, if not nil, is loaded by Open and then kept up to date. It must be nil with NoSync.
+	// Lineage is the table that detects rolled-back Raft logs. If it is not nil, Open loads it, and
+	// the store keeps it up to date. It must be nil with NoSync.
 	Lineage *lineage.Table
 	// Busy is called when a write stall begins or ends, from one of the store's goroutines.
 	Busy   func(bool)
@@ -76,9 +79,9 @@ type Options struct {
 	Fatal func(error)
 	// MemtableBytes is the memtable size. Zero means the package constant MemtableBytes.
 	MemtableBytes int64
-	// OpenTables bounds the tables that are kept open; Pebble's default when zero.
+	// OpenTables limits the number of sstables that are kept open. Zero means Pebble's default.
 	OpenTables int
-	// FS is the operating system's when nil.
+	// FS is the file system of the store. Nil means the operating system's file system.
 	FS FS
 }
 
@@ -88,7 +91,7 @@ type Store struct {
 	db    *pebble.DB
 	cache *pebble.Cache
 	busy  *busyNotifier
-	// writes are the durations of commits.
+	// writes is a histogram of the durations of synced Pebble commits.
 	writes *histogram.Histogram
 	// commits tracks the commits in progress.
 	commits progress.Work
@@ -98,14 +101,16 @@ type Store struct {
 	ledger   *ledger
 	lineage  *lineageWriter
 	failStop *failStopFS
-	// quickest is the shortest duration of a commit: about what a sync takes.
+	// quickest is the shortest commit duration seen so far, in nanoseconds. It estimates how long a
+	// sync takes.
 	quickest atomic.Int64
 	// flushed is when the last flush ended, or nil before the first.
 	flushed atomic.Pointer[time.Time]
 
-	// spool stores the large commands. gate is read-locked to read or change entries, and comes
-	// first in the lock order. unsure is set after a failed write, when the replicas' lists of
-	// spooled commands may not match the disk. See large_commands.go.
+	// spool stores the large commands in separate files. gate is read-locked to read or change
+	// entries, and comes first in the lock order. unsure is set after a failed write, because the
+	// replicas' in-memory lists of large commands may then differ from the disk. See
+	// large_commands.go.
 	spool  *spool
 	gate   sync.RWMutex
 	unsure atomic.Bool
@@ -114,7 +119,7 @@ type Store struct {
 		sync.RWMutex
 		replicas map[raftio.NodeInfo]*replica
 	}
-	// unsaved is the sum of all replicas' unsaved.
+	// unsaved is the total size of all replicas' log entries that no snapshot covers, in bytes.
 	unsaved atomic.Int64
 }
 
@@ -132,14 +137,15 @@ type replica struct {
 		removal    removal.Pending
 		// stored is set if a record exists on disk, and dirty if the cached record is newer.
 		stored, dirty bool
-		// snapshot is the index of the newest snapshot; entries below removed were removed since
-		// the store was opened.
+		// snapshot is the index of the newest snapshot. removed is the index below which entries
+		// have been deleted since the store was opened.
 		snapshot, removed uint64
-		// unsaved is how many bytes of entries were written, and are on disk, since the newest
-		// snapshot.
+		// unsaved is the size, in bytes, of the entries that were written to the log after the
+		// newest snapshot.
 		unsaved int64
 		terms   terms
-		// filed lists the entries whose commands are in the spool, in index order.
+		// filed lists the entries whose commands are in separate command files (the spool), in
+		// index order.
 		filed []filed
 	}
 }
@@ -209,16 +215,16 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		MemTableSize:                uint64(s.opts.MemtableBytes),
 		MemTableStopWritesThreshold: memtables,
 		// Entries are written once and soon deleted by range, so compact rarely and late. Tables
-		// covered by a range deletion need no rewrite. Compactions start at half this many tables,
-		// which by then hold more deleted entries than live ones.
+		// that a range deletion covers need no rewrite. Pebble starts to compact at half of
+		// L0CompactionThreshold tables, which by then hold more deleted entries than live ones.
 		L0CompactionThreshold: 32,
 		L0StopWritesThreshold: 128,
 		// Free the space of deleted entries even if no further writes trigger a flush.
 		FlushDelayDeleteRange:      deletedAfter,
 		LBaseMaxBytes:              1 << 30,
 		CompactionConcurrencyRange: func() (int, int) { return 1, 1 },
-		// Writeback in small steps, so that the sync of an entry does not wait for megabytes of
-		// others.
+		// Write dirty pages back in small steps, so that the sync of one entry does not wait for
+		// megabytes of other data.
 		WALBytesPerSync: 512 << 10,
 		BytesPerSync:    1 << 20,
 		Logger:          &pebbleLogger{s},
@@ -258,7 +264,8 @@ func (s *Store) Name() string { return Name }
 // BinaryFormat implements raftio.ILogDB.
 func (s *Store) BinaryFormat() uint32 { return Format }
 
-// Close implements raftio.ILogDB. What was still in memory only is written.
+// Close implements raftio.ILogDB. It first writes the state that is only in memory, such as the
+// latest commit indexes.
 func (s *Store) Close() error {
 	s.syncer.running.Wait()
 	return errors.Join(s.lineage.close(), s.writeDirty(), s.spool.close(), s.close())
@@ -301,7 +308,7 @@ func (s *Store) Metrics() *pebble.Metrics { return s.db.Metrics() }
 // It always passes pebble.Sync, because Pebble would otherwise buffer the batch in memory.
 func (s *Store) commit(b *pebble.Batch) error { return s.commitSince(b, time.Now()) }
 
-// commitSince is commit for a write that began earlier.
+// commitSince is like commit, but measures the write's latency from the time began.
 func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	defer s.writes.Since(began)
 	s.commits.Begin()
@@ -318,7 +325,8 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	return nil
 }
 
-// syncLog syncs all earlier writes, and returns a position in the lineage that follows them.
+// syncLog syncs all earlier writes. It returns a Pebble sequence number that follows those writes,
+// for the lineage table, or 0 if the store has no such table.
 func (s *Store) syncLog() (position uint64, err error) {
 	if s.lineage == nil {
 		return 0, s.Probe()
@@ -410,7 +418,7 @@ func (s *Store) scan(lower, upper []byte, f func(key, value []byte) (bool, error
 	return nil
 }
 
-// pebbleLogger passes Pebble's messages on.
+// pebbleLogger forwards Pebble's log messages to the store's logger.
 type pebbleLogger struct{ s *Store }
 
 func (l *pebbleLogger) Infof(format string, args ...any) {
@@ -424,7 +432,7 @@ func (l *pebbleLogger) Errorf(format string, args ...any) {
 	l.s.opts.Logger.Warn(fmt.Sprintf(format, args...))
 }
 
-// Fatalf must not return.
+// Fatalf exits the process, because Pebble requires that it does not return.
 func (l *pebbleLogger) Fatalf(format string, args ...any) {
 	process.End(l.s.opts.Logger, l.s.opts.Fatal, fmt.Errorf("logstore: "+format, args...))
 }

@@ -54,9 +54,9 @@ type twin struct {
 	stored    bool
 }
 
-// TestAgainstATwin compares the store with the model under random log operations, restarts and
-// crashes.
-func TestAgainstATwin(t *testing.T) {
+// TestStoreMatchesReferenceModelUnderRandomOperations compares the store with an in-memory model
+// under random log operations, restarts and crashes.
+func TestStoreMatchesReferenceModelUnderRandomOperations(t *testing.T) {
 	ids := []raftio.NodeInfo{{ShardID: 1, ReplicaID: 1}, {ShardID: 1, ReplicaID: 2}, {ShardID: 2, ReplicaID: 1}}
 	rapid.Check(t, func(t *rapid.T) {
 		fs := vfs.NewCrashableMem()
@@ -81,7 +81,7 @@ func TestAgainstATwin(t *testing.T) {
 						continue
 					}
 					w := twins[id]
-					// Raft overwrites what is not committed, in a higher term.
+					// Like Raft, overwrite only uncommitted entries, and do so in a higher term.
 					first := rapid.Uint64Range(max(w.state.Commit, w.snapshot)+1, w.last+1).Draw(t, "first")
 					last := first + rapid.Uint64Range(0, 5).Draw(t, "count")
 					w.state.Term++
@@ -320,9 +320,10 @@ func TestTheCommitOfAMembershipChangeIsSynced(t *testing.T) {
 	}
 }
 
-func TestSnapshotAheadOfTheCommitIndex(t *testing.T) {
-	// The snapshot became durable, the commit index that allowed it did not: raft panics on a
-	// commit index below its snapshot.
+func TestCommitIndexIsRaisedToSnapshotIndexAfterCrash(t *testing.T) {
+	// Crash after a snapshot became durable, but before the commit index that covers it did. The
+	// store must then raise the commit index, because Raft panics on a commit index below its
+	// snapshot.
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	must(t, s.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1, Commit: 1}, EntriesToSave: entries(1, 1, 9)}}, 1))
@@ -337,7 +338,7 @@ func TestSnapshotAheadOfTheCommitIndex(t *testing.T) {
 	require.Equal(t, uint64(7), state.State.Commit)
 }
 
-func TestListReplicasAndRejectCorruptLogs(t *testing.T) {
+func TestStoreListsReplicasAndRejectsCorruptLogs(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	defer func() { must(t, s.Close()) }()
 	for _, id := range []raftio.NodeInfo{{ShardID: 1 << 40, ReplicaID: 7}, {ShardID: 2, ReplicaID: 1}} {
@@ -351,7 +352,7 @@ func TestListReplicasAndRejectCorruptLogs(t *testing.T) {
 	require.NoError(t, err)
 	<-done
 
-	// A log with a hole, or of garbage, is an error, not a shorter log.
+	// A log with a gap or with corrupt data must cause an error, instead of appearing shorter.
 	must(t, s.SaveRaftState([]raftpb.Update{{ShardID: 3, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries(1, 5, 9)}}, 1))
 	_, err = s.ReadRaftState(3, 1, 0)
 	require.ErrorIs(t, err, ErrCorrupt)
@@ -364,7 +365,7 @@ func TestListReplicasAndRejectCorruptLogs(t *testing.T) {
 	require.ErrorIs(t, err, ErrCorrupt)
 }
 
-func TestBusyNotifierDeliversLatestState(t *testing.T) {
+func TestWriteStallNotifierDeliversLatestState(t *testing.T) {
 	told := make(chan bool, 100)
 	n := newBusyNotifier(func(b bool) { told <- b })
 	n.set(true)

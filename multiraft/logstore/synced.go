@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/removal"
 )
 
-// synced is the part of a replica's record that is known to be on disk. The record itself runs
-// ahead while a batch is being committed.
+// synced holds the term and the last log index of a replica that are known to be on disk. The
+// replica's cached state record is ahead of them while a batch is being committed.
 type synced struct {
 	term, last uint64
 	// advanced is closed by the next sync. It is nil while no caller waits.
@@ -22,9 +22,10 @@ func (s *synced) advance(term, last uint64) {
 	*s = synced{term: term, last: last}
 }
 
-// HoldAppend returns nil if a leader may send an append: its term and its log up to the commit
-// index are on disk, and the rules of package removal allow it. It also returns nil if the store
-// does not know the leader. Otherwise it returns a channel that the leader's next sync closes.
+// HoldAppend checks whether the local leader may send the append m. It returns nil if the leader's
+// term and its log up to the commit index are on disk, and the rules of package removal allow the
+// append. It also returns nil if the store does not know the leader. Otherwise the append must
+// wait, and HoldAppend returns a channel that the leader's next sync closes.
 func (s *Store) HoldAppend(m *raftpb.Message) <-chan struct{} {
 	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.From})
 	if r == nil {
@@ -43,8 +44,9 @@ func (s *Store) HoldAppend(m *raftpb.Message) <-chan struct{} {
 	return on.advanced
 }
 
-// noteSynced is called by a step worker after it has committed updates. No other goroutine changes
-// the records of these replicas meanwhile.
+// noteSynced records that the cached state of the updated replicas is now on disk. A step worker
+// calls it after it has synced the updates. No other goroutine changes the state of these replicas
+// in the meantime.
 func (s *Store) noteSynced(updates []raftpb.Update) {
 	for i := range updates {
 		if r := s.cached(raftio.NodeInfo{ShardID: updates[i].ShardID, ReplicaID: updates[i].ReplicaID}); r != nil {

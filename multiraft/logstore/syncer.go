@@ -8,21 +8,26 @@ import (
 )
 
 const (
-	// slowSync is the duration of a sync from which step workers leave syncing to the syncer. On
-	// a faster disk, the extra goroutine would cost more than it saves.
+	// slowSync is the sync duration at which a disk counts as slow. On a slow disk, the step
+	// workers leave syncing to a separate goroutine (syncer). On a faster disk, that goroutine
+	// would cost more than it saves.
 	slowSync = 500 * time.Microsecond
 	// maxQueuedWrites and maxSyncStall limit how far step workers run ahead of the disk. A leader
 	// with a stalled disk thus stops sending heartbeats, and another replica takes over.
 	maxQueuedWrites = 1024
 	maxSyncStall    = 200 * time.Millisecond
 
-	// While several step workers write, a sync is delayed by 1/gatherDivisor of its duration, at
-	// most by maxGather. The shards of one commit group then share it, whichever worker steps them.
+	// While several step workers are writing, each sync is delayed so that it can cover more
+	// writes. The delay is the duration of a sync divided by gatherDivisor, and at most maxGather.
+	// Shards that commit transactions together (a commit group) then share one sync, even if
+	// different workers run them.
 	gatherDivisor = 16
 	maxGather     = time.Millisecond
-	// gatherWrites is how many consecutive writes of one worker end these delays.
+	// gatherWrites is the number of consecutive writes by a single step worker after which syncs
+	// are no longer delayed to wait for other workers.
 	gatherWrites = 4
-	// gatherYields limits a delay where the clock does not advance, as in the simulator.
+	// gatherYields limits the iterations of the busy loop that delays a sync. The limit matters if
+	// time does not advance, as in the simulator.
 	gatherYields = 2000
 )
 
@@ -37,22 +42,26 @@ type syncer struct {
 		// queue has the writes that wait for the next sync. active is set while run is running.
 		queue  []unsyncedWrite
 		active bool
-		// worker made the last write. gather counts down from its first write after another's.
+		// worker is the step worker that made the last write. Syncs are delayed while gather is
+		// positive. gather is reset to gatherWrites when a different worker writes, and otherwise
+		// decreases with each write.
 		worker uint64
 		gather int
 	}
 }
 
-// unsyncedWrite is a batch that is in the write-ahead log's buffer.
+// unsyncedWrite is a batch that has been committed to Pebble and waits for the next sync of the
+// write-ahead log.
 type unsyncedWrite struct {
 	// lineage is the version of the lineage table in the batch.
 	lineage uint64
-	// done gets the result of the sync. It is nil for a background write, which has appends.
+	// done receives the result of the sync. It is nil for a background write, for which no caller
+	// waits. Such a write lists the leaders' new entries in appends instead.
 	done    chan error
 	appends []leaderAppend
 }
 
-// slow reports whether writes should go through the syncer.
+// slow reports whether the disk is slow enough that syncs should run on the syncer's goroutine.
 func (y *syncer) slow() bool {
 	return !y.s.opts.NoSync && time.Duration(y.s.quickest.Load()) >= slowSync
 }
@@ -112,13 +121,15 @@ func (y *syncer) run() {
 	}
 }
 
-// next takes the writes of the next sync. If there are none, run must return.
+// next dequeues the writes that the next sync will cover. If there are none, it marks the syncer as
+// inactive, and the run loop must return.
 func (y *syncer) next() (writes []unsyncedWrite) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if y.mu.gather > 0 && len(y.mu.queue) > 0 {
 		y.mu.Unlock()
-		// Timers are too coarse for this delay.
+		// Wait briefly for the writes of other workers. Yield in a loop, because timers are too
+		// coarse for such a short delay.
 		end := time.Now().Add(min(time.Duration(y.s.quickest.Load())/gatherDivisor, maxGather))
 		for i := 0; i < gatherYields && time.Now().Before(end); i++ {
 			process.Yield()

@@ -14,11 +14,12 @@ type Unsaved struct {
 	Bytes   int64
 }
 
-// UnsavedBytes is the sum of all replicas' unsaved bytes. It is cheap.
+// UnsavedBytes returns the total size of all replicas' log entries that no snapshot covers. It is
+// cheap.
 func (s *Store) UnsavedBytes() int64 { return s.unsaved.Load() }
 
-// MostUnsaved returns the replica with the most unsaved bytes among those that ok accepts, or the
-// zero value if there is none.
+// MostUnsaved returns the replica with the most log bytes that no snapshot covers. It considers
+// only the replicas for which ok returns true, and returns the zero value if there is none.
 func (s *Store) MostUnsaved(ok func(shard, replica uint64) bool) Unsaved {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -42,7 +43,8 @@ func (r *replica) unsaved() Unsaved {
 	return u
 }
 
-// growLocked counts n more bytes of a replica's log.
+// growLocked adds n bytes to the size of a replica's log since its last snapshot, and to the
+// store's total.
 func (s *Store) growLocked(r *replica, n int64) {
 	r.mu.unsaved += n
 	s.unsaved.Add(n)
