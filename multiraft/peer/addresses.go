@@ -15,28 +15,31 @@ import (
 // way holds the addresses at which another member may be reachable, in addition to those in the
 // member list.
 //
-// The list cannot locate a member that returns with a new address, and the quorum to update the
-// list may need that member. So each handshake announces the sender's URLs, which are then dialed
-// too. The process that responds there must prove its identity by its handshake and certificate.
-// Announcements count only from a run that admit has accepted.
+// The member list cannot locate a member that returns with a new address, and the quorum to update
+// the list may need that member. So each handshake announces the sender's URLs, which are then
+// dialed too. The process that responds at such a URL must prove its identity with its handshake
+// and certificate. Announced URLs count only if Mesh.admit has accepted the process that sent them.
 type way struct {
 	sync.Mutex
-	// announced are the URLs in the member's last handshake. from is its source address, if useful.
+	// announced holds the URLs from the member's last handshake. from is the source IP address of
+	// that handshake, unless it was a loopback address or the connection was relayed.
 	announced []string
 	from      netip.Addr
 	// found is the URL at which the member last responded.
 	found string
-	// bulk is the gRPC connection below TLS, whose Close never blocks, and bulkAt is its URL.
-	// Another process may listen there, so turn rotates the first URL until the member is found.
+	// bulk is the raw connection (below TLS) that gRPC uses to reach the member, so closing it
+	// never blocks. bulkAt is its URL. A different process may listen at any URL, so until the
+	// member has been found, each dial starts with another URL. turn counts those dials.
 	bulk   net.Conn
 	bulkAt string
 	turn   int
-	// bulkVia is the member that relays bulk; 0 if bulk is direct.
+	// bulkVia is the member that relays the gRPC connection, or 0 if the connection is direct.
 	bulkVia uint64
 }
 
-// reroute closes the gRPC connection unless it takes the same path as a mesh connection that was
-// just established. gRPC needs 20 seconds to notice a broken link, and redials automatically.
+// reroute is called when a connection for frames has been established through the relay via, or
+// directly if via is 0. It closes the gRPC connection if that uses a different path, because gRPC
+// would need 20 seconds to notice a broken link. gRPC then redials automatically.
 func (w *way) reroute(via uint64) {
 	w.Lock()
 	bulk := w.bulk
@@ -58,7 +61,7 @@ func (w *way) setBulk(conn net.Conn, at string, via uint64) {
 	w.bulk, w.bulkAt, w.bulkVia = belowTLS(conn), at, via
 }
 
-// belowTLS returns the transport of a connection, whose Close never blocks.
+// belowTLS unwraps all TLS layers of conn and returns the raw connection, whose Close never blocks.
 func belowTLS(conn net.Conn) net.Conn {
 	for {
 		secure, ok := conn.(*tls.Conn)
@@ -96,8 +99,9 @@ func secured(raw string) bool {
 	return err == nil && secure
 }
 
-// rank orders URLs, lowest first. It prefers URLs that may lead to the member's last source
-// address, which any host name may, and among those the URL at which the member last responded.
+// rank returns the sort key of one of the member's URLs. Lower ranks are dialed first. It prefers
+// URLs that may lead to the IP address from which the member last connected, which includes all
+// URLs with a host name. Among those, it prefers the URL at which the member last responded.
 func (w *way) rank(raw string) int {
 	rank := 0
 	if raw != w.found {
@@ -122,7 +126,8 @@ func (m *Mesh) recordAnnounced(r *remote, h hello, from net.Addr) {
 	r.way.Unlock()
 	best := m.urls(r.id)
 	for _, o := range r.out {
-		// A connection to an earlier run of the member is dead.
+		// Close the connection if it leads to an earlier incarnation of the member, because that
+		// process is gone.
 		o.dropIfStale(h.incarnation)
 		if len(best) > 0 {
 			o.prefer(best[0])
@@ -138,7 +143,8 @@ func (m *Mesh) recordFound(r *remote, at string) {
 	changed := r.way.found != at
 	r.way.found = at
 	if r.way.bulk != nil && r.way.bulkAt != at {
-		// That URL may lead to another process. gRPC redials automatically.
+		// Close the gRPC connection, because it was dialed at a different URL, which may lead to
+		// another process. gRPC redials automatically.
 		_ = r.way.bulk.Close()
 		r.way.bulk = nil
 	}
@@ -149,7 +155,8 @@ func (m *Mesh) recordFound(r *remote, at string) {
 	}
 }
 
-// bulkOrder orders the URLs for a gRPC connection, whose other end does not identify itself.
+// bulkOrder returns a member's URLs in the order in which to dial them for gRPC. A gRPC server does
+// not identify itself, so until the member has been found, each call starts with a different URL.
 func (m *Mesh) bulkOrder(r *remote) []string {
 	all := m.urls(r.id)
 	r.way.Lock()

@@ -149,8 +149,8 @@ func TestPreferredURLInterruptsHangingDial(t *testing.T) {
 	require.Zero(t, r.failures.Load(), "nothing has failed")
 }
 
-// A machine that dies closes no connections. The handshake of the member's next run must close the
-// connections to the previous run.
+// A machine that dies closes no connections. When the member restarts, its handshake must therefore
+// close the connections to its previous process.
 func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, func(c *Config) { c.DeadAfter = time.Minute })

@@ -184,8 +184,8 @@ func (b *bulk) admit(ctx context.Context, call *tap.Info) (context.Context, erro
 	return context.WithValue(ctx, memberKey{}, from), nil
 }
 
-// check applies the checks of the mesh handshake (judge) to a gRPC call's metadata, and returns the
-// caller's member ID.
+// check validates the cluster ID, member IDs and compatibility level in a gRPC call's metadata, as
+// Mesh.judge does for a handshake. It returns the caller's member ID.
 func (b *bulk) check(ctx context.Context) (from uint64, err error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	cluster, err1 := parseID(md, metaCluster)
@@ -223,8 +223,9 @@ func levelOf(md metadata.MD) version.Level {
 	return version.Level(level)
 }
 
-// handedOver is the gRPC server's transport credentials. It does no handshake, because the peer
-// listener has already done TLS. It only lets a call find its connection (connOf).
+// handedOver implements the transport credentials of the peer gRPC server. It does no handshake,
+// because the peer listener has already done TLS. Its only purpose is to let a call find its
+// connection (see connOf).
 type handedOver struct {
 	credentials.TransportCredentials
 }

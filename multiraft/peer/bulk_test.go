@@ -44,7 +44,7 @@ func checkGRPC(t *testing.T, from, to *Mesh) {
 	require.Equal(t, "1 true", status.Convert(err).Message())
 }
 
-func TestGRPCOnTheSamePort(t *testing.T) {
+func TestPeerPortServesGRPCOnlyToMembersOfSameCluster(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	b.Handle(ChannelRaft, ignore)
@@ -71,7 +71,7 @@ func mutualTLS(t *testing.T, issuer, trust *testcert.Cert) func(*Config) {
 	}
 }
 
-func TestMutualTLS(t *testing.T) {
+func TestMutualTLSAcceptsOnlyCertificatesFromTrustedCA(t *testing.T) {
 	ca, other := testcert.NewCA(t, "authority"), testcert.NewCA(t, "authority")
 	n := newTestNet(t)
 	a, b := n.member(1, mutualTLS(t, ca, ca)), n.member(2, mutualTLS(t, ca, ca))

@@ -9,13 +9,13 @@ import (
 	"net/url"
 )
 
-// certified checks that a connection's certificate may be used by a member. A certificate that
-// names a host in another member's peer URLs, and none in this member's, belongs to that other
-// member.
+// certified checks that the member with the ID from may use the client certificate of a connection.
+// The certificate is rejected if it belongs to another member: it names a host in that other
+// member's peer URLs, and no host in the peer URLs of from.
 //
 // All other certificates are accepted, because many clusters share one certificate or a wildcard,
-// run several members on one host, or name no host. An unknown name is accepted too: the member may
-// have moved while this one was down.
+// run several members on one host, or name no host. An unknown host name is accepted too, because
+// the connecting member may have moved while the local member was down.
 func (m *Mesh) certified(conn net.Conn, from uint64) error {
 	if m.cfg.Members == nil {
 		return nil
@@ -36,8 +36,8 @@ func (m *Mesh) certified(conn net.Conn, from uint64) error {
 	return nil
 }
 
-// ownerOf returns 0 if the member with the ID claimed may use cert. Otherwise it returns the member
-// that cert belongs to, or the lowest ID if several match.
+// ownerOf returns 0 if the member whose ID is in the argument claimed may use cert. Otherwise it
+// returns the member that cert belongs to, or the lowest ID if several members match.
 func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, []string]) uint64 {
 	owner, listed := uint64(0), false
 	for member, urls := range members {

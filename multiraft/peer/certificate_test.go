@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-func TestCertificateOwner(t *testing.T) {
+func TestCertificateIsAttributedToMemberByHostNames(t *testing.T) {
 	ca := testcert.NewCA(t, "authority")
 	names := map[uint64][]string{
 		1: {"https://m1.example:2380"}, 2: {"https://m2.example:2380"}, 3: {"https://m3.example:2380", "https://10.0.0.3:2380"},

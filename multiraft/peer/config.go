@@ -28,7 +28,8 @@ const (
 
 	numChannels
 
-	// channelProbe is used by a process that only checks whether it would be admitted.
+	// channelProbe marks a handshake that only checks whether the process would be accepted as a
+	// member (see Probe).
 	channelProbe Channel = 0xff
 	// channelRelay asks a member to relay a connection, and channelRelayed is the relay's own
 	// connection to the target. See relay.go.
@@ -108,7 +109,8 @@ type Config struct {
 	// Members returns the cluster's members and their peer URLs. It is used to prevent a member
 	// from impersonating another with its own certificate. Nil accepts any verified certificate.
 	Members func() iter.Seq2[uint64, []string]
-	// Began reports whether a member has already run in the cluster, for Probe. Nil means no.
+	// Began reports whether a member has already run in the cluster, in which case its Probe is
+	// rejected. If Began is nil, no member counts as having run.
 	Began func(member uint64) bool
 	// Level returns the cluster compatibility level known to this member. Peers that do not support
 	// that level are rejected. Nil means level 0.
@@ -124,16 +126,19 @@ type Config struct {
 	Admit func(open int) bool
 	// OnRemoved is called when a peer reports that this member was removed. It must not block.
 	OnRemoved func(by uint64)
-	// Runs tracks the members' run numbers to detect outdated data directories. It may be nil.
+	// Runs counts the process starts of each member, to detect outdated data directories. It may be
+	// nil.
 	Runs *Runs
-	// Lineage is compared with the table of each peer, and is maintained by the Raft log. If it is
-	// nil, only Runs detects outdated data directories.
+	// Lineage is the table that detects rolled-back Raft logs. The Raft log store maintains it, and
+	// each handshake compares it with the peer's table. If it is nil, only Runs detects outdated
+	// data directories.
 	Lineage *lineage.Table
 	// OnOutlived is called when a peer reports that this process runs on an old image or a copy of
 	// its data directory. The error wraps ErrOutlived. It must not block.
 	OnOutlived func(error)
-	// Heartbeat is the raft heartbeat interval, 100 ms by default. Connections are pinged at most
-	// that often, but at least twice per second (pingEvery).
+	// Heartbeat is the Raft heartbeat interval, 100 ms by default. It is also the minimum interval
+	// between pings, except that connections are always pinged at least twice per second (see
+	// pingEvery).
 	Heartbeat time.Duration
 	// DeadAfter is how long a connection may make no progress before it is closed. Zero means 3 s
 	// or five heartbeats, whichever is longer.

@@ -14,8 +14,9 @@ import (
 
 var errNoAddress = errors.New("no peer URL is known for the member")
 
-// nextURLAfter is the timeout for each of several peer URLs. It allows for the two seconds that the
-// peer may spend checking whether another process is running with the same member ID.
+// nextURLAfter is the dial timeout for each URL of a member that has several peer URLs. It allows
+// for the two seconds that the peer may spend checking whether another process is running with the
+// same member ID.
 const nextURLAfter = 3 * rivalWait
 
 // dialMesh connects one channel to a member and returns the tracked connection. It tries the
@@ -50,7 +51,8 @@ func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(
 	return nil, 0, errors.Join(errs...)
 }
 
-// dialAt is dialMesh at one URL.
+// dialAt connects one channel to a member at the given URL, and performs the handshake within
+// limit.
 func (m *Mesh) dialAt(ctx context.Context, url string, limit time.Duration, to uint64, ch Channel) (conn net.Conn, incarnation uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -178,7 +180,8 @@ func dialURL(ctx context.Context, raw string, cfg *tls.Config) (net.Conn, error)
 // clientTLS performs the TLS handshake with the server at addr. It closes conn on failure.
 func clientTLS(ctx context.Context, conn net.Conn, addr string, cfg *tls.Config) (net.Conn, error) {
 	if cfg.GetConfigForClient != nil {
-		// crypto/tls ignores this hook in a client. Here it supplies the CAs that are trusted now.
+		// Call GetConfigForClient explicitly, because crypto/tls ignores this hook in a client. kvd
+		// uses it to supply the currently trusted CAs.
 		current, err := cfg.GetConfigForClient(&tls.ClientHelloInfo{Conn: conn})
 		if err != nil {
 			return nil, errors.Join(err, conn.Close())

@@ -23,16 +23,19 @@ const (
 	frameData uint32 = 0
 	framePing uint32 = 1
 	framePong uint32 = 2
-	// frameLineage is sent only to members whose handshake has flagLineage.
+	// frameLineage is a frame with the table that detects rolled-back Raft logs (see lineage.go).
+	// It is sent only to members whose handshake has flagLineage.
 	frameLineage uint32 = 3
 
 	pingPayload = 8
-	// receipt is the payload of a pong that responds to no ping and reports that bytes have
-	// arrived. Older releases see a ping from the future and ignore its round trip.
+	// receipt is the payload of an unsolicited pong, with which the receiver confirms that bytes
+	// are arriving. Older releases read it as a timestamp in the future, and ignore its round-trip
+	// time.
 	receipt = math.MaxInt64
 
 	readBuffer = 64 << 10
-	// keepBuffer is the largest buffer that outlives the frame it was made for.
+	// keepBuffer is the size of the largest buffer that is kept for reuse after its frame has been
+	// processed.
 	keepBuffer = 4 << 20
 )
 
@@ -58,14 +61,16 @@ func appendPing(dst []byte, kind uint32, sent int64) []byte {
 	return appendFrame(dst, kind, b[:])
 }
 
-// frameReader cuts a byte stream into frames. It reads as much as there is into one reused buffer.
+// frameReader splits a byte stream into frames. It reads as many bytes as are available into one
+// reused buffer.
 type frameReader struct {
 	r          io.Reader
 	buf        []byte
 	start, end int
 	// max is the largest payload that is accepted.
 	max int
-	// lent is the payload that next returned last. It is set only if assertions are enabled.
+	// lent is the payload that the next method last returned, which the following call overwrites
+	// to expose late uses. It is set only if assertions are enabled.
 	lent []byte
 }
 
@@ -108,7 +113,7 @@ func (f *frameReader) next() (kind uint32, payload []byte, err error) {
 	return kind, payload, nil
 }
 
-// fill makes at least n bytes available from start.
+// fill reads until the buffer holds at least n unconsumed bytes.
 func (f *frameReader) fill(n int) error {
 	if f.end-f.start >= n {
 		return nil

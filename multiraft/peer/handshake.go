@@ -49,8 +49,8 @@ var (
 	replyMagic = [magicLen]byte{'K', 'V', 'D', 'm', 'e', 's', 'h', 0x02}
 )
 
-// flagLineage says that the sender has a lineage table (lineage.go). Older releases send no flags
-// and ignore them.
+// flagLineage is the handshake flag that says that the sender has a table for detecting rolled-back
+// Raft logs (see lineage.go). Older releases send no flags and ignore them.
 const flagLineage uint8 = 1
 
 // Refusal codes of a handshake.
@@ -76,7 +76,7 @@ type hello struct {
 	from, to    uint64
 	incarnation uint64
 	level       version.Level
-	// at is the URL that was dialled, urls are those of the dialler.
+	// at is the URL that the sender has dialed. urls are the sender's own peer URLs.
 	at   string
 	urls []string
 }
@@ -117,7 +117,8 @@ func (e *RefusedError) Removed() bool { return e.status == statusRemoved }
 // TooOld reports whether this member was rejected because it does not support the cluster's level.
 func (e *RefusedError) TooOld() bool { return e.status == statusLevel }
 
-// Outlived reports whether the other side knows a later or concurrent run of this member. See Runs.
+// Outlived reports whether this member was rejected because its data directory is an old image or a
+// copy: the peer has seen a later or concurrent process of the same member. See Runs.
 func (e *RefusedError) Outlived() bool { return e.status == statusOutlived }
 
 // Began reports whether a Probe was rejected because the member has already run in the cluster.
@@ -140,7 +141,8 @@ func appendHello(dst []byte, h hello) []byte {
 	return append(dst, urls...)
 }
 
-// appendURLs writes as many URLs as fit. The first one may be empty.
+// appendURLs encodes the dialed URL (at), which may be empty, followed by as many of urls as fit
+// into limit bytes.
 func appendURLs(dst []byte, limit int, at string, urls []string) []byte {
 	if len(at) > maxURL {
 		at = ""

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// incomingSlot holds the current connection on which a member sends on a channel. It is the
-// transport below TLS, whose Close never blocks.
+// incomingSlot holds the current incoming connection from one member on one channel. It stores the
+// raw connection below TLS, whose Close never blocks.
 type incomingSlot struct {
 	mu   sync.Mutex
 	conn net.Conn
@@ -53,8 +53,8 @@ func (s *incomingSlot) closeConn() {
 	}
 }
 
-// take makes conn the slot's connection once the previous one's reader has ended. It returns false
-// if the previous reader does not end within the time of a handshake.
+// take closes the slot's previous connection, waits for its reader to exit, and stores conn in the
+// slot. It returns false if the previous reader does not exit within handshakeTimeout.
 func (s *incomingSlot) take(ctx context.Context, conn net.Conn, h hello) bool {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -76,7 +76,8 @@ func (s *incomingSlot) take(ctx context.Context, conn net.Conn, h hello) bool {
 	}
 }
 
-// rival reports whether the connection belongs to a different incarnation that is still sending.
+// rival reports whether the slot's connection belongs to a different incarnation of the member, and
+// that process is still sending data. It may block for two periods of rivalWait.
 func (s *incomingSlot) rival(ctx context.Context, incarnation uint64) bool {
 	s.mu.Lock()
 	other, done := s.conn != nil && s.incarnation != incarnation, s.done
@@ -153,8 +154,9 @@ func (m *Mesh) identify(raw net.Conn) {
 	}
 }
 
-// serveAccepted performs the handshakes on conn, which is raw or a layer above it, and serves it.
-// relayed is set for the inner stream of a relay's connection. The result reports whether gRPC has
+// serveAccepted performs the TLS and peer handshakes on an accepted connection, and then serves it.
+// raw is the network connection. conn is either raw or a stream that is layered on it. relayed is
+// set if conn is the inner stream of a relay's connection. The result reports whether gRPC has
 // taken over the connection.
 func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed bool, identified func()) (handed bool) {
 	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
@@ -280,7 +282,8 @@ func clusterMismatch(here, there uint64) string {
 		here, there)
 }
 
-// welcome sends a successful reply with the highest level that this build supports.
+// welcome accepts a handshake. Its reply carries the highest compatibility level that this build
+// supports.
 func (m *Mesh) welcome(conn net.Conn) bool {
 	return m.cfg.Runs.introduce() == nil && m.answer(conn, statusOK, string(appendLevel(nil, version.Newest)))
 }
@@ -352,8 +355,9 @@ func (m *Mesh) readFrames(conn net.Conn, h hello, counts ...*atomic.Uint64) erro
 	}
 }
 
-// ponger responds to pings, and sends receipts while pings are queued behind data. The sender can
-// therefore tell a slow link from a broken one.
+// ponger responds to pings. While pings are queued behind data, it also sends unsolicited pongs
+// (receipts) to confirm that bytes are arriving. The sender can therefore tell a slow link from a
+// broken one.
 type ponger struct {
 	conn    net.Conn
 	timeout time.Duration
@@ -383,9 +387,9 @@ func (p *ponger) arrived() error {
 
 var errStranger = errors.New("peer: too much from a process that is no member")
 
-// watchedReader fails if no data arrives within its limit, which is longer than the sender's ping
-// interval. It extends the deadline only occasionally, because that costs about as much as a small
-// frame.
+// watchedReader is a reader that fails if no data arrives within its time limit, which is longer
+// than the sender's ping interval. It extends the read deadline only occasionally, because setting
+// a deadline costs about as much as reading a small frame.
 type watchedReader struct {
 	conn  net.Conn
 	limit time.Duration

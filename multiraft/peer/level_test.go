@@ -17,7 +17,7 @@ import (
 
 // A member of the first release sends no level. It is accepted until the cluster's level rises, and
 // is then told to upgrade.
-func TestMembersBelowTheLevelAreRefused(t *testing.T) {
+func TestMembersBelowClusterCompatibilityLevelAreRejected(t *testing.T) {
 	n := newTestNet(t)
 	var level atomic.Uint32
 	raised := func(c *Config) { c.Level = func() version.Level { return version.Level(level.Load()) } }

@@ -14,10 +14,12 @@ import (
 	"github.com/kvd-io/kvd/internal/lineage"
 )
 
-// If both handshakes of a data channel have flagLineage, the acceptor sends its lineage table as
+// This file exchanges lineage tables, which detect Raft logs that were rolled back (see package
+// lineage). If both handshakes of a data channel have flagLineage, the acceptor sends its table as
 // one frame after its reply, and the dialer responds with its own. Both sides compare the tables
-// before they use the connection. Afterward the dialer sends changes ahead of its data frames. A
-// conflict in those closes the connection, and the next handshake decides which member stops.
+// before they use the connection. Afterward, the dialer sends the changes of its table ahead of its
+// data frames. A conflict in those changes closes the connection, and the next handshake decides
+// which member stops.
 
 // Lineage returns Config.Lineage.
 func (m *Mesh) Lineage() *lineage.Table { return m.cfg.Lineage }
@@ -30,10 +32,12 @@ func (m *Mesh) flags() uint8 {
 	return flagLineage
 }
 
-// sharesLineage reports whether this member and a peer with the given flags both have a table.
+// sharesLineage reports whether both this member and a peer with the given handshake flags have a
+// [lineage.Table] to exchange.
 func (m *Mesh) sharesLineage(flags uint8) bool { return m.flags()&flags&flagLineage != 0 }
 
-// appendLineage appends a frame with the table's changes after a version.
+// appendLineage appends a frame with the changes that the [lineage.Table] has had since the version
+// after. It also returns the table's current version.
 func (m *Mesh) appendLineage(dst []byte, after uint64) (_ []byte, version uint64) {
 	at := len(dst)
 	dst, version = m.cfg.Lineage.AppendChanges(append(dst, make([]byte, frameHeader)...), after)
@@ -41,7 +45,8 @@ func (m *Mesh) appendLineage(dst []byte, after uint64) (_ []byte, version uint64
 	return dst, version
 }
 
-// queueLineageLocked queues the changes that the connection has not carried yet.
+// queueLineageLocked queues a frame with the changes of the [lineage.Table] that have not been sent
+// on this connection yet.
 func (o *outgoing) queueLineageLocked() {
 	if o.mu.sharesLineage && o.m.cfg.Lineage.Version() != o.mu.lineageSent {
 		o.mu.pending, o.mu.lineageSent = o.m.appendLineage(o.mu.pending, o.mu.lineageSent)
@@ -54,7 +59,8 @@ func (m *Mesh) writeLineage(conn net.Conn) error {
 	return err
 }
 
-// readLineage reads one frame with a table, and no byte beyond it.
+// readLineage reads one frame that holds a peer's encoded [lineage.Table]. It reads no byte beyond
+// that frame.
 func readLineage(conn net.Conn) ([]byte, error) {
 	var got, want [frameHeader]byte
 	if _, err := io.ReadFull(conn, got[:]); err != nil {
@@ -74,7 +80,8 @@ func readLineage(conn net.Conn) ([]byte, error) {
 	return table, nil
 }
 
-// exchangeAsDialer performs the dialer's half of the exchange.
+// exchangeAsDialer reads the peer's [lineage.Table], sends the local table, and compares the two to
+// detect a rolled-back Raft log. The dialing side calls it after the handshake.
 func (m *Mesh) exchangeAsDialer(ctx context.Context, conn net.Conn, member uint64) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	theirs, err := readLineage(conn)
@@ -90,7 +97,8 @@ func (m *Mesh) exchangeAsDialer(ctx context.Context, conn net.Conn, member uint6
 	return m.compareLineage(member, theirs)
 }
 
-// exchangeAsAcceptor performs the acceptor's half of the exchange.
+// exchangeAsAcceptor sends the local [lineage.Table], reads the peer's table, and compares the two
+// to detect a rolled-back Raft log. The accepting side calls it after the handshake.
 func (m *Mesh) exchangeAsAcceptor(conn net.Conn, member uint64) error {
 	if err := errors.Join(conn.SetDeadline(time.Now().Add(handshakeTimeout)), m.writeLineage(conn)); err != nil {
 		return err
@@ -102,7 +110,9 @@ func (m *Mesh) exchangeAsAcceptor(conn net.Conn, member uint64) error {
 	return m.compareLineage(member, theirs)
 }
 
-// compareLineage merges a peer's whole table. After a conflict, it stops this member if necessary.
+// compareLineage merges a peer's whole [lineage.Table] into the local table. If the tables prove
+// that a Raft log was rolled back, it returns the conflict, and stops this member if the conflict
+// requires that.
 func (m *Mesh) compareLineage(member uint64, theirs []byte) error {
 	err := m.consultWitnesses(member, theirs)
 	if err == nil {

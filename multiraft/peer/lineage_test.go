@@ -8,14 +8,15 @@ import (
 	"github.com/kvd-io/kvd/internal/lineage"
 )
 
-// lineageAt returns the table of a member whose run starts at a position.
+// lineageAt returns the [lineage.Table] of a member whose process has started at the given log
+// position.
 func lineageAt(member, position uint64) *lineage.Table {
 	table := lineage.New(member, func(uint64) bool { return false })
 	table.Begin(position)
 	return table
 }
 
-func TestRestoredMemberStopsWhicheverSideDials(t *testing.T) {
+func TestMemberWithRolledBackLogStopsWhicheverSideDials(t *testing.T) {
 	n, delivered := newTestNet(t), make(chan uint64, 1)
 	start := func(id, number, chance uint64, table *lineage.Table) (*Mesh, chan error) {
 		runs, _ := run(t, t.TempDir(), 0)
@@ -53,7 +54,8 @@ func TestRestoredMemberStopsWhicheverSideDials(t *testing.T) {
 		require.ErrorIs(t, err, ErrOutlived)
 	}
 
-	// The newest directory is still accepted, although its run has the same number.
+	// The member's up-to-date data directory is still accepted, although it starts with the same
+	// run number as the rejected copy.
 	newest, _ := start(2, 2, 2, lineageAt(2, 11))
 	send(newest, witness)
 	olderRelease, _ := start(3, 1, 0, nil)

@@ -22,7 +22,8 @@ import (
 // the call.
 type Handler func(from uint64, frame []byte)
 
-// Mesh is one member's end of the connections among members. It is safe for concurrent use.
+// Mesh manages this member's network connections to and from all other members. It is safe for
+// concurrent use.
 type Mesh struct {
 	cfg    Config
 	log    *zap.Logger
@@ -58,7 +59,8 @@ type remote struct {
 	in  [numChannels]incomingSlot
 	way way
 	rtt atomic.Int64
-	// offered is the lineage table from a recent handshake, or nil.
+	// offered is the encoded [lineage.Table] that the member sent in a recent handshake, or nil. It
+	// is used to check other members' tables for a rollback (see consultWitnesses).
 	offered atomic.Pointer[[]byte]
 	// rtts is the histogram of round-trip times. Status reports it and the following counters.
 	rtts                     *histogram.Histogram
@@ -289,8 +291,8 @@ func (r *remote) status() Status {
 	return s
 }
 
-// reached reports whether this member can reach the other one, and since when without interruption.
-// The first dial of a channel affects neither result.
+// reached reports whether this member can reach the remote member, and since when that has been so
+// without interruption. A channel that is still on its first dial affects neither result.
 func (r *remote) reached() (connected bool, since time.Time, err error) {
 	var first, reconnected, lost time.Time
 	down := false
@@ -363,8 +365,8 @@ func (m *Mesh) outgoing(to uint64, ch Channel) (*outgoing, error) {
 	return m.remote(to).out[ch], nil
 }
 
-// track remembers a connection so that Close ends it. It returns false, and closes the connection,
-// when the mesh is closed.
+// track registers a connection, so that Close closes it. If the mesh is already closed, track
+// closes the connection and returns false.
 func (m *Mesh) track(c net.Conn) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -53,7 +53,7 @@ func TestFramesArriveInOrderOnEveryChannel(t *testing.T) {
 	}
 }
 
-func TestLargeFramesBothWays(t *testing.T) {
+func TestLargeFramesArriveIntactInBothDirections(t *testing.T) {
 	n := newTestNet(t)
 	// On a slow machine, handling such frames may take longer than the default DeadAfter.
 	patient := func(c *Config) { c.DeadAfter = time.Minute }
@@ -78,8 +78,9 @@ func TestLargeFramesBothWays(t *testing.T) {
 	require.ErrorIs(t, a.Send(1, ChannelRequest, nil), ErrSelf)
 }
 
-// A member that has just restarted can send to a peer before it has applied that peer's addition.
-func TestPeerThatIsListedLateIsAlive(t *testing.T) {
+// A member that has just restarted may send to a peer that is not in its member list yet, because
+// it has not applied that peer's addition. The failed dial must not make the peer look down later.
+func TestPeerAddedToMemberListAfterFailedDialCountsAsAlive(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	for _, m := range []*Mesh{a, b} {
@@ -101,7 +102,7 @@ func TestPeerThatIsListedLateIsAlive(t *testing.T) {
 	eventually(t, "the peer is alive", func() bool { return a.Alive(2) })
 }
 
-func TestReconnectAfterRestartUnderAnotherAddress(t *testing.T) {
+func TestMemberReconnectsToPeerThatRestartedAtNewAddress(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	var downs atomic.Int64
@@ -131,7 +132,7 @@ func TestReconnectAfterRestartUnderAnotherAddress(t *testing.T) {
 	require.Equal(t, "hello", <-got)
 }
 
-func TestHandshakeRejections(t *testing.T) {
+func TestHandshakeRejectsWrongClusterRemovedMemberAndWrongTarget(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		adjust func(*Config)
@@ -283,7 +284,7 @@ func TestSilentIncomingConnectionIsClosed(t *testing.T) {
 	require.NotErrorIs(t, err, os.ErrDeadlineExceeded, "it is given up")
 }
 
-func TestGarbageOnThePortIsDropped(t *testing.T) {
+func TestMalformedDataOnPeerPortIsDropped(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, nil)
 	var frames atomic.Int64
@@ -313,7 +314,7 @@ func TestGarbageOnThePortIsDropped(t *testing.T) {
 	require.Zero(t, frames.Load())
 }
 
-func TestCloseEndsWaiters(t *testing.T) {
+func TestCloseUnblocksCallersWaitingForAConnection(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, nil)
 	require.NoError(t, a.Start())

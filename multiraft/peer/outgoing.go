@@ -43,15 +43,17 @@ type outgoing struct {
 	wake, kick chan struct{}
 	// progress is when the peer last accepted or sent data, as returned by now.
 	progress atomic.Int64
-	// receipts is set once the other side has sent a receipt on the current connection.
+	// receipts is set once the peer has sent an unsolicited pong (a receipt) on the current
+	// connection. That shows that the peer's release confirms incoming data.
 	receipts atomic.Bool
-	// dialedLineage is set if the last dial exchanged lineage tables. Only the dialing goroutine
-	// uses it.
+	// dialedLineage is set if the last handshake exchanged the tables that detect rolled-back Raft
+	// logs (see lineage.go). Only the dialing goroutine uses it.
 	dialedLineage bool
 
 	mu struct {
 		sync.Mutex
-		// drained is signalled when pending was taken or the connection ended.
+		// drained is signaled when the writer has taken the pending frames, or the connection has
+		// ended.
 		drained *sync.Cond
 		conn    net.Conn
 		// incarnation is the peer's incarnation.
@@ -61,8 +63,8 @@ type outgoing struct {
 		pending []byte
 		frames  int
 		idle    bool
-		// sharesLineage is set if conn carries the lineage table, and lineageSent is the last
-		// version queued.
+		// sharesLineage is set if the changes of the [lineage.Table] are sent on conn. lineageSent
+		// is the last version of the table that was queued.
 		sharesLineage bool
 		lineageSent   uint64
 		// up is closed when conn becomes non-nil, and replaced when it is lost.
@@ -176,8 +178,8 @@ var (
 	errOutrun     = errors.New("the member has restarted")
 )
 
-// dial connects to the member. It starts again when prefer learns of a likelier URL, or when the
-// search finds a relay.
+// dial connects to the member, directly or through a relay. It abandons a dial in progress and
+// starts again if a more promising URL becomes known (see prefer), or if the search finds a relay.
 func (o *outgoing) dial(search *relaySearch) (conn net.Conn, incarnation, via uint64, err error) {
 	for {
 		ctx, stop := context.WithCancelCause(o.m.ctx)
@@ -214,8 +216,9 @@ func (o *outgoing) prefer(url string) {
 	}
 }
 
-// dropIfStale closes the connection if it leads to another run of the member than the given one. If
-// that run's machine has died, nothing else would close it.
+// dropIfStale closes the connection if it leads to an incarnation of the member other than the
+// given one. If the machine of that earlier incarnation has died, nothing else would close the
+// connection.
 func (o *outgoing) dropIfStale(incarnation uint64) {
 	o.mu.Lock()
 	ended := o.mu.conn != nil && o.mu.incarnation != incarnation
@@ -346,9 +349,10 @@ func (o *outgoing) run() {
 	o.mu.Unlock()
 }
 
-// stopIfUnlisted ends the goroutine if the member has no address. The next Send starts it again.
-// The channel then counts as unused. Nothing retries its dial, so a failure would stay on record
-// after the member is listed, and make it look unreachable.
+// stopIfUnlisted reports whether the dialing goroutine must exit because the member has no known
+// address. The next Send starts the goroutine again. It also clears the channel's failure flag. No
+// dial is retried in the meantime, so the flag would stay set after the member is added to the
+// member list, and make the member look unreachable.
 func (o *outgoing) stopIfUnlisted() bool {
 	if len(o.m.cfg.Addresses(o.r.id)) > 0 {
 		return false

@@ -8,7 +8,7 @@ import (
 )
 
 // Several pings are sent within DeadAfter, whatever the heartbeat interval.
-func TestPingInterval(t *testing.T) {
+func TestPingIntervalIsDerivedFromHeartbeatAndDeadAfter(t *testing.T) {
 	for _, c := range []struct{ heartbeat, deadAfter, every time.Duration }{
 		{100 * time.Millisecond, 3 * time.Second, 500 * time.Millisecond},
 		{10 * time.Millisecond, 3 * time.Second, 500 * time.Millisecond},

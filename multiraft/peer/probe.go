@@ -7,10 +7,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Probe sends a handshake to the member with the ID to, as a member that is not running yet, and
-// disconnects. A *RefusedError reports why that member would reject it: it belongs to another
-// cluster, was removed, is too old (TooOld), or has already run (Began). clientTLS is used for
-// https and unixs URLs.
+// Probe asks another member whether it would accept the member from, which is not running yet. It
+// sends a handshake to the member with the ID to, and disconnects. A *RefusedError reports why the
+// member from would be rejected: it belongs to another cluster, was removed, is too old (TooOld),
+// or has already run (Began). clientTLS is used for https and unixs URLs.
 //
 // Every member probes all others at bootstrap. Probe avoids gRPC, so that a member's HTTP/2 traffic
 // comes only from clients, which etcd's own tests expect.

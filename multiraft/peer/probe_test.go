@@ -9,7 +9,7 @@ import (
 
 // A probe gets the same rejections as a member, works before any handler is set, and leaves no
 // connection behind.
-func TestProbeGetsSameRejectionsAsMember(t *testing.T) {
+func TestProbeHandshakeReportsWhyMemberWouldBeRejected(t *testing.T) {
 	n := newTestNet(t)
 	m := n.member(2, func(c *Config) {
 		c.Allowed = func(from uint64) error {

@@ -30,8 +30,9 @@ const maxRelayed = 64
 
 func (c Channel) relays() bool { return c == channelRelay || c == channelRelayed }
 
-// relayAfter is how long a member must be unreachable before a relay is tried, and how long the
-// relay must have been connected to the target. A member that restarts is reached directly sooner.
+// relayAfter returns how long a member must be unreachable before a relay is tried. A relay must
+// also have been connected to the target for that long. The delay lets a member that merely
+// restarts be reached directly first.
 func (c *Config) relayAfter() time.Duration { return c.DeadAfter / 3 }
 
 // Via returns the member that relays the connections to another member, or 0 if they are direct.
@@ -168,7 +169,8 @@ func (m *Mesh) openRelayed(ctx context.Context, via, to uint64) (*relayedConn, e
 		t.url, err = requestRelay(ctx, conn, to)
 	}
 	if err == nil && !slices.Contains(m.urls(to), t.url) {
-		// The URL decides whether TLS is used and which name is verified.
+		// Reject a URL that is not known to be the target's, because the URL decides whether TLS is
+		// used and which host name is verified.
 		err = fmt.Errorf("%q is not a known peer URL of member %016x", t.url, to)
 	}
 	if err != nil {
@@ -180,7 +182,8 @@ func (m *Mesh) openRelayed(ctx context.Context, via, to uint64) (*relayedConn, e
 
 func (t *relayedConn) close() { _ = belowTLS(t.conn).Close() }
 
-// requestRelay names the target and returns the URL at which the relay has reached it.
+// requestRelay sends the target's member ID to a relay, and returns the URL at which the relay has
+// reached the target.
 func requestRelay(ctx context.Context, conn net.Conn, to uint64) (url string, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -212,7 +215,8 @@ func (t *relayedConn) secure(ctx context.Context, cfg *tls.Config) (net.Conn, er
 	return t.conn, nil
 }
 
-// dialThrough is dialMesh on a relayed stream.
+// dialThrough performs the TLS and peer handshakes with a member on a stream through a relay. It is
+// the relayed counterpart of dialMesh.
 func (m *Mesh) dialThrough(t *relayedConn, to uint64, ch Channel) (conn net.Conn, incarnation uint64, err error) {
 	ctx, cancel := context.WithTimeout(m.ctx, handshakeTimeout)
 	defer cancel()
@@ -222,7 +226,8 @@ func (m *Mesh) dialThrough(t *relayedConn, to uint64, ch Channel) (conn net.Conn
 	return m.establish(ctx, conn, t.url, to, ch)
 }
 
-// dialBulkThrough is dialBulk through a relay.
+// dialBulkThrough opens a connection for gRPC to a member through the relay via. It is the relayed
+// counterpart of dialBulk.
 func (m *Mesh) dialBulkThrough(ctx context.Context, via uint64, r *remote) (net.Conn, error) {
 	t, err := m.openRelayed(ctx, via, r.id)
 	if err != nil {

@@ -13,20 +13,21 @@ import (
 )
 
 const (
-	// After quickSearches attempts the target is probably down, and the interval between attempts
-	// grows by slowSearchFactor.
+	// After quickSearches attempts to find a relay, the target is probably down. The interval
+	// between attempts is then multiplied by slowSearchFactor.
 	quickSearches    = 8
 	slowSearchFactor = 3
-	// directProbes is how many consecutive probes must succeed before a relayed connection returns
-	// to the direct link. The return fails the requests in flight, so a flapping link is avoided.
+	// directProbes is how many consecutive probes must succeed before a relayed connection switches
+	// back to the direct link. The switch fails the requests in flight, so it must not happen while
+	// the link is still flapping.
 	directProbes = 3
 )
 
 var errDirectAgain = errors.New("the direct link works again")
 
-// relaySearch looks for a relay while a channel has no connection. It runs beside the direct dials
-// and never delays them. Only the handshake with the target is exclusive, because the target keeps
-// one connection per member and channel.
+// relaySearch looks for a relay while a channel has no connection. It runs concurrently with the
+// direct dials and never delays them. Only the final handshake with the target never overlaps a
+// direct dial, because the target keeps one connection per member and channel.
 type relaySearch struct {
 	found chan *relayedConn
 	// stop ends the search and waits for it. It may be called again.
@@ -59,7 +60,7 @@ func (o *outgoing) searchRelay() *relaySearch {
 	return s
 }
 
-// take returns the stream that was found, or nil.
+// take returns the relayed connection that the search has found, or nil if there is none yet.
 func (s *relaySearch) take() *relayedConn {
 	select {
 	case t := <-s.found:
@@ -69,7 +70,8 @@ func (s *relaySearch) take() *relayedConn {
 	}
 }
 
-// background runs f until the returned function is called, which waits for f to return.
+// background runs f in a goroutine. The returned function cancels f's context and waits for f to
+// return.
 func (o *outgoing) background(f func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(o.m.ctx)
 	done := make(chan struct{})
@@ -83,7 +85,8 @@ func (o *outgoing) background(f func(context.Context)) (stop func()) {
 	}
 }
 
-// tryRelay asks one candidate, a different one in each attempt. It returns nil on failure.
+// tryRelay asks one other member to relay a connection to the target, and picks a different member
+// in each attempt. It returns nil on failure.
 func (o *outgoing) tryRelay(ctx context.Context, attempt int) *relayedConn {
 	if refused := (*RefusedError)(nil); errors.As(o.link().err, &refused) && refused.Member == o.r.id {
 		return nil // the link works

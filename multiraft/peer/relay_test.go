@@ -132,7 +132,7 @@ func TestARelayConnectsOnlyToMembersThatItReaches(t *testing.T) {
 }
 
 // The target checks the dialler's own certificate, not the relay's.
-func TestARelayedConnectionShowsTheDiallersCertificate(t *testing.T) {
+func TestTargetOfRelayedConnectionChecksDialersCertificate(t *testing.T) {
 	ca := testcert.NewCA(t, "authority")
 	cert := ca.Issue(t, "member", "127.0.0.1").Certificate
 	a, _, _, _, _ := triangle(t, func(id uint64, c *Config) {

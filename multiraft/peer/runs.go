@@ -39,7 +39,7 @@ var ErrOutlived = errors.New("this data directory is not the newest one of its m
 type Runs struct {
 	path string
 	run  uint64
-	// introduced is set once this run's number is durable.
+	// introduced is set once the run number of this process has been saved to disk.
 	introduced atomic.Bool
 
 	// writing serializes writes of the file. It is locked before mu, which is released during I/O.
@@ -52,18 +52,19 @@ type Runs struct {
 
 // storedRuns is the content of the JSON file.
 type storedRuns struct {
-	// Run is the last run number that peers may have seen.
+	// Run is the number of the last process start that peers may have seen.
 	Run uint64 `json:"run"`
-	// Outlived is the reason why the directory must no longer be used.
+	// Outlived, if not empty, says why the data directory is outdated and must no longer be used.
 	Outlived string `json:"outlived,omitempty"`
 	// Others maps the IDs of other members to their last incarnations, both in hexadecimal.
 	Others map[string]string `json:"others,omitempty"`
-	// PeerURLs are the peer URLs that the member was configured with in its last run.
+	// PeerURLs are the peer URLs that the member was configured with when it last ran.
 	PeerURLs []string `json:"peer-urls,omitempty"`
 }
 
-// A numbered incarnation consists of countedMark (19 bits), the run number (20 bits) and 24 random
-// bits. A fully random incarnation matches the mark about once in half a million times.
+// An incarnation ID consists of the constant countedMark (19 bits), the run number, which counts
+// process starts (20 bits), and 24 random bits. The first release uses fully random IDs, which
+// match countedMark about once in half a million times.
 const (
 	chanceBits  = 24
 	runBits     = 20
@@ -71,7 +72,8 @@ const (
 	lastRun     = 1<<runBits - 1
 )
 
-// runOf returns the run number in an incarnation, or 0 if it has none.
+// runOf returns the run number (the count of process starts) in an incarnation ID, or 0 if the ID
+// has none.
 func runOf(incarnation uint64) uint64 {
 	if incarnation>>(chanceBits+runBits) != countedMark {
 		return 0
@@ -79,7 +81,8 @@ func runOf(incarnation uint64) uint64 {
 	return incarnation >> chanceBits & lastRun
 }
 
-// OpenRuns loads the file at startup. The result is also valid if the error wraps ErrOutlived.
+// OpenRuns loads the file that records the members' process starts. Call it at startup. The result
+// is valid even if the error wraps ErrOutlived.
 func OpenRuns(path string) (*Runs, error) {
 	r := &Runs{path: path}
 	b, err := os.ReadFile(path)
@@ -98,7 +101,8 @@ func OpenRuns(path string) (*Runs, error) {
 	return r, nil
 }
 
-// Incarnation combines the run number and a random number into this run's incarnation.
+// Incarnation returns the incarnation ID of this process, which combines its run number with the
+// random number chance.
 func (r *Runs) Incarnation(chance uint64) uint64 {
 	return countedMark<<(chanceBits+runBits) | r.run<<chanceBits | chance&(1<<chanceBits-1)
 }
@@ -110,7 +114,7 @@ func (r *Runs) PeerURLs() []string {
 	return r.mu.stored.PeerURLs
 }
 
-// NotePeerURLs saves this run's peer URLs for later runs.
+// NotePeerURLs saves the peer URLs of this process, so that they are available after a restart.
 func (r *Runs) NotePeerURLs(urls []string) error {
 	return r.change(func(s *storedRuns) bool {
 		news := !slices.Equal(s.PeerURLs, urls)
@@ -150,7 +154,8 @@ func (r *Runs) change(edit func(*storedRuns) bool) error {
 	return nil
 }
 
-// introduce persists the run number. It must be called before the incarnation is sent to a peer.
+// introduce saves the run number of this process to disk. It must be called before the incarnation
+// ID, which contains that number, is sent to a peer.
 func (r *Runs) introduce() error {
 	if r == nil || r.introduced.Load() {
 		return nil
@@ -176,8 +181,9 @@ func (r *Runs) outlive(reason string) error {
 	})
 }
 
-// check rejects an incarnation if a later run of the member, or a different run with the same
-// number, has been seen.
+// check returns an error if a member's incarnation comes from an outdated data directory. That is
+// the case if a later process start of the member has been seen, or a different process with the
+// same run number.
 func (r *Runs) check(member, incarnation uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -225,9 +231,10 @@ func (r *Runs) forget(member uint64) error {
 	})
 }
 
-// rivalWait is the length of each of the two periods in which a connection must receive data for
-// its sender to count as alive. Members ping more often than that. Data sent before a crash arrives
-// in the first period.
+// rivalWait is used to decide whether another process with the same member ID is still alive. That
+// process counts as alive if its connection receives data in two consecutive periods of this
+// length. Members ping more often than that. Two periods are needed because data sent before a
+// crash can still arrive in the first.
 const rivalWait = time.Second
 
 // admit decides whether an incarnation of another member may connect. It may block for a few
@@ -247,8 +254,9 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 	return nil
 }
 
-// rememberRun records a run that has passed all checks. A rejected run must not be recorded,
-// because the member's newest directory will use the same number.
+// rememberRun records a member's incarnation after it has passed all checks. A rejected incarnation
+// must not be recorded, because the member's up-to-date data directory will use the same run number
+// at its next start.
 func (m *Mesh) rememberRun(member, incarnation uint64) {
 	runs := m.cfg.Runs
 	// Write in the background, because the file is needed only after this process restarts.

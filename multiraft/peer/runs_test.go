@@ -22,7 +22,7 @@ func TestProcessStartsAreCountedPerDataDirectory(t *testing.T) {
 	_, first := run(t, dir, 1<<62|7)
 	require.Equal(t, uint64(1), runOf(first))
 	require.Zero(t, first>>63)
-	// The first run never contacted another member, so the next run reuses its number.
+	// The first process never contacted another member, so the next process reuses its run number.
 	mine, first := run(t, dir, 8)
 	require.Equal(t, uint64(1), runOf(first))
 	require.NoError(t, mine.introduce())
@@ -101,7 +101,8 @@ func TestClonedOrOutdatedMemberIsRejected(t *testing.T) {
 	older, outlived := start(t.TempDir(), 4)
 	require.ErrorIs(t, older.Send(1, ChannelRaft, nil), ErrNotConnected)
 	require.ErrorIs(t, <-outlived, ErrOutlived)
-	// Member 1 also rejects the outdated run when it dials that run itself.
+	// Member 1 also rejects the process with the outdated directory when member 1 is the side that
+	// dials.
 	require.ErrorIs(t, a.Send(2, ChannelRequest, nil), ErrNotConnected)
 	eventually(t, "the answer is refused", func() bool {
 		return slices.ContainsFunc(a.Peers(), func(s Status) bool {

@@ -9,15 +9,17 @@ import (
 )
 
 const (
-	// witnessTimeout limits how long a silent member delays the connection to a restarted one.
+	// witnessTimeout limits how long the handshake with a restarted member waits for third members,
+	// which could prove that its Raft log was rolled back.
 	witnessTimeout = 500 * time.Millisecond
 	witnessPoll    = 5 * time.Millisecond
 )
 
-// consultWitnesses returns a conflict if another member proves that a peer's log was rolled back;
-// see lineage.Table.Witnesses. It waits until each of the others is connected, has sent its table
-// or has failed a dial. Unmerged tables count too, so members that start together do not wait for
-// each other.
+// consultWitnesses checks a peer's lineage table against the tables of third members (witnesses),
+// and returns a conflict if one of them proves that the peer's Raft log was rolled back. See
+// lineage.Table.Witnesses. It waits until each witness is connected, has sent its table, or has
+// failed a dial. Tables that have been received but not merged yet count too, so that members that
+// start together do not wait for each other.
 func (m *Mesh) consultWitnesses(member uint64, theirs []byte) error {
 	offered := &m.remote(member).offered
 	offered.Store(&theirs)

@@ -63,11 +63,13 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	return err
 }
 
-// maxPingInterval is half of the silence after which a member considers a run dead (rivalWait).
+// maxPingInterval is the longest interval between pings. It is half of rivalWait, the silence after
+// which a peer considers this process dead.
 const maxPingInterval = rivalWait / 2
 
-// pingEvery is the ping interval. Pings only detect stalled connections, so a few per DeadAfter are
-// enough. Each wakes two processes twice, which is most of the work of idle members.
+// pingEvery returns the ping interval. Pings only detect stalled connections, so a few per
+// DeadAfter are enough. Each ping wakes both processes twice, which is most of the work of idle
+// members.
 func (c *Config) pingEvery() time.Duration {
 	return min(max(c.Heartbeat, c.DeadAfter/6), maxPingInterval)
 }
@@ -130,8 +132,9 @@ func (o *outgoing) flush(conn net.Conn, b []byte) error {
 		}
 		o.r.sent.Add(uint64(n))
 		if !o.receipts.Load() {
-			// The kernel also accepts writes for a broken link, but older releases give no better
-			// sign.
+			// The peer does not confirm incoming data, so count a successful write as progress. The
+			// kernel also accepts writes for a broken link, but older releases give no better
+			// signal.
 			o.progress.Store(now())
 		}
 		b = b[n:]
