@@ -33,8 +33,9 @@ type address struct {
 	// listed holds the URLs in the member list, and own holds the URLs in this run's flags. former
 	// holds the URLs in the previous run's flags, if they are known.
 	listed, own, former []string
-	// reached are the URLs at which peers have connected. "" stands for a peer that does not report
-	// the URL, and therefore uses the list. alone means that there are no peers.
+	// reached holds this member's URLs that peers have dialed. "" stands for a peer that does not
+	// report the URL, and therefore uses the member list. alone is true if the cluster has no other
+	// members.
 	reached []string
 	alone   bool
 }
@@ -63,8 +64,8 @@ func (a *address) verdict() addressVerdict {
 	return undecided
 }
 
-// confirmsList reports whether a peer's connection to url proves that the member list is correct.
-// It does not if url is also among the newly configured URLs.
+// confirmsList reports whether a peer that reached this member at url proves that the member list
+// is correct. A listed URL proves nothing if it is also among the newly configured URLs.
 func (a *address) confirmsList(url string) bool {
 	isNew := len(a.former) > 0 && slices.Contains(a.own, url)
 	return url == "" || slices.Contains(a.listed, url) && !isNew
@@ -107,8 +108,8 @@ func (m *Member) updatePeerURLs(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			// Most likely another member has moved too, and the list still has that member at this
-			// address.
+			// The most likely cause is that another member has also changed its address, and the
+			// member list still assigns this member's new URL to that member.
 			if !logged {
 				m.host.Log.Warn("this member has moved, but its peer URLs in the member list could not be updated yet",
 					zap.Strings("peer-urls", a.own), zap.Error(err))
@@ -148,8 +149,9 @@ func (m *Member) reachedAt() (urls []string) {
 	return urls
 }
 
-// warnIfUnreachable logs a warning if members that this one reaches do not connect back, because
-// the startup then cannot finish. It stops once this member has caught up.
+// warnIfUnreachable logs a warning if this member can connect to other members but they do not
+// connect back, because the startup then cannot finish. It returns once this member has caught up
+// with the cluster.
 func (m *Member) warnIfUnreachable(ctx context.Context) {
 	for {
 		select {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-func TestConditionsForUpdatingPeerURLs(t *testing.T) {
+func TestMemberDecidesWhetherToUpdateItsPeerURLs(t *testing.T) {
 	for _, row := range []struct {
 		what                         string
 		listed, own, former, reached string
@@ -69,7 +69,7 @@ func (c *testCluster) listed(t *testing.T, member uint64, peerURLs, clientURLs s
 
 // A member that restarts at a new address serves and votes, and updates the member list. A later
 // restart does not revert a change that was made with `member update`.
-func TestMemberChangesAddress(t *testing.T) {
+func TestMemberRestartedAtNewAddressUpdatesMemberList(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.startWith(t, quickly, 0, 1, 2)
@@ -96,7 +96,7 @@ func TestMemberChangesAddress(t *testing.T) {
 
 // All members change their addresses while the cluster is down, and restart with the new addresses
 // in --initial-cluster.
-func TestAllMembersChangeAddress(t *testing.T) {
+func TestClusterRestartsAfterAllMembersChangeAddress(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.startWith(t, quickly, 0, 1, 2)

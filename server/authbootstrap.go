@@ -20,10 +20,11 @@ import (
 // authBootstrapRetry is the pause after a step of bootstrapAuth has failed.
 const authBootstrapRetry = 100 * time.Millisecond
 
-// bootstrapAuth implements --auth-bootstrap. It must return before the client port is served.
+// bootstrapAuth implements --auth-bootstrap: it creates the root user and enables authentication.
+// It must return before the client port is served.
 //
-// Several members may run it at once, and any of them may crash, so each step follows from the
-// current state alone. The commands carry auth version 0, so the cluster rejects them once
+// Several members may run it at once, and any of them may crash, so it chooses each step from the
+// current auth state alone. The commands carry auth version 0, so the cluster rejects them once
 // authentication is enabled.
 func (m *Member) bootstrapAuth(ctx context.Context) error {
 	c := m.cluster
@@ -61,8 +62,9 @@ func (m *Member) bootstrapAuth(ctx context.Context) error {
 	return nil
 }
 
-// nextAuthStep returns the next command toward enabled authentication. If there is a password, root
-// gets it, because any client could have created root while authentication was disabled.
+// nextAuthStep returns the next command that is needed to enable authentication. If a password is
+// configured, it replaces the password of an existing root user, because any client could have
+// created root while authentication was disabled.
 func nextAuthStep(state *authstate.State, password string, cost int) (cmd *kvdpb.AuthCommand, err error) {
 	cmd = &kvdpb.AuthCommand{Id: binary.LittleEndian.Uint64(randomBytes(8))}
 	root, wanted := state.User(authstate.Root), &kvdpb.AuthPutUser{Name: authstate.Root, NoPassword: password == ""}
@@ -75,7 +77,7 @@ func nextAuthStep(state *authstate.State, password string, cost int) (cmd *kvdpb
 	switch {
 	case root == nil:
 		cmd.Change = &kvdpb.AuthCommand_AddUser{AddUser: wanted}
-	case outdated && root.NoPassword: // such a user cannot get a password
+	case outdated && root.NoPassword: // a no-password user cannot be given a password, so recreate it
 		cmd.Change = &kvdpb.AuthCommand_DeleteUser{DeleteUser: &kvdpb.AuthName{Name: authstate.Root}}
 	case outdated:
 		cmd.Change = &kvdpb.AuthCommand_ChangePassword{ChangePassword: wanted}

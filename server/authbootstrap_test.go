@@ -29,7 +29,7 @@ func statusWarnings(t *testing.T, cli *clientv3.Client) map[kvdpb.Problem_Kind]s
 	return warnings
 }
 
-func TestAuthBootstrap(t *testing.T) {
+func TestAuthBootstrapEnablesAuthBeforeServingClients(t *testing.T) {
 	c := newCluster(t, 3)
 	defer c.stop(0, 1, 2)
 	file := filepath.Join(c.dir, "password")
@@ -50,7 +50,8 @@ func TestAuthBootstrap(t *testing.T) {
 	start("first", 0, 1, 2)
 	require.Empty(t, statusWarnings(t, root("first")))
 
-	// While authentication is enabled, the file changes nothing, and need not be usable.
+	// Once authentication is enabled, the password file is ignored: a new password has no effect,
+	// and an empty file does not prevent the start.
 	for _, password := range []string{"second", ""} {
 		c.stop(2)
 		start(password, 2)
@@ -65,7 +66,7 @@ func TestAuthBootstrap(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestAuthBootstrapContinuesFromAnyState(t *testing.T) {
+func TestAuthBootstrapCompletesFromPartlyCreatedRootUser(t *testing.T) {
 	for name, root := range map[string]*kvdpb.AuthUser{
 		"no role":          {Name: authstate.Root, NoPassword: true},
 		"no password":      {Name: authstate.Root, NoPassword: true, Roles: []string{authstate.Root}},
@@ -96,7 +97,7 @@ func TestAuthBootstrapContinuesFromAnyState(t *testing.T) {
 	}
 }
 
-func TestStatusNamesMembersWhosePeerPortAcceptsClients(t *testing.T) {
+func TestStatusWarnsIfPeerPortAcceptsClientCertificates(t *testing.T) {
 	c := newCluster(t, 2)
 	defer c.stop(0, 1)
 	certificates(t, c.dir, map[string]string{"m0": "127.0.0.1", "m1": "127.0.0.1"})

@@ -16,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// certificates writes the files of a CA, and of one certificate for each name and its host.
+// certificates writes a new CA to dir, and a certificate and key for each entry of hosts, which
+// maps member names to host names.
 func certificates(t *testing.T, dir string, hosts map[string]string) {
 	write := func(name string, content []byte) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
@@ -32,7 +33,7 @@ func certificates(t *testing.T, dir string, hosts map[string]string) {
 
 // After the CA and all certificates have been replaced, running members accept and trust a peer
 // that has only the new ones.
-func TestPeerCAIsReplacedInPlace(t *testing.T) {
+func TestReplacedPeerCAIsTrustedWithoutRestart(t *testing.T) {
 	c := newCluster(t, 2)
 	url := func(i int) string { return strings.Replace(c.peers[i], "http://", "https://", 1) }
 	hosts := map[string]string{"m0": "127.0.0.1", "m1": "127.0.0.1"}

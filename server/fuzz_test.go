@@ -184,8 +184,8 @@ func (rawCodec) Name() string { return "proto" }
 
 var _ encoding.CodecV2 = rawCodec{}
 
-// fill gives random values to about half of a message's fields: small ones that make sense
-// together, and extreme ones.
+// fill sets about half of a message's fields to random values. The values are a mix of small ones,
+// which are likely to form valid requests, and extreme ones.
 func fill(m protoreflect.Message, rng *rand.Rand, depth int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

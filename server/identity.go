@@ -8,8 +8,9 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// verifyIdentity rejects the data directory of another member. A changed name and outdated
-// bootstrap flags are normal. If the peer URLs have changed too, the directories were mixed up.
+// verifyIdentity returns an error if the data directory belongs to another member. A changed --name
+// and outdated bootstrap flags are normal, so it concludes that directories were mixed up only if
+// the peer URLs have changed too.
 func (m *Member) verifyIdentity(ctx context.Context) error {
 	id, cfg := m.host.Identity, m.host.Config
 	if !id.Unverified {
@@ -19,8 +20,8 @@ func (m *Member) verifyIdentity(ctx context.Context) error {
 		changed := m.cluster.Placement.Changed()
 		me := m.cluster.Placement.View().Member(id.Member)
 		if me == nil {
-			// The member has not applied the bootstrap yet, but its directory has the
-			// configuration.
+			// The member has not applied the cluster's bootstrap entry yet, so use the initial
+			// member list that is stored in the data directory.
 			me = id.InitialMember(id.Member)
 		}
 		if me != nil {

@@ -72,7 +72,7 @@ func TestMembersJoinWithoutMemberAdd(t *testing.T) {
 
 // An initial member may start after the others have bootstrapped the cluster, as the last of three
 // pods does.
-func TestInitialMemberStartsLate(t *testing.T) {
+func TestInitialMemberCanStartAfterClusterIsBootstrapped(t *testing.T) {
 	t.Parallel()
 	for name, state := range map[string]string{"with the flags of the others": "new", "as to a cluster that exists": "existing"} {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestInitialMemberStartsLate(t *testing.T) {
 }
 
 // An initial member that was removed and added again uses its new identity, not its original one.
-func TestInitialMemberIsRemovedAndAddedAgain(t *testing.T) {
+func TestReaddedInitialMemberUsesItsNewMemberID(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer c.stop(0, 1, 2)

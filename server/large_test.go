@@ -15,7 +15,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// startAtLevel starts a cluster of n members, splits it at the given keys, and waits for a level.
+// startAtLevel starts a cluster of n members, waits until it reaches the given compatibility level,
+// and splits it at the given keys.
 func startAtLevel(t *testing.T, n int, level version.Level, splits ...string) *testCluster {
 	c := newCluster(t, n)
 	all := make([]int, n)
@@ -51,8 +52,8 @@ func putKeys(t *testing.T, cli *clientv3.Client, prefix string, n, length int, l
 	return keys
 }
 
-// requireDeleted checks that a watch from revision on delivers the deletion of exactly keys, at
-// once.
+// requireDeleted checks that a watch from the given revision delivers the deletion of exactly the
+// given keys, in one response.
 func requireDeleted(t *testing.T, cli *clientv3.Client, revision int64, keys []string) {
 	t.Helper()
 	w := clientv3.NewWatcher(cli)
@@ -75,9 +76,10 @@ func countKeys(t *testing.T, cli *clientv3.Client, prefix string) int {
 	return int(resp.Count)
 }
 
-// Range deletes and revocations that are logged as bulk deletes look like any others: in one shard
-// and across shards, in watches and after a restart.
-func TestBulkDeletes(t *testing.T) {
+// Large range deletes and lease revocations are written to the Raft log in a compact bulk form.
+// Clients must see no difference from ordinary deletes: in one shard and across shards, in watches,
+// and after a restart.
+func TestLargeDeletesBehaveLikeOrdinaryDeletes(t *testing.T) {
 	t.Parallel()
 	const n, length = 500, 10_000
 	c := startAtLevel(t, 1, version.Level5, "b/000460", "d/000300")
@@ -101,7 +103,8 @@ func TestBulkDeletes(t *testing.T) {
 		require.Zero(t, resp.Responses[1].GetResponseRange().Count)
 		deleted[resp.Header.Revision] = keys
 
-		// In this case the owner has not cached the deleted version.
+		// Recreate a deleted key. After a bulk delete, the shard's owner has not cached the key's
+		// deleted version.
 		put, err := cli.Txn(ctx).Then(clientv3.OpPut(keys[n-1], "again"), clientv3.OpGet(keys[n-1])).Commit()
 		require.NoError(t, err)
 		require.Equal(t, resp.Header.Revision+1, put.Header.Revision)
@@ -130,8 +133,9 @@ func TestBulkDeletes(t *testing.T) {
 	check(c.client(t, 0))
 }
 
-// Below level 5 a lease's keys are deleted by name, at a cost that grows linearly.
-func TestLeaseWithManyKeysAcrossShardsBelowLevel5(t *testing.T) {
+// Below compatibility level 5, revoking a lease deletes its keys one by one, at a cost that grows
+// linearly with their number.
+func TestLeaseRevokeDeletesKeysAcrossShardsAtCompatLevel4(t *testing.T) {
 	t.Parallel()
 	c := startAtLevel(t, 1, version.Level4, "k/001500")
 	cli := c.client(t, 0)
@@ -144,7 +148,7 @@ func TestLeaseWithManyKeysAcrossShardsBelowLevel5(t *testing.T) {
 }
 
 // A member that does not own the shard evaluates transactions with large responses itself.
-func TestLargeResponsesThroughEveryMember(t *testing.T) {
+func TestEveryMemberServesTxnsWithLargeResponses(t *testing.T) {
 	t.Parallel()
 	c := startAtLevel(t, 2, version.Level5)
 	value := strings.Repeat("v", 1<<20)

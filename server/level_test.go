@@ -19,10 +19,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The compatibility level rises once all members support the next level, unless the setting
-// prevents it. Members of the first release are then rejected, whether they are existing or joining
-// members.
-func TestClusterRisesToLevel1(t *testing.T) {
+// The cluster's compatibility level rises once all members support the next level, unless the
+// raise-level setting is off. After that, members that run kvd's first release are rejected,
+// whether they are existing or joining members.
+func TestCompatibilityLevelRisesAndThenRejectsOldMembers(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer func() {
@@ -91,7 +91,7 @@ func TestClusterRisesToLevel1(t *testing.T) {
 	require.Equal(t, id, c.members[3].host.Identity.Member)
 	require.Equal(t, version.Level1, c.members[3].host.Dir.Level())
 
-	// The state in the data directory survives a restart.
+	// The compatibility level is stored in the data directory and survives a restart.
 	c.stop(1)
 	c.start(t, 1)
 	require.Equal(t, version.Level1, c.members[1].cluster.Level())
@@ -127,7 +127,7 @@ func (c *testCluster) firstHello(t *testing.T, i, as int, channel byte) (reason 
 
 // Requests that need a compatibility level must work as soon as a member of a new cluster is
 // healthy.
-func TestNewClusterHasItsLevelOnceHealthy(t *testing.T) {
+func TestNewClusterReachesCompatibilityLevelBeforeServing(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.stop(0)
 	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Settled }, 0)

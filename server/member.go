@@ -19,7 +19,8 @@ import (
 	"github.com/kvd-io/kvd/server/pods"
 )
 
-// Member is one running member: a host, its part of the host cluster, and its seats of tenants.
+// Member is one running kvd process. It consists of the process-wide resources (the host), its
+// member of the host cluster, and its tenant members.
 type Member struct {
 	host    *host.Host
 	cluster *cluster.Cluster
@@ -84,7 +85,8 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	return nil
 }
 
-// becomeReady waits for the cluster, publishes this member, starts its seats and serves clients.
+// becomeReady waits until the cluster responds, publishes this member's client URLs, starts its
+// tenant members and begins to serve clients.
 func (m *Member) becomeReady(ctx context.Context) error {
 	c := m.cluster
 	if err := m.server.StartProbes(); err != nil {
@@ -137,7 +139,7 @@ func (m *Member) Close() {
 		m.host.BeginShutdown()
 		logged := m.server.LogStopCost()
 		if len(m.cluster.Placement.View().Tenants()) > 0 {
-			<-logged // the check needs the tenant members to be running
+			<-logged // LogStopCost needs the tenant members to be running
 		}
 		m.tenants.Stop(true)
 		m.server.HandOver(func() { <-logged })
@@ -145,7 +147,8 @@ func (m *Member) Close() {
 	})
 }
 
-// close closes the components that were opened, without a handover.
+// close closes the components that were opened. Unlike Close, it does not first hand this member's
+// shards over to other members.
 func (m *Member) close() {
 	if m.tenants != nil {
 		m.host.BeginShutdown()

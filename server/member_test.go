@@ -162,7 +162,8 @@ func TestShutdownReleasesShardsConcurrently(t *testing.T) {
 	}
 }
 
-// A split waits for those ahead of it, which may move its key to another shard.
+// Concurrent splits run one after another. Each must succeed even if an earlier split has moved its
+// key to another shard.
 func TestConcurrentSplitsAllSucceed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -288,8 +289,9 @@ func TestRequestsFailAfterClose(t *testing.T) {
 	require.NoError(t, ctx.Err(), "it did not have to wait for its deadline")
 }
 
-// Raft dials peers before the components that handle a lost connection exist.
-func TestConnectionLostWhileStarting(t *testing.T) {
+// Raft dials peers before the components that handle a lost connection exist. Losing a connection
+// at that point must not crash the member.
+func TestPeerConnectionLostDuringStartupDoesNotCrashMember(t *testing.T) {
 	c := newCluster(t, 2)
 	var hosts []*host.Host
 	for i := range 2 {
@@ -317,7 +319,7 @@ func TestConnectionLostWhileStarting(t *testing.T) {
 
 // A member can be renamed, whether its bootstrap flags are unchanged, updated or stale. It must not
 // start with another member's data directory.
-func TestRenamedMember(t *testing.T) {
+func TestRenamedMemberKeepsItsDataDirectory(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
 	defer c.stop(0)

@@ -165,8 +165,8 @@ func (c *testCluster) awaitReplicas(t *testing.T, i, want int) {
 	}, time.Minute, 50*time.Millisecond)
 }
 
-// Any member of a fresh cluster can be replaced, the one with the highest ids included.
-func TestReplaceMemberWithHighestID(t *testing.T) {
+// Any member of a new cluster can be replaced, including the member with the highest ID.
+func TestMemberWithHighestIDCanBeReplaced(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(t, 0, 1, 2)

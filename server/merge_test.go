@@ -20,7 +20,7 @@ import (
 // Shards are split and merged while clients read, write, run cross-shard transactions, renew a
 // lease and watch. No request fails, no write is lost, no revision is skipped, and old revisions
 // stay readable.
-func TestShardsAreMergedUnderLoad(t *testing.T) {
+func TestSplitsAndMergesUnderLoadLoseNoWrites(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	all := []int{0, 1, 2}
@@ -77,7 +77,8 @@ func TestShardsAreMergedUnderLoad(t *testing.T) {
 		left, right, err := c.members[0].cluster.Router.Split(ctx, []byte(key))
 		require.NoError(t, err)
 		var absorbed uint64
-		// The split is done once every member has its seed.
+		// Retry until the split has finished, which is when every member has created the new
+		// shard's store.
 		require.Eventually(t, func() bool {
 			absorbed, err = operate.Merge(ctx, left.Shard, 0, true)
 			// On a slow machine the copy may time out. Retry the merge in that case.

@@ -13,16 +13,17 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A parallel commit is acknowledged before it is applied. Requests that follow immediately must
-// still see its writes.
-func TestRequestsRightAfterAParallelCommit(t *testing.T) {
+// A cross-shard transaction that uses parallel commit is acknowledged before the shards have
+// applied it. Requests that follow immediately must still see its writes.
+func TestCrossShardTxnIsVisibleRightAfterParallelCommit(t *testing.T) {
 	t.Parallel()
 	c := startAtLevel(t, 1, version.Level6, "m")
 	cli, ctx, keys := c.client(t, 0), t.Context(), []string{"a", "z"}
 	var value string
 	var revision int64
-	// After a request has waited for a commit, the next few decisions are sent without delay.
-	// Commit several times to reach a delayed one.
+	// The test needs a commit whose decision reaches the shards late. After a request has had to
+	// wait for a commit, the next few decisions are sent without delay, so commit several times to
+	// get a delayed one.
 	commit := func(opts ...clientv3.OpOption) {
 		for range 4 {
 			value = fmt.Sprint("after ", revision)

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/server/pods"
 )
 
-// openPods makes the membership follow the Kubernetes StatefulSet, if there is one.
+// openPods starts keeping the cluster's membership in sync with the Kubernetes StatefulSet that
+// runs this member. It does nothing without --kubernetes-stateful-set.
 func (m *Member) openPods() error {
 	if m.host.Config.KubernetesStatefulSet == "" {
 		return nil
@@ -30,9 +31,9 @@ func (m *Member) openPods() error {
 	return nil
 }
 
-// Retire is called before Close. If the member's pod will not come back, the member leaves the
-// cluster; otherwise Retire does nothing. It may take as long as moving the member's data, and
-// returns when ctx ends.
+// Retire removes this member from the cluster if Kubernetes will not recreate its pod, and
+// otherwise does nothing. Call it before Close. It may block until the member's data has moved to
+// other members, but returns when ctx ends.
 func (m *Member) Retire(ctx context.Context) {
 	if m.pods != nil {
 		m.pods.Retire(ctx)
@@ -64,7 +65,7 @@ func (m *Member) leave(ctx context.Context) error {
 }
 
 // zoneOfNode returns a function that asks Kubernetes for the zone of this member's node. It returns
-// nil unless the member runs in a pod that names its node.
+// nil unless the member runs in a StatefulSet and the pod's environment has the node's name.
 func zoneOfNode(cfg *config.Config) func(context.Context) (string, error) {
 	node := os.Getenv(pods.NodeVariable)
 	if cfg.KubernetesStatefulSet == "" || node == "" {

@@ -23,9 +23,9 @@ const (
 	disconnectDelay = 2 * serving.ClientGrace
 )
 
-// awaitRemoval asks the peers whether this member's removal is complete, once it is leaving and has
-// no shards left. Raft does not always deliver the final entry to the removed member, whose clients
-// would then hang.
+// awaitRemoval detects that this member's removal is complete. Once the member is leaving and has
+// no shards left, it polls the peers. Raft does not always deliver the final removal entry to the
+// removed member, and without polling that member's clients would hang.
 func (m *Member) awaitRemoval(ctx context.Context) {
 	id, probes := m.host.Identity, 0
 	for {
@@ -34,7 +34,8 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 		var again <-chan time.Time
 		if v.Departs(id.Member) {
 			if !m.hasShards() {
-				// The peers reject the probe in either case, but with a different reason.
+				// The peers reject the probe whether or not the removal is complete. The reason for
+				// the rejection tells the two cases apart.
 				_, err := joining.ProbePeers(ctx, m.host.Config, id.Cluster, id.Member, joining.PeersOf(v.Members))
 				if errors.Is(err, joining.ErrRemoved) {
 					m.cluster.Membership.MarkRemoved()

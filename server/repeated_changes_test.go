@@ -18,7 +18,7 @@ import (
 // A revision may change the same key more than once. Range watches and single-key watches must
 // deliver the same events for it after a split, a merge and a restart, and all members must compute
 // the same hash.
-func TestRepeatedKeyChangesSurviveSplitAndMerge(t *testing.T) {
+func TestKeyChangedTwiceInOneRevisionSurvivesSplitAndMerge(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	all := []int{0, 1, 2}

@@ -48,8 +48,8 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	})}, nil
 }
 
-// spaceCheck returns a function that fails if the disk of the data directory cannot take a restore
-// of the given size.
+// spaceCheck returns a function that fails if the data directory's disk has too little free space
+// for a restore of the given size.
 func spaceCheck(guard *space.Guard) func(bytes int64) error {
 	return func(bytes int64) error {
 		disks, err := guard.Rooms()
