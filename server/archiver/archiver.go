@@ -25,22 +25,25 @@ import (
 
 const (
 	// retryFirst and retryMax are the shortest and the longest pause between attempts to reach the
-	// storage.
+	// backup storage.
 	retryFirst = time.Second
 	retryMax   = 30 * time.Second
-	// closeTimeout is how long a stopping member waits for a storage that hangs.
+	// closeTimeout is how long a stopping member waits for backup storage that does not respond.
 	closeTimeout = 5 * time.Second
-	// flushTimeout bounds Flush.
+	// flushTimeout is the longest time that Flush waits for pending changes to be stored.
 	flushTimeout = 3 * time.Second
 	// requestedFlushTimeout bounds a flush that an operator's command waits for.
 	requestedFlushTimeout = 12 * time.Second
 )
 
-// pace holds the periods of an archiver's loops. Tests that cover weeks of virtual time use longer
-// ones.
+// pace holds the intervals of an archiver's periodic loops. Tests that cover weeks of virtual time
+// use longer intervals.
 type pace struct {
-	// look is for checking whether there is something to do, leases for listing leases, heartbeat
-	// for recording that an idle cluster has not changed, and survey for listing the storage.
+	// These fields are the intervals between:
+	//   - look: checks for pending work
+	//   - leases: listings of all leases
+	//   - heartbeat: empty log files, which record that an idle cluster has not changed
+	//   - survey: listings of the backup storage
 	look, leases, heartbeat, survey time.Duration
 }
 
@@ -54,7 +57,7 @@ type Config struct {
 	View   func() *clusterstate.View
 	// Changed returns a channel that is closed when View next changes.
 	Changed func() <-chan struct{}
-	// Sequencer is the member that holds the sequencer, 0 if none is known.
+	// Sequencer returns the ID of the member that runs the sequencer, or 0 if it is unknown.
 	Sequencer func() uint64
 	// Alive reports whether a member is connected to this member. Conn returns a connection to it.
 	Alive func(member uint64) bool
@@ -63,20 +66,23 @@ type Config struct {
 	// replicas still have.
 	Current func(ctx context.Context) (int64, error)
 	Oldest  func() int64
-	// Note records the revision up to which the backup is stored, and the one that it is about to
-	// store. 0 leaves a value unchanged. It returns the highest revision ever recorded.
+	// Note records the backup's progress in the cluster state: stored is the last revision that is
+	// in the backup, and storing is the last revision that is about to be written. 0 leaves a value
+	// unchanged. Note returns the highest revision ever recorded.
 	Note func(ctx context.Context, stored, storing int64) (most int64, err error)
-	// Claim notes the backup id and the number of timelines, unless they are 0, and returns what
-	// the cluster has noted. It returns nil below level 5.
+	// Claim records the backup ID and the number of timelines in the cluster state, and returns the
+	// recorded values. An argument of 0 leaves its value unchanged. Claim returns nil below cluster
+	// compatibility level 5.
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
-	// Watch calls fn with the changes of all keys from a revision on, as whole revisions in order,
-	// and with the revision up to which they are complete. It returns when ctx ends, fn fails, or
-	// with ErrCompacted.
+	// Watch watches all keys, starting at revision from. It calls fn with the events of whole
+	// revisions, in order, and with the revision up to which all events have been delivered. Watch
+	// returns when ctx ends or fn fails, and returns ErrCompacted if the history is gone.
 	Watch func(ctx context.Context, from int64, fn func(events []*mvccpb.Event, upto int64) error) error
 	// Save takes a snapshot. Hash returns the hash of the state at a revision.
 	Save func(ctx context.Context) (*Snapshot, error)
 	Hash func(ctx context.Context, revision int64) (uint32, error)
-	// AwaitBase waits until a base may be taken. done is called once it is stored.
+	// AwaitBase blocks until a base snapshot (a full copy of the store) may be taken. The archiver
+	// calls done once the snapshot is stored.
 	AwaitBase func(ctx context.Context) (done func(), err error)
 	// Moments returns the timestamps that the cluster has recorded for a range of revisions. Newest
 	// returns the most recent timestamp.
@@ -87,20 +93,21 @@ type Config struct {
 	// Configuration returns the cluster's settings, rate limits and tenants. It returns the same
 	// pointer until they change.
 	Configuration func() *kvdpb.ArchiveConfig
-	// Included is set for a tenant.
+	// Included is set only if the cluster is a tenant. It configures the tenant's part of the host
+	// cluster's backup.
 	Included *Included
 	// Open opens the storage.
 	Open   func(ctx context.Context, t target.Target) (store.Store, error)
 	Logger *zap.Logger
 }
 
-// Included configures a tenant's part of its host cluster's backup. It is independent of a backup
-// that the tenant has itself.
+// Included configures the backup of a tenant that is written as part of the host cluster's backup.
+// That backup is independent of any backup that the tenant has configured for itself.
 type Included struct {
-	// Settings returns the target, the keys and the retention period. The target is empty while the
-	// tenant is not included.
+	// Settings returns the backup target, the encryption keys and the retention period. The target
+	// is empty while the host cluster's backup does not include the tenant.
 	Settings func() *kvdpb.ClusterSettings
-	// Note and Claim replace those of Config.
+	// Note and Claim are used for this backup instead of Config.Note and Config.Claim.
 	Note  func(ctx context.Context, stored, storing int64) (most int64, err error)
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
 }
@@ -114,7 +121,8 @@ type Snapshot struct {
 	Close   func() error
 }
 
-// Archiver writes the continuous backup when it is this member's turn.
+// Archiver writes the continuous backup. It runs on every member, but writes only while its member
+// is the chosen writer.
 type Archiver struct {
 	kvdpb.UnimplementedArchiversServer
 	cfg     Config
@@ -123,15 +131,16 @@ type Archiver struct {
 	turn    turn
 	auth    authJournal
 	configs configJournal
-	// migrations changes when the cluster becomes a standby. timelineEnded belongs to the goroutine
-	// of watchState.
+	// migrations is incremented when the cluster becomes the standby of a migration. timelineEnded
+	// is set once the backup's timeline has been ended for that migration; only the watchState
+	// goroutine uses it.
 	migrations    atomic.Int64
 	timelineEnded bool
 	// settings returns the settings of the backup that this archiver writes.
 	settings func() *kvdpb.ClusterSettings
 	// included writes a tenant's part of its host cluster's backup; nil in other clusters.
 	included *Archiver
-	// leaseNews is signaled by LeasesChanged.
+	// leaseNews is signaled by LeasesChanged when a lease was granted or has ended on this member.
 	leaseNews chan struct{}
 
 	mu struct {
@@ -154,7 +163,8 @@ func New(cfg Config) *Archiver {
 	return a
 }
 
-// each calls fn for the archiver of each backup, concurrently.
+// each calls fn concurrently for this archiver and, in a tenant, for the second archiver that
+// writes the tenant's part of the host cluster's backup.
 func (a *Archiver) each(fn func(*Archiver)) {
 	var others sync.WaitGroup
 	defer others.Wait()
@@ -192,12 +202,13 @@ func (a *Archiver) run(ctx context.Context) {
 	for {
 		where := a.destination()
 		a.look()
-		// The start of the host cluster's backup does not wake a tenant's watchState.
+		// Record the configuration here too: enabling the host cluster's backup does not change a
+		// tenant's cluster state, so the tenant's watchState loop does not wake up.
 		a.observeConfig()
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
 			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().Standby() == nil {
-				a.flush(ctx, flushTimeout) // never with keys that the operator has replaced
+				a.flush(ctx, flushTimeout) // only if the encryption keys are unchanged
 			}
 			a.end(ctx, job) // the next job starts only after this one has ended
 		}
@@ -219,9 +230,11 @@ func (a *Archiver) run(ctx context.Context) {
 // destination is the backup's target and encryption keys, from the settings.
 type destination struct {
 	target, keys string
-	// undecided is set if the operator has chosen neither keys nor to do without them.
+	// undecided is set if the operator has neither set encryption keys nor explicitly chosen an
+	// unencrypted backup.
 	undecided bool
-	// migrations is Archiver.migrations. A job never continues across a migration.
+	// migrations is the value of Archiver.migrations. A migration changes it, so a backup job never
+	// continues across a migration.
 	migrations int64
 }
 
@@ -241,23 +254,25 @@ type job struct {
 	where  destination
 	cancel context.CancelFunc
 	done   chan struct{}
-	// flushes takes the requests of storeLog.
+	// flushes carries the requests from storeLog to the goroutine that writes the log files.
 	flushes chan flushRequest
-	// baseNews is signaled when an operator asks for a base.
+	// baseNews is signaled when an operator requests a new base snapshot.
 	baseNews chan struct{}
 	leases   leaseJournal
 	inventory
 }
 
-// flushRequest asks for a file that reaches a revision. done is closed once that file is stored.
+// flushRequest asks for the backup log to be stored at least up to revision. done is closed once
+// that log file is stored.
 type flushRequest struct {
 	revision int64
-	// config asks for a record of the configuration, even if it has not changed.
+	// config requests that the log file include the cluster's configuration, even if it has not
+	// changed.
 	config bool
 	done   chan struct{}
 }
 
-// Flush stores everything that has happened so far, if this member writes the backup and the
+// Flush writes all pending changes to the backup storage, if this member writes the backup and the
 // storage is working. It gives up after a few seconds.
 func (a *Archiver) Flush(ctx context.Context) {
 	a.each(func(a *Archiver) { a.flush(ctx, flushTimeout) })
@@ -283,7 +298,8 @@ func (a *Archiver) flush(ctx context.Context, timeout time.Duration) (stored boo
 	return stored
 }
 
-// storeLog has a log file stored as requested. It returns false if ctx or the job ends first.
+// storeLog sends a flush request to the job and waits until the log file is stored. It returns
+// false if ctx or the job ends first.
 func (j *job) storeLog(ctx context.Context, request flushRequest) bool {
 	request.done = make(chan struct{})
 	for send := j.flushes; ; send = nil {
@@ -299,7 +315,7 @@ func (j *job) storeLog(ctx context.Context, request flushRequest) bool {
 	}
 }
 
-// end cancels a job and gives it a moment to end.
+// end cancels a job and waits briefly for it to finish.
 func (a *Archiver) end(ctx context.Context, j *job) {
 	j.cancel()
 	select {
@@ -334,7 +350,8 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 	return j
 }
 
-// write writes until ctx ends, and starts a new session after each failure.
+// write writes the backup until ctx ends. After each failure, it backs off and calls session again,
+// which reopens the storage.
 func (a *Archiver) write(ctx context.Context, j *job) {
 	for delay := backoff.New(retryFirst, retryMax); ; {
 		began := time.Now()

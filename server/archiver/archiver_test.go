@@ -63,8 +63,8 @@ type fake struct {
 	where   string
 	keys    string
 	days    uint32
-	// moments holds the creation times of revisions. noted is the backup progress that the archiver
-	// has recorded.
+	// moments holds the creation times of revisions. noted is the highest revision that the
+	// archiver has recorded as its progress.
 	moments []archive.Moment
 	noted   int64
 }
@@ -294,7 +294,7 @@ func TestCompactedHistoryLeavesGapInBackup(t *testing.T) {
 
 // A cluster that resumes from an older state, including its older record of the backup's progress,
 // starts a new timeline. Both timelines can be restored.
-func TestDivergedHistoryStartsNewTimeline(t *testing.T) {
+func TestDivergedHistoryStartsNewBackupTimeline(t *testing.T) {
 	for name, revision := range map[string]int64{"it is behind what was stored": 30, "it has caught up": 200} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -371,7 +371,7 @@ func (b busyStore) List(ctx context.Context, prefix string, fn func(store.File) 
 }
 
 // If two members both act as the writer, they continue the same timeline and leave no gap in it.
-func TestTwoWriters(t *testing.T) {
+func TestTwoConcurrentBackupWritersLeaveNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) {
@@ -429,7 +429,7 @@ func TestBaseSnapshotIsStoredDaily(t *testing.T) {
 
 // The files of each hour are merged into one. Files outside the retention period are removed after
 // a delay.
-func TestFilesAreMergedAndExpired(t *testing.T) {
+func TestBackupFilesAreMergedHourlyAndRemovedWhenExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		f.days = 3
@@ -474,7 +474,7 @@ func TestFilesAreMergedAndExpired(t *testing.T) {
 	})
 }
 
-func TestWriterFailoverOrder(t *testing.T) {
+func TestBackupWritersAreOrderedByIDWithSequencerLast(t *testing.T) {
 	members := []*kvdpb.Member{{Id: 5, Name: "a"}, {Id: 3, Name: "b"}, {Id: 1, Name: "learner", Learner: true}, {Id: 2}, {Id: 4, Name: "c"}}
 	require.Equal(t, []uint64{4, 5, 3}, order(members, 3))
 	require.Equal(t, []uint64{3, 4, 5}, order(members, 0))

@@ -14,12 +14,13 @@ import (
 	"github.com/kvd-io/kvd/internal/backoff"
 )
 
-// baseEvery is the maximum age of the newest base.
+// baseEvery is the interval between base snapshots, which are full copies of the store.
 const baseEvery = 24 * time.Hour
 
 var errAlone = errors.New("the cluster has no quorum, so the snapshot could be incomplete")
 
-// makeBases stores a base once a day, and whenever the end of the log cannot be restored.
+// makeBases stores a base snapshot once a day, and whenever the newest logged revision cannot be
+// restored from the existing files.
 func (w *writer) makeBases(ctx context.Context) error {
 	for retry := backoff.New(2*retryFirst, maxBaseRetry); ; {
 		var err error
@@ -50,8 +51,8 @@ func (w *writer) makeBases(ctx context.Context) error {
 	}
 }
 
-// maxBaseRetry is the longest pause between attempts to store a base. Each attempt reads the whole
-// store.
+// maxBaseRetry is the longest pause between attempts to store a base snapshot. Each attempt reads
+// the whole store.
 const maxBaseRetry = 2 * time.Minute
 
 func (w *writer) baseDue() bool {
@@ -61,15 +62,18 @@ func (w *writer) baseDue() bool {
 	}
 	w.job.mu.Lock()
 	defer w.job.mu.Unlock()
-	// A clock that was set back must not postpone the next base.
+	// Use the absolute age, so that a wall clock that was set back does not postpone the next base
+	// snapshot.
 	return !w.job.broken.IsZero() || time.Since(c.Bases[len(c.Bases)-1].Time).Abs() >= baseEvery
 }
 
-// makeBase stores a snapshot. The log was started earlier, so it continues from there.
+// makeBase takes a base snapshot and stores it. The backup log was started earlier, so it has all
+// changes after the snapshot.
 //
-// A stored base makes its time restorable, but only the log holds the configuration. So the
-// configuration is stored first, and again if it changes while the snapshot is taken. An earlier
-// record is not enough: the base may be the replacement for a corrupt log file.
+// Once the snapshot is stored, its point in time counts as restorable, but only log files contain
+// the cluster's configuration. So makeBase stores the configuration first, and again if it changes
+// while the snapshot is taken. An earlier copy of the configuration is not enough, because the
+// snapshot may be replacing a corrupt log file.
 func (w *writer) makeBase(ctx context.Context) error {
 	config := w.a.configs.observe(w.a.cfg.Configuration)
 	if !w.job.storeLog(ctx, flushRequest{config: true}) {
@@ -133,13 +137,15 @@ func (w *writer) storeBase(ctx context.Context, b archive.Base, f *Snapshot) err
 		out.CloseWithError(w.writeBase(ctx, f, out))
 	}()
 	err := w.store.Put(ctx, w.line.Prefix()+b.Name(), r, b.Size)
-	// Unblock the writing goroutine, whatever the storage did.
+	// Unblock the goroutine that writes to the pipe, in case Put returned without reading
+	// everything.
 	r.CloseWithError(errors.Join(err, io.ErrClosedPipe))
 	<-sent
 	return err
 }
 
-// writeBase writes a snapshot with its checksum, encrypted if that is wanted.
+// writeBase writes a snapshot followed by its checksum. It encrypts both if encryption keys are
+// configured.
 func (w *writer) writeBase(ctx context.Context, f *Snapshot, out io.Writer) error {
 	if w.to != nil {
 		sealed, err := w.to.Writer(out)

@@ -18,7 +18,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// slowLog takes a second for each log file, and calls afterBase as soon as a base is stored.
+// slowLog is backup storage that takes one second to store each log file. It calls afterBase as
+// soon as a base snapshot is stored.
 type slowLog struct {
 	*storetest.Memory
 	afterBase func()
@@ -44,8 +45,9 @@ func withTenants(names ...string) *kvdpb.ArchiveConfig {
 	return config
 }
 
-// The cluster may be lost right after any file, so a base must never be the first to arrive.
-func TestConfigurationIsStoredBeforeTheBase(t *testing.T) {
+// The cluster may be lost right after any backup file is stored. So a base snapshot must never be
+// stored before the log file that has the cluster's configuration.
+func TestBackupStoresClusterConfigBeforeBaseSnapshot(t *testing.T) {
 	for _, want := range []string{"at the start", "while the base waits"} {
 		synctest.Test(t, func(t *testing.T) {
 			f, s := newFake(t), &storetest.Memory{}
@@ -75,8 +77,9 @@ func TestConfigurationIsStoredBeforeTheBase(t *testing.T) {
 	}
 }
 
-// Every time after a base is listed as restorable, whatever has happened to the log before it.
-func TestConfigurationAfterACorruptLog(t *testing.T) {
+// Every point in time after a base snapshot is listed as restorable, so its configuration must be
+// readable even if the log files before that snapshot are corrupt.
+func TestClusterConfigIsRestorableDespiteCorruptBackupLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		cfg, config := f.config(s), withTenants("a")
@@ -109,8 +112,8 @@ func TestConfigurationAfterACorruptLog(t *testing.T) {
 		}
 		requireConfig(false)
 
-		// Without the record before the base, which older releases did not store, the next one is
-		// used.
+		// Corrupt the copy of the configuration that precedes the base snapshot; older releases did
+		// not store that copy. The reader must then use the next copy and mark it as uncertain.
 		for _, l := range c.Logs {
 			if l.Time.Before(base.Time) {
 				truncate(c, l)
@@ -120,7 +123,7 @@ func TestConfigurationAfterACorruptLog(t *testing.T) {
 	})
 }
 
-func TestShortLivedTenantIsRecorded(t *testing.T) {
+func TestBackupRecordsTenantThatExistedForUnderASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j configJournal
 		all := []*kvdpb.ArchiveConfig{withTenants(), withTenants("a"), withTenants("a", "short"), withTenants("a")}

@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// checkTarget returns why this member could not write a backup to a target, or nil.
+// checkTarget tests whether this member can write a backup to the target in req, and returns an
+// error if it cannot.
 func (a *Archiver) checkTarget(ctx context.Context, req *kvdpb.ArchiverReportRequest) error {
 	t, err := target.Parse(req.CheckTarget)
 	if err != nil {

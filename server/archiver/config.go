@@ -10,9 +10,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Bases do not hold the cluster's configuration, so the log repeats it: after configBusy in a file
-// with changes, so that a reader finds it soon, after configIdle in any case, and around each base,
-// so that every restorable period starts with a copy.
+// Base snapshots do not contain the cluster's configuration, so the backup log repeats it:
+//   - after configBusy, in the next file that has changes, so that a reader soon finds a copy
+//   - after configIdle, even if there are no changes
+//   - around each base snapshot, so that every restorable period starts with a copy
 const (
 	configBusy = time.Hour
 	configIdle = 12 * time.Hour
@@ -20,8 +21,9 @@ const (
 	maxConfigEntries = 64
 )
 
-// configJournal holds the recent configurations with their times. Every member keeps one while the
-// cluster has a backup, so changes during a storage outage are stored with their own time.
+// configJournal holds the cluster's recent configurations and the times at which they were
+// observed. Every member keeps a journal while backup is enabled, so that a change during a storage
+// outage is later stored with its original time.
 type configJournal struct {
 	mu      sync.Mutex
 	entries []configEntry
@@ -34,7 +36,7 @@ type configEntry struct {
 	number int64
 	at     time.Time
 	config *kvdpb.ArchiveConfig
-	// first is set if the journal does not know what came before.
+	// first is set if the journal has no record of the preceding configuration.
 	first bool
 }
 
@@ -74,13 +76,13 @@ func hasOtherTenant(config, before, after *kvdpb.ArchiveConfig) bool {
 	return slices.ContainsFunc(config.GetTenants(), func(t *kvdpb.ArchiveTenant) bool { return !known[key{t.Name, t.ClusterId}] })
 }
 
-// observeConfig records the current configuration if the cluster has a backup.
+// observeConfig adds the cluster's current configuration to the journal if backup is enabled.
 func (a *Archiver) observeConfig() {
 	j := &a.configs
 	j.mu.Lock()
 	active := a.destination().target != ""
 	if active && j.paused {
-		j.entries = nil // not earlier, because the last file of a stopped backup needs them
+		j.entries = nil // dropped only on resuming, because the last file of a stopped backup needs them
 	}
 	j.paused = !active
 	j.mu.Unlock()
@@ -89,8 +91,9 @@ func (a *Archiver) observeConfig() {
 	}
 }
 
-// after returns the entries that follow number told. If that is 0, it starts with the entry that
-// was in effect at a time, or else with the oldest one.
+// after returns the entries whose number is greater than told, the number of the last stored entry.
+// If told is 0, the result begins with the entry that was in effect at start, or else with the
+// oldest entry.
 func (j *configJournal) after(told int64, start time.Time) (entries []configEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -105,8 +108,9 @@ func (j *configJournal) after(told int64, start time.Time) (entries []configEntr
 	return entries
 }
 
-// configsDue returns the configurations for a file that ends at a time. Readers look for a
-// configuration in the files up to its time, so it may be stored early, but never late.
+// configsDue returns the configurations to include in a log file that ends at time end. changes
+// says whether the file contains revisions. A reader looks for a configuration only in the files up
+// to the configuration's time, so a configuration may be stored early, but never late.
 func (w *writer) configsDue(end time.Time, changes bool) []configEntry {
 	newest := w.a.cfg.Newest()
 	behind := newest.Revision > w.upto && newest.Time.Sub(end) > fileAfter
@@ -124,7 +128,7 @@ func (w *writer) configsDue(end time.Time, changes bool) []configEntry {
 	return []configEntry{repeated}
 }
 
-// addConfig adds the configurations that are due to a file.
+// addConfig writes the configurations that configsDue selects to log file f.
 func (w *writer) addConfig(f *file) error {
 	w.a.configs.observe(w.a.cfg.Configuration)
 	for _, e := range w.configsDue(f.log.Time, !f.log.Empty()) {

@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/internal/damage"
 )
 
-// loadMarkers learns which files earlier writers found to be corrupt. A file whose size has changed
-// since then was replaced.
+// loadMarkers reads the corruption markers: empty files in the backup storage with which earlier
+// writers flagged corrupt backup files. It ignores a marker if the flagged file's size has changed,
+// because that file has been replaced.
 func (w *writer) loadMarkers(ctx context.Context) error {
 	w.markers = map[string]string{}
 	prefix, sizes := w.line.Prefix(), sizesOf(w.job.catalog())
@@ -36,8 +37,8 @@ func (w *writer) loadMarkers(ctx context.Context) error {
 	})
 }
 
-// saveMarkers makes the markers match the files that are known to be corrupt. After a failure, the
-// next call tries again.
+// saveMarkers creates and removes corruption markers in the backup storage, so that exactly the
+// files that are known to be corrupt have a marker. After a failure, the next call tries again.
 func (w *writer) saveMarkers(ctx context.Context) {
 	for name, marker := range w.markers {
 		if !w.job.isCorrupt(name) && w.store.Remove(ctx, marker) == nil {

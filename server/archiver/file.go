@@ -20,18 +20,20 @@ type file struct {
 	// The other fields are set by finish.
 	log     archive.Log
 	content []byte
-	// state is set if the file has no revisions, but changes to users, roles or leases.
+	// state is set for a "state file": a log file that has no revisions, but has changes to users,
+	// roles or leases.
 	state bool
 	// lastAuth is the last auth entry in the file, if any, and lastLease the number of its last
 	// lease entry.
 	lastAuth  authEntry
 	lastLease int64
-	// config is the last configuration in the file, if any, and configBase the newest base then.
+	// config is the last configuration in the file, if any. configBase is the base snapshot that
+	// was the newest when config was added.
 	config     configEntry
 	configBase archive.Base
 }
 
-// open starts a file if none is open.
+// open starts a new in-memory log file, unless one is already being filled.
 func (w *writer) open() error {
 	if w.file != nil {
 		return nil
@@ -42,7 +44,8 @@ func (w *writer) open() error {
 	return err
 }
 
-// finish adds times, users, roles, leases and hashes to a file, and ends it.
+// finish completes log file f. It adds the revisions' timestamps, the changes to users, roles and
+// leases, and the state hashes, and then encodes the file.
 func (w *writer) finish(ctx context.Context, f *file) (err error) {
 	if !w.job.leases.knows(f.leases) {
 		w.job.leases.observe(ctx, w.a)
@@ -76,12 +79,12 @@ func (w *writer) finish(ctx context.Context, f *file) (err error) {
 	return err
 }
 
-// addObserved adds the changes to users, roles and leases.
+// addObserved adds the pending changes to users, roles and leases to log file f.
 func (w *writer) addObserved(f *file) error {
 	auth, leases := w.a.auth.due(w.auth.number, w.from, w.upto), w.job.leases.due(w.upto, f.leases)
 	f.state = f.log.Empty() && len(auth)+len(leases) > 0
 	if len(auth) == 0 && w.stateMs != 0 && !f.log.Empty() && w.auth.auth != nil {
-		auth = append(auth, w.auth) // older releases do not read state files
+		auth = append(auth, w.auth) // repeat it, because older releases skip files without revisions
 	}
 	for _, e := range auth {
 		if err := f.w.Observed(e.at, nil, e.auth); err != nil {
@@ -98,13 +101,13 @@ func (w *writer) addObserved(f *file) error {
 	return nil
 }
 
-// observed reports whether changes to users, roles or leases wait to be stored.
+// observed reports whether any changes to users, roles or leases are waiting to be stored.
 func (w *writer) observed() bool {
 	return len(w.a.auth.due(w.auth.number, w.from, w.upto)) > 0 || len(w.job.leases.due(w.upto, nil)) > 0
 }
 
-// until returns the last time at which a revision was current: when the cluster noted the next one,
-// or now.
+// until returns the last time at which revision was the current revision. That is the next
+// timestamp that the cluster recorded for a later revision, or now if there is none.
 func (a *Archiver) until(revision int64) time.Time {
 	if a.cfg.Newest().Revision > revision {
 		if some := a.cfg.Moments(revision+1, math.MaxInt64); len(some) > 0 {
@@ -114,5 +117,6 @@ func (a *Archiver) until(revision int64) time.Time {
 	return nameTime(time.Now())
 }
 
-// nameTime returns a time as it is parsed from a file name.
+// nameTime truncates t to milliseconds in UTC, so that it equals the time parsed from a backup
+// file's name.
 func nameTime(t time.Time) time.Time { return time.UnixMilli(t.UnixMilli()).UTC() }

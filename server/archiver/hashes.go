@@ -18,8 +18,9 @@ const (
 	hashShare = 500
 )
 
-// hashes are the cluster's own state hashes at the ends of files. With them, verification finds
-// errors that checksums cannot.
+// hashes collects hashes of the cluster's data, computed by the cluster at revisions where log
+// files end. They are stored in the backup, so that verification can find errors that file
+// checksums cannot.
 type hashes struct {
 	mu struct {
 		sync.Mutex

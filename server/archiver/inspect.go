@@ -15,15 +15,17 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// inventory is what a job knows about the files of its timeline: the last listing, plus what the
-// job has stored since.
+// inventory tracks the backup files of a job's timeline: the files in the last listing of the
+// storage, plus the files that the job has stored since.
 type inventory struct {
 	mu    sync.Mutex
 	files *archive.Catalog
-	// corrupt and stateFiles hold file names.
+	// corrupt is the set of names of corrupt files. stateFiles is the set of names of log files
+	// that have no revisions, but have changes to users, roles or leases.
 	corrupt, stateFiles map[string]bool
-	// broken is when a state file was last found to be lost. Names do not show that, and only a
-	// later base repairs it.
+	// broken is when a state file (a log file with only user, role or lease changes) was last found
+	// to be missing or corrupt. The remaining file names do not reveal such a loss, and only a
+	// later base snapshot repairs it.
 	broken time.Time
 }
 
@@ -51,7 +53,8 @@ func (v *inventory) isCorrupt(name string) bool {
 	return v.corrupt[name]
 }
 
-// record updates the inventory with fn, and then the report.
+// record calls fn to modify the file inventory, and then recomputes what the backup status reports
+// as restorable.
 func (w *writer) record(fn func(v *inventory)) {
 	v := &w.job.inventory
 	v.mu.Lock()
@@ -60,7 +63,7 @@ func (w *writer) record(fn func(v *inventory)) {
 	w.a.listed(v.usable)
 }
 
-// foundCorrupt excludes a file from what is reported as restorable.
+// foundCorrupt marks a backup file as corrupt, so that it no longer counts as restorable.
 func (w *writer) foundCorrupt(name string, err error) {
 	known := false
 	w.record(func(v *inventory) {
@@ -75,11 +78,12 @@ func (w *writer) foundCorrupt(name string, err error) {
 	}
 }
 
-// errForeign ends a session, so that the next one starts a new timeline.
+// errForeign means that the stored timeline has revisions that this cluster never wrote. It stops
+// the writer, and the next attempt starts a new timeline.
 var errForeign = errors.New("the timeline has revisions that this cluster never wrote")
 
-// survey lists the storage, and compares it with what should be there. It returns all timelines of
-// the cluster.
+// survey lists the backup storage and compares the listing with the files that the job expects. It
+// returns the files of all the cluster's timelines.
 func (w *writer) survey(ctx context.Context) ([]*archive.Catalog, error) {
 	before := w.job.catalog()
 	lines, err := archive.LinesOf(ctx, w.store, w.line.Cluster)
@@ -146,8 +150,8 @@ func sizesOf(c *archive.Catalog) map[string]int64 {
 	return sizes
 }
 
-// lost returns the files of before that are not present any more, although they had neither expired
-// nor been replaced.
+// lost returns the names of the files in before that are missing from present, although they had
+// neither expired nor been replaced.
 func (v *inventory) lost(before *archive.Catalog, present map[string]int64, keep time.Duration) (names []string) {
 	expired := map[string]bool{}
 	for _, name := range before.Obsolete(time.Now().Add(-keep), 0) {

@@ -34,7 +34,7 @@ func runWith(t *testing.T, cfg Config, story func(*Archiver)) {
 	story(a)
 }
 
-func TestConfigurationKeepsItsTimeInAStorageOutage(t *testing.T) {
+func TestConfigChangeDuringStorageOutageKeepsItsTimestamp(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f, s := newFake(t), &storetest.Memory{}
@@ -71,7 +71,8 @@ func TestConfigurationKeepsItsTimeInAStorageOutage(t *testing.T) {
 				require.NoError(t, err)
 				got, err := archive.ReadConfig(t.Context(), wanted)
 				require.NoError(t, err)
-				// The journal is lost in a restart, and the reader has to say so.
+				// A restart loses the in-memory record of configuration changes, so the reader must
+				// mark the configurations from the outage as uncertain.
 				if lost := restart && (name == "b" || name == "c"); lost {
 					require.True(t, got.Uncertain, name)
 				} else {
@@ -83,8 +84,10 @@ func TestConfigurationKeepsItsTimeInAStorageOutage(t *testing.T) {
 	}
 }
 
-func TestDamageIsReportedAfterARestart(t *testing.T) {
-	// Only the first size is one that no snapshot has. The second must be remembered.
+func TestCorruptBackupFileIsReportedAfterRestart(t *testing.T) {
+	// A base snapshot of 0 bytes is recognized as corrupt by its size alone. The second size is
+	// plausible, so the first run must notice that the file shrank and record that for the next
+	// run.
 	for size, noticed := range map[int]bool{0: false, damage.MinBaseBytes + 32: true} {
 		synctest.Test(t, func(t *testing.T) {
 			f, s := newFake(t), &storetest.Memory{}
@@ -107,7 +110,7 @@ func TestDamageIsReportedAfterARestart(t *testing.T) {
 	}
 }
 
-func TestRequestedBaseIsDatedAfterItsWait(t *testing.T) {
+func TestDelayedBaseSnapshotIsTimestampedWhenTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		cfg := f.config(s)
@@ -128,7 +131,7 @@ func TestRequestedBaseIsDatedAfterItsWait(t *testing.T) {
 	})
 }
 
-func TestBackupIDIsNotedWhenTheLevelRises(t *testing.T) {
+func TestBackupIDIsRecordedWhenCompatibilityLevelRises(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		var raised atomic.Bool
@@ -151,7 +154,7 @@ func TestBackupIDIsNotedWhenTheLevelRises(t *testing.T) {
 	})
 }
 
-func TestMigrationBeginsANewTimeline(t *testing.T) {
+func TestMigrationStartsNewBackupTimeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		state, err := clusterstate.StateFromProto(&kvdpb.PlacementState{Standby: &kvdpb.Standby{Source: 5}})
@@ -192,7 +195,7 @@ type lenient struct{ *storetest.Memory }
 
 func (lenient) LostState(error) error { return nil }
 
-func TestRestoreWithoutALostStateFile(t *testing.T) {
+func TestRestoreSkipsCorruptAuthAndLeaseFileOnlyIfAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) {
@@ -213,8 +216,10 @@ func TestRestoreWithoutALostStateFile(t *testing.T) {
 	})
 }
 
-// After a failover, the cluster's revision is ahead of the watch until the next progress report.
-func TestFirstFileOfAWriterHasItsLeases(t *testing.T) {
+// After a failover, the cluster's revision is ahead of the archiver's watch until the next progress
+// notification. The new writer's first log file must wait for it, so that the file includes the
+// leases.
+func TestNewBackupWriterDelaysFirstFileToIncludeLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) { time.Sleep(10 * time.Second) })
@@ -239,7 +244,8 @@ func TestFirstFileOfAWriterHasItsLeases(t *testing.T) {
 	})
 }
 
-// A tenant's archiver is not notified when the host cluster's backup starts.
+// A tenant's archiver is not notified when the host cluster's backup starts again. It must still
+// record the configuration changes that were made while the backup was stopped.
 func TestRestartedBackupRecordsChangesMadeWhileItWasStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)

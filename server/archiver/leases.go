@@ -20,7 +20,8 @@ const (
 	// two listings never exceeds maxListPause.
 	listShare    = 20
 	maxListPause = time.Minute
-	// maxPendingLeases bounds the lease changes that wait for the storage.
+	// maxPendingLeases limits the number of lease changes that are kept in memory until they can be
+	// stored.
 	maxPendingLeases = 1 << 20
 )
 
@@ -28,22 +29,23 @@ const (
 // backup finds them by listing all leases, also while the storage is unavailable. It lists them
 // when a member announces a change, and periodically in case an announcement is lost.
 type leaseJournal struct {
-	// observing serializes lists. It is held while the cluster is asked; mu is not.
+	// observing allows only one listing of leases at a time. Unlike mu, it is held during requests
+	// to the cluster.
 	observing ctxMutex
 	news      chan struct{}
 
 	mu sync.Mutex
-	// listed is when the last list began, and announced when the first change after that was
-	// announced, if any.
+	// listed is when the last listing of leases began. announced is when a member first announced a
+	// lease change after that, or zero.
 	listed, announced time.Time
-	// ttls is the result of the last list.
+	// ttls maps the ID of each lease in the last listing to its TTL.
 	ttls map[int64]int64
-	// complete is false if the next entry must name all leases.
+	// complete is false if the next entry must contain all leases instead of only the changes.
 	complete bool
 	pending  []leaseEntry
 	count    int
 	number   int64
-	// first is the revision of the first list, or 0 before it.
+	// first is the cluster's revision at the first listing of leases, or 0 until then.
 	first int64
 }
 
@@ -72,7 +74,8 @@ func (j *leaseJournal) run(ctx context.Context, a *Archiver) {
 	}
 }
 
-// announce causes a list as soon as listShare allows it.
+// announce records that a lease has changed. The leases are then listed again as soon as the rate
+// limit (listShare) allows.
 func (j *leaseJournal) announce() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -119,8 +122,9 @@ func (j *leaseJournal) firstRevision() int64 {
 	return j.first
 }
 
-// earliestChange notes that a list has succeeded, and returns the earliest time of the changes that
-// it finds. That is zero for the first list.
+// earliestChange records that the listing of leases that started at began has succeeded. It returns
+// the earliest time at which the changes in that listing can have happened, or zero for the first
+// listing.
 func (j *leaseJournal) earliestChange(began time.Time) time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -134,7 +138,8 @@ func (j *leaseJournal) earliestChange(began time.Time) time.Time {
 	return since
 }
 
-// compare returns what has changed since the last list, or nil.
+// compare returns the leases that were granted or have ended since the last listing, or nil if
+// there are none.
 func (j *leaseJournal) compare(ttls map[int64]int64) *kvdpb.ArchiveLeases {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -159,7 +164,8 @@ func (j *leaseJournal) compare(ttls map[int64]int64) *kvdpb.ArchiveLeases {
 	return out
 }
 
-// restart makes the next entry name all leases. A new base may hold leases that no list has seen.
+// restart makes the next journal entry contain all leases instead of only the changes. This is
+// needed after a new base snapshot, which may contain leases that no listing has seen.
 func (j *leaseJournal) restart() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -178,9 +184,9 @@ func (j *leaseJournal) knows(ids map[int64]bool) bool {
 	return true
 }
 
-// due returns the entries for a log file that ends at revision upto. used are the leases of the
-// keys in the file. If later entries grant some of them, their TTLs are returned in an entry that
-// is dated after every revision.
+// due returns the journal entries for a log file that ends at revision upto. used holds the leases
+// that are attached to keys in that file. If some of those leases are granted only by entries after
+// upto, due adds an extra entry with their TTLs, at revision math.MaxInt64.
 func (j *leaseJournal) due(upto int64, used map[int64]bool) (entries []leaseEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -206,7 +212,7 @@ func (j *leaseJournal) due(upto int64, used map[int64]bool) (entries []leaseEntr
 	return entries
 }
 
-// stored drops the entries up to a number.
+// stored drops the pending entries up to and including number, because they are now in the backup.
 func (j *leaseJournal) stored(number int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -11,13 +11,14 @@ import (
 // A migration replaces a cluster's history with that of its source. Nothing is stored while the
 // cluster is a standby, and the backup then continues in a new timeline.
 
-// claimTimeout bounds one attempt to begin that timeline.
+// claimTimeout limits one attempt to record a new backup timeline in the cluster state.
 const claimTimeout = 5 * time.Second
 
 var errMigrated = errors.New("the cluster has become the destination of a migration")
 
-// observeStandby ends the current timeline when the cluster becomes a standby. Every member does
-// so, because any of them may be down. That skips some timeline numbers.
+// observeStandby ends the backup's current timeline when the cluster becomes the standby of a
+// migration. Every member does this, because any single member may be down. Each one increments the
+// timeline number, so some numbers are skipped.
 func (a *Archiver) observeStandby(ctx context.Context) {
 	if a.cfg.View().Standby() == nil {
 		a.timelineEnded = false
@@ -46,7 +47,8 @@ func (a *Archiver) endTimeline(ctx context.Context) error {
 	return err
 }
 
-// checkHistory fails if what the writer has read may come from a migration.
+// checkHistory returns errMigrated if the cluster is a standby, or has been one since the job
+// began. The data that the writer has read may then come from the migration's source.
 func (w *writer) checkHistory() error {
 	if w.a.cfg.View().Standby() != nil || w.a.migrations.Load() != w.job.where.migrations {
 		return errMigrated

@@ -34,11 +34,12 @@ var monthPlan = struct{ days, createDay, deleteDay int }{monthDays, 11, 13}
 const (
 	monthDays = 30
 	day       = 24 * time.Hour
-	// settled is how long after a change every restore has it, at slowPace.
+	// settled is how long it takes, with the slowPace intervals, until a change is certain to be in
+	// the backup.
 	settled = 5 * time.Minute
 )
 
-// month drives a world with random changes and faults, and checks its backup.
+// month applies random changes and faults to a simulated cluster (world), and checks its backup.
 type month struct {
 	*world
 	t   *testing.T
@@ -50,9 +51,9 @@ type month struct {
 	tenants, deleted []*month
 	// record is set for a tenant.
 	record *kvdpb.ArchiveTenant
-	// harmed is when the backup last lost something.
+	// harmed is when the test last damaged the backup or caused a gap in it.
 	harmed time.Time
-	// restored and refused count the checked points.
+	// restored and refused count the checked points in time that could and could not be restored.
 	restored, refused int
 	// rebuilt counts the tenants that were restored together with their host cluster.
 	rebuilt int
@@ -389,8 +390,9 @@ func (m *month) requireRestores(lines []*archive.Catalog, p archive.Point, want 
 	require.Equal(t, fmt.Sprint(backup.AuthContents(want.auth)), fmt.Sprint(contents.Auth), "%v", p)
 }
 
-// A revision has the users of the time when it was written, also after its file is merged.
-func TestRevisionHasItsOwnUsers(t *testing.T) {
+// Restoring a revision returns the users of the time when that revision was written, even after its
+// log file has been merged.
+func TestRestoredRevisionHasTheUsersOfItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMonth(t, 0)
 		m.change(func(s *state) { m.write(s, "k", "1", 0) })
@@ -407,7 +409,7 @@ func TestRevisionHasItsOwnUsers(t *testing.T) {
 	})
 }
 
-func TestLostStateFileIsReported(t *testing.T) {
+func TestMissingAuthAndLeaseBackupFileIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMonth(t, 0)
 		m.change(m.changeState)
@@ -428,7 +430,7 @@ func TestLostStateFileIsReported(t *testing.T) {
 	})
 }
 
-func TestFlushStoresTheLastChanges(t *testing.T) {
+func TestFlushWritesPendingChangesToBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMonth(t, 0)
 		m.change(func(s *state) { m.write(s, "k", "1", 0) })
@@ -441,7 +443,7 @@ func TestFlushStoresTheLastChanges(t *testing.T) {
 }
 
 // Clusters with the same cluster ID share a target without mixing their files.
-func TestClustersWithSameIDShareATarget(t *testing.T) {
+func TestClustersWithSameIDKeepSeparateBackupsInOneTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		east := newMonth(t, 0)
 		west := &month{world: newWorld(t.TempDir(), east.storage, 5), t: t, rng: rand.New(rand.NewPCG(1, 1)), storage: east.storage}
@@ -460,9 +462,9 @@ func TestClustersWithSameIDShareATarget(t *testing.T) {
 	})
 }
 
-// A cluster that was restored from an encrypted backup has no keys, and must not continue in plain
-// text unless the operator says so.
-func TestNoPlainTextNextToEncryptedBackup(t *testing.T) {
+// A cluster that was restored from an encrypted backup has lost the encryption keys. It must not
+// write an unencrypted backup to the same target unless the operator explicitly asks for that.
+func TestUnencryptedBackupNextToEncryptedOneNeedsOptIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root := &storetest.Memory{}
 		sealed := archive.Line{Cluster: 9}.Prefix() + archive.Base{Revision: 1, Time: time.Now(), Sealed: true}.Name()

@@ -45,7 +45,8 @@ type world struct {
 	dir      string
 	storage  store.Store
 	settings *kvdpb.ClusterSettings
-	// host is set for a tenant, whose part of the host cluster's backup has the settings included.
+	// host and included are set only for a tenant. host is its host cluster, and included holds the
+	// settings for the tenant's part of the host cluster's backup.
 	host     *world
 	included *kvdpb.ClusterSettings
 
@@ -55,7 +56,8 @@ type world struct {
 	events  []*mvccpb.Event
 	moments []archive.Moment
 	oldest  int64
-	// noted is the progress of the own backup, and notedIncluded that of the included one.
+	// noted is the recorded progress of the cluster's own backup. notedIncluded is the progress of
+	// a tenant's part of the host cluster's backup.
 	noted, notedIncluded kvdpb.NoteBackup
 
 	changed chan struct{}
@@ -84,7 +86,8 @@ func locked[T any](w *world, fn func() T) T {
 
 func (w *world) now() state { return locked(w, func() state { return w.states[len(w.states)-1] }) }
 
-// change makes a new state. fn may call write.
+// change records a new state of the simulated cluster, which fn derives from a copy of the current
+// state. fn may call write.
 func (w *world) change(fn func(s *state)) {
 	s := w.now()
 	w.mu.Lock()
@@ -187,7 +190,7 @@ func (w *world) includedConfig() *Included {
 	}
 }
 
-// below is a directory of another store.
+// below is a store.Store that represents a subdirectory of another store.
 type below struct {
 	store.Store
 	dir string
@@ -261,7 +264,8 @@ func (w *world) config(id uint64) Config {
 	}
 }
 
-// slowPace keeps a month of virtual time cheap.
+// slowPace lengthens the archiver's intervals, so that simulating a month of virtual time stays
+// cheap.
 var slowPace = pace{look: 25 * time.Second, leases: time.Minute, heartbeat: 15 * time.Minute, survey: time.Hour}
 
 func (w *world) start(id uint64) {

@@ -16,17 +16,19 @@ import (
 )
 
 const (
-	// observeTimeout bounds the request for the revision with which a change is dated.
+	// observeTimeout limits the request for the current revision, which is recorded with an
+	// observed change to users, roles or leases.
 	observeTimeout = time.Second
 	// maxAuthEntries and maxAuthBytes bound the auth journal.
 	maxAuthEntries = 1024
 	maxAuthBytes   = 16 << 20
-	// maxAuthRate is how many changes per second the journal keeps apart. Each entry holds all
-	// users and roles.
+	// maxAuthRate is how many changes per second get their own entry in the auth journal; faster
+	// changes are combined. The limit exists because each entry holds all users and roles.
 	maxAuthRate = 10
 )
 
-// observedNow dates a change that has just been observed.
+// observedNow returns the current revision and time, as the timestamp of a change that has just
+// been observed.
 func (a *Archiver) observedNow(ctx context.Context) *kvdpb.ArchiveObserved {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
@@ -37,7 +39,8 @@ func (a *Archiver) observedNow(ctx context.Context) *kvdpb.ArchiveObserved {
 	return &kvdpb.ArchiveObserved{Revision: revision, AtMs: time.Now().UnixMilli()}
 }
 
-// ctxMutex is a lock that may be held during a request, because a wait for it ends with a context.
+// ctxMutex is a mutex whose waiters give up when their context ends. It may therefore be held
+// during a network request.
 type ctxMutex chan struct{}
 
 func (t ctxMutex) enter(ctx context.Context) bool {
@@ -51,14 +54,15 @@ func (t ctxMutex) enter(ctx context.Context) bool {
 
 func (t ctxMutex) leave() { <-t }
 
-// authJournal holds the recent states of users and roles. Every member keeps one while the cluster
-// has a backup, so a member that takes over the writing knows when they changed.
+// authJournal holds the recent states of users and roles. Every member keeps a journal while backup
+// is enabled, so a member that takes over as the backup's writer knows when users and roles
+// changed.
 type authJournal struct {
-	// observing serializes observations. It is held while the cluster is asked for its revision; mu
-	// is not.
+	// observing serializes calls of observeAuth. Unlike mu, it is held during the request for the
+	// cluster's revision.
 	observing ctxMutex
 	state     *authstate.State
-	// stale is set once the cluster had no backup, and so changes were not recorded.
+	// stale is set if backup was disabled for a while, so that the journal may have missed changes.
 	stale bool
 
 	mu      sync.Mutex
@@ -74,7 +78,8 @@ type authEntry struct {
 	bytes  int
 }
 
-// watchState follows the cluster state until ctx ends.
+// watchState reacts to each change of the cluster state until ctx ends: it checks for a migration,
+// and records the configuration, users and roles for the backup.
 func (a *Archiver) watchState(ctx context.Context) {
 	for {
 		var changed <-chan struct{}
@@ -160,9 +165,9 @@ func (j *authJournal) add(e authEntry, reset bool) {
 	j.entries[0].at = &kvdpb.ArchiveObserved{Revision: oldest.Revision, AtMs: oldest.AtMs, First: true}
 }
 
-// due returns the entries for a log file with the revisions from to upto, if entries up to number
-// told are stored. If none are, it starts with the state that was in effect before the file, or
-// else with the oldest known state.
+// due returns the journal entries for a log file that covers the revisions [from, upto]. told is
+// the number of the last stored entry. If told is 0, the result starts with the users and roles
+// that were in effect before the file, or else with the oldest entry.
 func (j *authJournal) due(told, from, upto int64) (entries []authEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -13,17 +13,18 @@ import (
 )
 
 const (
-	// incidentLasts is how long lost or corrupt files count as a problem. A new base repairs the
-	// backup from then on, and the gap remains in the report until it expires.
+	// incidentLasts is how long lost or corrupt backup files are reported as a problem. A new base
+	// snapshot makes later points in time restorable again, but the status lists the gap until it
+	// leaves the retention period.
 	incidentLasts = 24 * time.Hour
-	// failuresTolerated is how often a base or the maintenance may fail in a row before that counts
-	// as a problem.
+	// failuresTolerated is how many consecutive attempts to store a base snapshot, or to run
+	// maintenance, may fail before the status reports a problem.
 	failuresTolerated = 2
 )
 
-// progress is what this member reports about its writing.
+// progress is the state of this member's backup job, from which the backup status is built.
 type progress struct {
-	// job is nil while this member does not write.
+	// job is nil while this member is not writing the backup.
 	job *job
 	// stored is the last stored revision, and storedAt when this job last stored a file.
 	stored   int64
@@ -34,13 +35,13 @@ type progress struct {
 	err     error
 
 	base, maintenance failures
-	// baseRequests counts the operators' requests for a base that have not been fulfilled.
+	// baseRequests counts the operator requests for a base snapshot that are still pending.
 	baseRequests int
 	// incident describes the files that were last found to be lost or corrupt, at incidentAt.
 	incident   string
 	incidentAt time.Time
 
-	// These fields follow from the stored files.
+	// These fields are derived from the stored backup files; see listed.
 	line    string
 	newest  archive.Base
 	windows []archive.Window
@@ -65,12 +66,13 @@ func (a *Archiver) update(fn func(p *progress)) {
 	fn(&a.mu.progress)
 }
 
-// failed notes that the log cannot be stored. Only a stored file clears that.
+// failed records that a log file could not be stored. The error is reported until a log file is
+// stored successfully.
 func (a *Archiver) failed(err error) {
 	a.update(func(p *progress) { p.err, p.waiting = err, cmp.Or(p.waiting, time.Now()) })
 }
 
-// look records whether any changes are waiting to be stored.
+// look starts measuring the backup's lag if the cluster has revisions that are not stored yet.
 func (a *Archiver) look() {
 	a.update(func(p *progress) {
 		if p.job != nil && p.waiting.IsZero() && a.cfg.Newest().Revision > p.stored {
@@ -79,7 +81,7 @@ func (a *Archiver) look() {
 	})
 }
 
-// stored notes that a log file was stored.
+// stored records that log file l was stored, and updates the backup's lag.
 func (a *Archiver) stored(l archive.Log) {
 	now, newest := time.Now(), a.cfg.Newest()
 	a.update(func(p *progress) {
@@ -100,7 +102,8 @@ func (a *Archiver) incident(text string) {
 	a.update(func(p *progress) { p.incident, p.incidentAt = text, time.Now() })
 }
 
-// listed derives what can be restored from the usable files.
+// listed recomputes the restorable time ranges, the gaps and the newest base snapshot from the
+// backup files that are not corrupt.
 func (a *Archiver) listed(usable func() *archive.Catalog) {
 	a.update(func(p *progress) {
 		c := usable()
@@ -123,7 +126,8 @@ func (a *Archiver) newestBase() archive.Base {
 	return a.mu.newest
 }
 
-// recent reports whether a gap is still open, or a base has closed it within incidentLasts.
+// recent reports whether a gap in the backup still counts as a problem: either no base snapshot
+// follows it, or the first one that does is younger than incidentLasts.
 func (p *progress) recent(gap archive.GapError) bool {
 	i := slices.IndexFunc(p.windows, func(w archive.Window) bool { return w.From.Revision >= gap.From })
 	return i < 0 || time.Since(p.windows[i].From.Time) < incidentLasts
@@ -145,8 +149,8 @@ func (p *progress) problem() string {
 	return ""
 }
 
-// Describe reports what this member does for the backup. It returns nil if the cluster has no
-// backup.
+// Describe returns this member's status report for the continuous backup, or nil if backup is
+// disabled.
 func (a *Archiver) Describe() *kvdpb.ArchiverReport {
 	own := a.describe()
 	if a.included == nil {
@@ -170,7 +174,7 @@ func (a *Archiver) describe() *kvdpb.ArchiverReport {
 	defer a.mu.Unlock()
 	p := &a.mu.progress
 	if p.job == nil || p.job.where != where {
-		p = &progress{} // a job that is ending says nothing about the new destination
+		p = &progress{} // ignore the progress of a job for a previous destination
 	}
 	r := &kvdpb.ArchiverReport{
 		Target: where.target, Writing: p.job != nil, Revision: p.stored, Line: p.line, Problem: p.problem(),
@@ -201,7 +205,7 @@ func (a *Archiver) describe() *kvdpb.ArchiverReport {
 		r.GapFrom, r.GapTo = p.gaps[n-1].From, p.gaps[n-1].To
 	}
 	if lost := a.cfg.Oldest() - 1; p.err != nil && p.stored > 0 && p.stored < lost {
-		r.GapFrom, r.GapTo = p.stored+1, lost // the cluster has discarded them
+		r.GapFrom, r.GapTo = p.stored+1, lost // the cluster has discarded these unstored revisions
 	}
 	return r
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// This file has the requests that any member sends to the member that writes the backup.
+// This file contains the requests that other members send to the member that writes the backup.
 
 // requestPause is the minimum time between two requests of the same kind.
 const requestPause = 200 * time.Millisecond
@@ -56,8 +56,9 @@ func (a *Archiver) answer(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 	return report
 }
 
-// askWriter sends a request to the members in the order in which they write. It returns the report
-// of the first one that writes without an error, else that of any writer, or nil.
+// askWriter sends req to the members one by one, in the order in which they would take over the
+// backup. It returns the report of the first member that is writing without an error. Failing that,
+// it returns the report of any member that is writing, or nil.
 func (a *Archiver) askWriter(ctx context.Context, timeout time.Duration, req *kvdpb.ArchiverReportRequest) (writer *kvdpb.ArchiverReport) {
 	for _, member := range order(a.cfg.View().Members, a.cfg.Sequencer()) {
 		var report *kvdpb.ArchiverReport
@@ -76,8 +77,9 @@ func (a *Archiver) askWriter(ctx context.Context, timeout time.Duration, req *kv
 	return writer
 }
 
-// AwaitStored returns once every backup has stored the changes up to a revision, and the cluster
-// has noted that. It fails at once if a writer cannot store them.
+// AwaitStored returns once every backup of this cluster has stored the changes up to revision, and
+// that progress is recorded in the cluster state. It fails at once if a writer cannot store the
+// changes.
 func (a *Archiver) AwaitStored(ctx context.Context, revision int64) (failure error) {
 	var mu sync.Mutex
 	a.each(func(a *Archiver) {
@@ -94,14 +96,16 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 		writer := a.askWriter(ctx, flushTimeout+askTimeout, &kvdpb.ArchiverReportRequest{FlushRevision: revision})
 		switch {
 		case writer.GetRevision() >= revision:
-			// The writer notes a file only with the next one. If history were discarded beyond the
-			// noted revision, the cluster would assume a gap and stop waiting for the backup.
+			// Record the progress now, because the writer records a file as stored only when it
+			// writes the next file. If history beyond the recorded revision were discarded, the
+			// cluster would assume that the backup has a gap and stop retaining history for it.
 			if _, err := a.cfg.Note(ctx, writer.GetRevision(), 0); err != nil {
 				return fmt.Errorf("the continuous backup cannot record its progress (%w)", err)
 			}
 			return nil
 		case writer.GetError() != "":
-			// The error is left out: it may quote a target that a tenant's users must not see.
+			// Omit the writer's error text: it may quote a backup target that a tenant's users must
+			// not see.
 			return errors.New("the continuous backup is failing")
 		case !pause.For(ctx, requestPause):
 			return fmt.Errorf("the continuous backup has not stored revision %d yet", revision)
@@ -110,8 +114,8 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 	return nil
 }
 
-// LeasesChanged tells the writer that a lease was granted or has ended at this member. It never
-// blocks.
+// LeasesChanged notifies the member that writes the backup that a lease was granted or has ended on
+// this member. It never blocks.
 func (a *Archiver) LeasesChanged() {
 	for ; a != nil; a = a.included {
 		notify.Wake(a.leaseNews)

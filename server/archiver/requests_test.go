@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A physical compaction waits for both backups of a tenant, whichever member receives it.
-func TestAwaitStored(t *testing.T) {
+// A physical compaction calls AwaitStored. On any member, it must wait for both of a tenant's
+// backups: the tenant's own, and its part of the host cluster's.
+func TestAwaitStoredWaitsForBothBackupsOfATenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newMonth(t, 0)
 		host.createTenant("a", true)
@@ -39,12 +40,12 @@ func TestAwaitStored(t *testing.T) {
 	})
 }
 
-// A lease without keys is recorded when a member announces it. If the announcement is lost, a
-// restore of a time before the next list warns.
-func TestLeaseWithoutKeys(t *testing.T) {
+// A lease without keys is recorded in the backup when a member announces it. If the announcement is
+// lost, restoring a time before the next periodic listing of leases gives a warning.
+func TestBackupRecordsLeaseWithoutKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMonth(t, 0)
-		time.Sleep(10 * time.Second) // not in step with the periodic lists
+		time.Sleep(10 * time.Second) // offset from the periodic listings of leases
 		m.change(func(s *state) { s.leases[1] = 60 })
 		m.member(2).LeasesChanged()
 		granted := m.now()
@@ -69,7 +70,8 @@ func TestLeaseWithoutKeys(t *testing.T) {
 	})
 }
 
-// slowUploads takes longer for each file than a shutdown would wait.
+// slowUploads is backup storage whose uploads take longer than flushTimeout, the time that a
+// shutdown waits.
 type slowUploads struct{ *storetest.Memory }
 
 func (s slowUploads) Put(ctx context.Context, name string, content io.Reader, size int64) error {

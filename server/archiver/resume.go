@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// resume finds where to continue: after whatever any member has stored in the cluster's timeline.
-// It reads only file names, because members cannot read an encrypted backup.
+// resume returns a writer that continues the cluster's timeline after the last file that any member
+// has stored. It reads only file names, because members cannot decrypt an encrypted backup.
 func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, error) {
 	id, err := a.backupID(ctx)
 	if err != nil {
@@ -31,8 +31,8 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if j.where.undecided && !a.turn.included && followsEncrypted(ctx, s, lines) {
 		return nil, errPlainText
 	}
-	// Ask only after listing: another member may still be writing, and must not appear to be ahead
-	// of the cluster.
+	// Read the recorded progress only after listing the files. Another member may still be writing,
+	// and its newest file must not appear to have revisions that the cluster never recorded.
 	most, err := a.cfg.Note(ctx, 0, 0)
 	if err != nil {
 		return nil, fmt.Errorf("get the backup's progress from the cluster: %w", err)
@@ -61,8 +61,9 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	return w, nil
 }
 
-// claimLate notes the backup id and the timeline of a session that began below level 5, once the
-// level has risen. The backups of the tenants need the id.
+// claimLate records the backup ID and the timeline in the cluster state if the writer started below
+// compatibility level 5, which cannot record them, and the level has since been raised. The
+// tenants' backups need the ID.
 func (w *writer) claimLate(ctx context.Context) error {
 	if w.claimed {
 		return nil
@@ -77,8 +78,9 @@ func (w *writer) claimLate(ctx context.Context) error {
 var errPlainText = errors.New("the target holds an encrypted backup, and this one would not be encrypted: " +
 	"start the backup with --encrypt-to KEY, or with --encrypt-to none to store plain text")
 
-// followsEncrypted reports whether a cluster that has stored no base at a target would write next
-// to an encrypted backup. It may have been restored from that backup, and snapshots hold no keys.
+// followsEncrypted reports whether this cluster has no base snapshot in s yet, while s holds an
+// encrypted backup of another cluster. This cluster may have been restored from that backup and
+// lost the encryption keys, which snapshots do not contain.
 func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog) bool {
 	if slices.ContainsFunc(own, func(c *archive.Catalog) bool { return len(c.Bases) > 0 }) {
 		return false
@@ -87,11 +89,13 @@ func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog
 	return slices.ContainsFunc(others, func(c *archive.Catalog) bool { return len(c.Bases) > 0 && c.Bases[len(c.Bases)-1].Sealed })
 }
 
-// datingTimeout bounds awaitDated. The cluster normally dates a revision within a second.
+// datingTimeout limits the wait in awaitDated. The cluster normally records a revision's timestamp
+// within a second.
 const datingTimeout = 3 * time.Second
 
-// awaitDated waits until the cluster has dated a revision. After a crash, the first file would
-// otherwise claim that the last stored revision was current until now.
+// awaitDated waits until the cluster has recorded a timestamp for revision. Without this wait, the
+// first log file after a crash would wrongly state that the last stored revision was current until
+// now.
 func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
 	ctx, cancel := context.WithTimeout(ctx, datingTimeout)
 	defer cancel()
@@ -102,8 +106,8 @@ func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
 	}
 }
 
-// awaitQuorum waits while the cluster has no sequencer. A file must not claim a time during an
-// outage: the revisions before it may not be dated yet.
+// awaitQuorum waits while the cluster has no sequencer. A log file must not cover a time during an
+// outage, because the revisions before the outage may not have timestamps yet.
 func (a *Archiver) awaitQuorum(ctx context.Context) error {
 	if a.cfg.Sequencer() != 0 {
 		return nil
@@ -116,7 +120,7 @@ func (a *Archiver) awaitQuorum(ctx context.Context) error {
 	return nil
 }
 
-// claim calls Config.Claim, if there is one.
+// claim calls Config.Claim. It returns nil, nil if Config.Claim is not set.
 func (a *Archiver) claim(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 	if a.cfg.Claim == nil {
 		return nil, nil
@@ -124,8 +128,8 @@ func (a *Archiver) claim(ctx context.Context, id uint64, lines uint32) (*kvdpb.N
 	return a.cfg.Claim(ctx, id, lines)
 }
 
-// backupID returns the number that names the cluster's directories. A backup that began below level
-// 5 keeps the cluster ID.
+// backupID returns the ID that names this cluster's directories in the backup storage. A backup
+// that began below compatibility level 5 keeps using the cluster ID.
 func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
 	noted, err := a.claim(ctx, 0, 0)
 	id := a.cfg.View().ClusterID
@@ -141,9 +145,10 @@ func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
 	return noted.GetId(), err
 }
 
-// chooseLine returns the timeline to write: the one that the cluster has noted, else the newest
-// one. If that timeline has revisions beyond most, which the cluster never wrote, it starts a new
-// one.
+// chooseLine returns the timeline to write: the timeline that is recorded in the cluster state, or
+// else the newest stored timeline. most is the highest revision that the cluster has recorded for
+// its backup. If the timeline has later revisions, this cluster never wrote them, and chooseLine
+// starts a new timeline.
 func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
 	noted, err := a.claim(ctx, 0, 0)
 	if err != nil {
@@ -179,14 +184,16 @@ func catalogOf(lines []*archive.Catalog, line archive.Line) *archive.Catalog {
 	return &archive.Catalog{Line: line}
 }
 
-// resumeAfter continues after the last stored revision if the cluster still has the history since.
+// resumeAfter makes the writer continue after the last revision stored in c, provided that the
+// cluster still has all later history. oldest is the oldest revision that the cluster has.
 func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
 	stored := int64(0)
 	for _, l := range c.Logs {
 		stored = max(stored, l.To)
 	}
-	// If there is no log to continue, start from the oldest base that the history still reaches.
-	// Starting from a later one would leave a gap between the bases.
+	// If there is no log to continue, start from the oldest base snapshot after which the cluster
+	// still has all history. Starting from a later snapshot would leave a gap between the
+	// snapshots.
 	for _, b := range c.Bases {
 		if stored == 0 || stored+1 < oldest {
 			stored = max(stored, b.Revision)
@@ -200,7 +207,8 @@ func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
 	default:
 		w.from = stored + 1
 	}
-	// Readers order the files of one revision by time, so new files must follow the stored ones.
+	// Readers sort files that end at the same revision by time. Remember the latest such file, so
+	// that new files get a later time.
 	for _, l := range c.Logs {
 		if l.To == w.from-1 && l.Time.After(w.last.Time) {
 			w.last = l

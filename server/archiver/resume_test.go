@@ -10,8 +10,9 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// Members that start together each store a base, and may all stop before they have stored a log.
-func TestResumeConnectsAllBasesThatHaveHistory(t *testing.T) {
+// Members that start together each store a base snapshot, and may all stop before they have stored
+// a log file. The log must then resume from the oldest snapshot whose later history still exists.
+func TestBackupResumesFromOldestSnapshotWithHistory(t *testing.T) {
 	c := &archive.Catalog{Bases: []archive.Base{{Revision: 11}, {Revision: 20}, {Revision: 31}}}
 	for oldest, want := range map[int64]int64{0: 12, 12: 12, 13: 21, 32: 32} {
 		w := &writer{from: 100}
@@ -20,9 +21,10 @@ func TestResumeConnectsAllBasesThatHaveHistory(t *testing.T) {
 	}
 }
 
-// Two sessions that are behind date their first files with the same revision. With equal times, a
-// reader could take the older configuration, and its keys, for the newest.
-func TestFirstFileFollowsThoseOfThePreviousSession(t *testing.T) {
+// Two successive writers that lag behind give their first log files the timestamp of the same
+// revision. The later file must get a later time, or a reader could mistake the older
+// configuration, and its keys, for the newest.
+func TestResumedBackupFileIsTimestampedAfterPreviousFiles(t *testing.T) {
 	next := archive.Moment{Revision: 3, Time: time.UnixMilli(5000).UTC()}
 	previous := archive.Log{From: 3, To: 2, Time: next.Time.Add(time.Millisecond), Run: 1}
 	a := New(Config{

@@ -19,15 +19,16 @@ import (
 const (
 	// tidyEvery is how often files are merged and expired files are removed.
 	tidyEvery = 10 * time.Minute
-	// mergeAfter is the minimum age of files that are merged: until then, another member may still
-	// add some.
+	// mergeAfter is the minimum age of log files that are merged. Until then, another member may
+	// still add files for the same period.
 	mergeAfter = 10 * time.Minute
-	// removeAfter is how long replaced files stay, and pruneAfter how long expired files stay: a
-	// restore may be reading them.
+	// removeAfter is how long files are kept after a merged file has replaced them, and pruneAfter
+	// is how long files are kept after they have expired. The delays protect a restore that may
+	// still be reading them.
 	removeAfter = time.Hour
 	pruneAfter  = 24 * time.Hour
-	// tenantsEvery is how often the backups of former tenants are checked. That lists the files of
-	// all tenants.
+	// tenantsEvery is how often the backups of former tenants are checked for expiry. Each check
+	// lists the files of all tenants.
 	tenantsEvery = 24 * time.Hour
 )
 
@@ -55,14 +56,15 @@ func (w *writer) maintain(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// tidy runs each step even if an earlier one fails, so that one bad file cannot stop retention.
+// tidy merges small backup files and removes replaced and expired files. It runs each step even if
+// an earlier one fails, so that one bad file cannot stop retention.
 func (w *writer) tidy(ctx context.Context, lines []*archive.Catalog, replaced map[archive.Log]time.Time) error {
 	now := time.Now()
 	err := errors.Join(w.merge(ctx, now), w.removeReplaced(ctx, now, replaced), w.prune(ctx, lines, now))
 	if err := w.store.Clean(ctx, now.Add(-pruneAfter)); err != nil {
 		w.a.log.Info("cannot remove incomplete uploads of the continuous backup", zap.Error(err))
 	}
-	// Report what can be restored now.
+	// List the storage again, so that the status shows what can be restored after the cleanup.
 	_, again := w.survey(ctx)
 	return errors.Join(err, again)
 }
@@ -74,7 +76,7 @@ func (w *writer) merge(ctx context.Context, now time.Time) error {
 			if errors.Is(err, archive.ErrDamaged) {
 				w.foundCorrupt(bad.Name, bad)
 			}
-			return nil // the next round groups the files without this one
+			return nil // the next call groups the files without the bad file
 		}
 		if err != nil {
 			return err
@@ -84,7 +86,8 @@ func (w *writer) merge(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// removeReplaced removes the files that have been replaced by merged files for removeAfter.
+// removeReplaced removes each log file that a merged file has covered for at least removeAfter.
+// since records when each file was first seen to be covered.
 func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[archive.Log]time.Time) (err error) {
 	covered := map[archive.Log]bool{}
 	for _, l := range w.job.usable().Covered() {
@@ -102,7 +105,8 @@ func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[ar
 	return err
 }
 
-// prune removes the files that no point within the retention period needs.
+// prune removes the backup files that are not needed to restore any point in time within the
+// retention period.
 func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.Time) (err error) {
 	keep := clusterstate.BackupKeep(w.a.settings())
 	since, least := now.Add(-keep-pruneAfter), int(keep/baseEvery)
@@ -152,7 +156,8 @@ func (w *writer) pruneFormerTenants(ctx context.Context, lines []*archive.Catalo
 	return err
 }
 
-// removeExpired removes files below a prefix. It continues after one failure.
+// removeExpired removes the named files under prefix. It continues after the first failure, stops
+// at the second, and returns the first error.
 func (w *writer) removeExpired(ctx context.Context, prefix string, names []string) (failure error) {
 	removed := 0
 	for _, name := range names {
@@ -161,7 +166,7 @@ func (w *writer) removeExpired(ctx context.Context, prefix string, names []strin
 		} else if failure == nil {
 			failure = fmt.Errorf("remove expired files: %w", err)
 		} else {
-			break // it is not just one file
+			break // a second failure: the problem is not limited to one file
 		}
 	}
 	if removed > 0 {

@@ -14,12 +14,13 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// progressEvery is how often the watch is asked for progress. Revisions without changes produce no
-// events.
+// progressEvery is how often the archiver requests a progress notification from its watch. It needs
+// them because revisions without changes produce no events.
 const progressEvery = 2 * time.Second
 
-// FromHub implements Config.Watch with a member's hub. oldest returns the first revision that
-// replicas retain, even if it is compacted for clients. A slow consumer catches up from disk.
+// FromHub implements Config.Watch with a member's watch hub. oldest returns the first revision that
+// replicas retain, which may already be compacted for clients. A slow consumer catches up from
+// disk.
 func FromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error {
 	return func(ctx context.Context, from int64, fn func([]*mvccpb.Event, int64) error) error {
 		stream := hub.NewInnerStream()

@@ -20,18 +20,20 @@ import (
 )
 
 const (
-	// fileAfter is how long changes wait to be stored, and fileBytes the size at which they are
-	// stored earlier.
+	// fileAfter is how long changes are buffered before they are stored as a log file. The file is
+	// stored earlier if it reaches fileBytes.
 	fileAfter = 5 * time.Second
 	fileBytes = 8 << 20
-	// putTimeout is how long a file is retried before the session ends and the storage is opened
-	// again.
+	// putTimeout is how long the upload of one file is retried. After that, the writer gives up and
+	// the storage is opened again.
 	putTimeout = time.Minute
-	// firstListTimeout limits how long a session's first file waits for the first list of leases.
+	// firstListTimeout limits how long a new writer delays its first log file while it waits for
+	// the first listing of leases.
 	firstListTimeout = 3 * progressEvery
 )
 
-// writer writes the log and the bases of one timeline, for one session.
+// writer writes the log files and base snapshots of one timeline. It lasts for one session: from
+// opening the backup storage until a failure or the end of the job.
 type writer struct {
 	a     *Archiver
 	job   *job
@@ -43,11 +45,11 @@ type writer struct {
 	// from is the first revision that is not stored, and upto the last one that the watch has
 	// delivered.
 	from, upto int64
-	// began is the revision after which this session's log starts. It never changes.
+	// began is the last revision before this writer's first log file. It never changes.
 	began int64
-	// resumedAt is the last time that the timeline covered when the session began.
+	// resumedAt is the latest time that the stored timeline covered when this writer started.
 	resumedAt time.Time
-	// claimed is set once the cluster has noted the backup id and the timeline.
+	// claimed is set once the backup ID and the timeline are recorded in the cluster state.
 	claimed bool
 
 	// file is the file that is being filled, or nil.
@@ -59,18 +61,20 @@ type writer struct {
 	configured time.Time
 	// configBase is the newest base snapshot at the time when config was stored.
 	configBase archive.Base
-	// last is the most recently stored file, and stored is when it was stored. If it is a
-	// heartbeat, the next file replaces it.
+	// last is the most recently stored log file, and stored is when it was stored. heartbeat is set
+	// if that file is empty and only shows that nothing has changed; the next file then replaces
+	// it.
 	last      archive.Log
 	heartbeat bool
 	stored    time.Time
-	// stateMs is the time in the name of the last file other than a heartbeat, if that was a state
-	// file.
+	// stateMs identifies the last non-empty log file if that was a state file (one with only user,
+	// role or lease changes). It is the time in the file's name, in Unix milliseconds, and
+	// otherwise 0.
 	stateMs int64
 
 	hashes hashes
-	// tenantsPruned and markers belong to the goroutine of maintain. markers maps the names of
-	// corrupt files to those of their stored markers.
+	// Only the maintain goroutine uses tenantsPruned and markers. markers maps the name of each
+	// corrupt file to the name of the marker file that flags it in the storage.
 	tenantsPruned time.Time
 	markers       map[string]string
 }
@@ -81,11 +85,12 @@ type portion struct {
 	upto   int64
 }
 
-// run writes until ctx ends or something goes wrong.
+// run writes the backup until ctx ends or an error occurs.
 func (w *writer) run(ctx context.Context) error {
 	w.upto, w.began = w.from-1, w.from-1
-	// The cluster keeps history only for a backup that has noted its position. A base may be stored
-	// long before the first log file.
+	// Record the starting revision right away, because the cluster retains history only for a
+	// backup that has recorded its position. A base snapshot may be stored long before the first
+	// log file.
 	if _, err := w.a.cfg.Note(ctx, w.upto, 0); err != nil {
 		return fmt.Errorf("note the backup's position: %w", err)
 	}
@@ -149,9 +154,10 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 	}
 }
 
-// precedesFirstList reports whether a file would end before the job's first list of leases. It
-// would then extend the restorable time without the lease changes that the previous writer has not
-// stored. A full file cannot wait.
+// precedesFirstList reports whether the next log file must wait because it would end before the
+// revision at which this job first listed the leases. Such a file would extend the restorable
+// period while lacking the lease changes that the previous writer did not store. A full file never
+// waits.
 func (w *writer) precedesFirstList(ctx context.Context) bool {
 	j := &w.job.leases
 	if j.firstRevision() == 0 {
@@ -192,7 +198,7 @@ func changeOf(e *mvccpb.Event) *kvdpb.ArchiveChange {
 	return c
 }
 
-// due reports whether a file should be stored now. The first file of a session is due at once, to
+// due reports whether a log file should be stored now. A new writer's first file is due at once, to
 // test the storage.
 func (w *writer) due() bool {
 	if w.file != nil {
@@ -202,7 +208,7 @@ func (w *writer) due() bool {
 	return idle >= w.a.pace.heartbeat || idle >= fileAfter && (w.upto >= w.from || w.observed() || len(w.configsDue(w.a.until(w.upto), false)) > 0)
 }
 
-// flush stores everything that waits, and returns once it is stored.
+// flush writes all buffered changes to one log file, and returns once the file is stored.
 func (w *writer) flush(ctx context.Context) error {
 	if err := w.a.awaitQuorum(ctx); err != nil {
 		return err
@@ -217,8 +223,9 @@ func (w *writer) flush(ctx context.Context) error {
 	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
 		return err
 	}
-	// This is needed for a heartbeat too. It shows that the cluster had quorum at the file's time,
-	// and writes to the raft log, whose last write dates the revisions before a crash.
+	// Record the progress even for an empty (heartbeat) file. Success proves that the cluster had
+	// quorum at the file's time. It also writes to the Raft log, and after a crash the time of the
+	// last Raft log write is used as the timestamp of the final revisions.
 	if _, err := w.a.cfg.Note(ctx, w.from-1, f.log.To); err != nil {
 		return fmt.Errorf("note the backup's progress: %w", err)
 	}

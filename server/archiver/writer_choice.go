@@ -10,15 +10,17 @@ import (
 )
 
 const (
-	// askEvery is how often a member checks whether one before it in the order is writing.
+	// askEvery is how often a member checks whether a member that precedes it in the takeover order
+	// (see order) is writing the backup.
 	askEvery = 5 * time.Second
 	// askTimeout limits one request to another member's archiver.
 	askTimeout = time.Second
-	// stuckSeconds is how far the writer may lag before the next member takes over.
+	// stuckSeconds is how far the backup's writer may lag, in seconds, before the next member takes
+	// over.
 	stuckSeconds = 60
 )
 
-// turn decides whether this member writes.
+// turn decides whether this member is the one that should write the backup.
 type turn struct {
 	cfg  *Config
 	last time.Time
@@ -46,8 +48,9 @@ func (t *turn) look(ctx context.Context) bool {
 	return false
 }
 
-// order returns the members in the order in which they take over the writing. The sequencer's
-// member is last, because it is the busiest. Learners are omitted, because they may lag.
+// order returns the member IDs in the order in which members take over writing the backup. The
+// member that runs the sequencer is last, because it is the busiest. Learners are omitted, because
+// they may lag.
 func order(members []*kvdpb.Member, sequencer uint64) []uint64 {
 	var ids []uint64
 	for _, m := range members {
@@ -74,7 +77,8 @@ func (t *turn) writes(ctx context.Context, member uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	report, err := t.ask(ctx, member, &kvdpb.ArchiverReportRequest{})
-	// A member that is catching up after an outage is far behind, but stores files.
+	// A member that is catching up after an outage lags far behind, but counts as making progress
+	// if it has stored a file recently.
 	return err == nil && (report.BehindSeconds < stuckSeconds || time.Since(time.UnixMilli(report.StoredMs)).Abs() < stuckSeconds*time.Second)
 }
 
