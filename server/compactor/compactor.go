@@ -20,7 +20,8 @@ const (
 	samplesPerInterval = 10
 	// revisionInterval is the time between two compactions in revision mode, as in etcd.
 	revisionInterval = 5 * time.Minute
-	// minSample keeps very short retentions, which only tests use, from spinning.
+	// minSample is the shortest interval between revision samples. It prevents a busy loop with the
+	// very short retention periods that only tests use.
 	minSample = 10 * time.Millisecond
 )
 
@@ -74,7 +75,8 @@ func (c *Compactor) Start() {
 	}
 }
 
-// run periodically calls decide for the revision to compact, and calls done after each compaction.
+// run starts the compaction loop. At each tick, it passes the current revision to decide, which
+// returns the revision to compact. It calls done after each compaction.
 func (c *Compactor) run(every time.Duration, decide func(now time.Time, revision int64) int64, done func(time.Time, int64)) {
 	c.wg.Go(func() {
 		last := int64(0)

@@ -68,7 +68,7 @@ func (s *store) set(f func()) {
 	f()
 }
 
-func TestPeriodicCompaction(t *testing.T) {
+func TestPeriodicCompactionRunsOncePerRetentionPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		c := New(s.config(10*time.Minute, 0))
@@ -84,7 +84,7 @@ func TestPeriodicCompaction(t *testing.T) {
 	})
 }
 
-func TestPeriodicCompactionWithRetentionOverAnHour(t *testing.T) {
+func TestPeriodicCompactionRunsHourlyIfRetentionIsLonger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		c := New(s.config(3*time.Hour, 0))
@@ -114,7 +114,7 @@ func TestPeriodicCompactionSurvivesOwnerChange(t *testing.T) {
 	})
 }
 
-func TestPeriodicCompactionRetries(t *testing.T) {
+func TestPeriodicCompactionRetriesAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.fails = errors.New("no sequencer")
@@ -130,7 +130,7 @@ func TestPeriodicCompactionRetries(t *testing.T) {
 	})
 }
 
-func TestCompactionByRevisionCount(t *testing.T) {
+func TestRevisionModeCompactionKeepsConfiguredRevisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		c := New(s.config(0, 500))
@@ -146,7 +146,7 @@ func TestCompactionByRevisionCount(t *testing.T) {
 	})
 }
 
-func TestCompactionDisabled(t *testing.T) {
+func TestDisabledCompactorStartsAndCloses(t *testing.T) {
 	c := New(Config{})
 	c.Start()
 	c.Close()
