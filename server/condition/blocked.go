@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// awaitedShards lists the shards that blocked shards wait for. infos is in key order.
+// awaitedShards lists the shards from which other shards are waiting to learn the outcome of a
+// cross-shard transaction. infos must be in key order.
 func awaitedShards(infos []router.ShardInfo) (awaited shardList) {
 	var ids []uint64
 	for _, info := range infos {

@@ -14,8 +14,8 @@ import (
 // CertificateFile is a file with certificates, and the flag that names it.
 type CertificateFile struct {
 	Setting, Path string
-	// Authorities marks a CA bundle, which expires with its last issuing CA. For other files, the
-	// earliest expiry counts.
+	// Authorities is true if the file is a CA bundle. A bundle counts as expired when the last of
+	// its issuing CAs expires. Any other file expires with its earliest certificate.
 	Authorities bool
 }
 

@@ -19,7 +19,8 @@ func (j *problemFinder) clocks() {
 			known = append(known, m)
 		}
 	}
-	// ahead is in milliseconds, because a large skew could overflow a Duration.
+	// ahead returns how far a's clock is ahead of b's. It uses milliseconds, because a large skew
+	// could overflow a Duration.
 	ahead := func(a, b *kvdpb.MemberStatus) int64 { return a.Report.ClockUnixMillis - b.Report.ClockUnixMillis }
 	agree := func(a, b *kvdpb.MemberStatus) bool {
 		return max(ahead(a, b), ahead(b, a)) < maxClockSkew.Milliseconds()
@@ -61,6 +62,6 @@ func (j *problemFinder) clocks() {
 	}
 }
 
-// roundSkew returns a skew in seconds, rounded so that the delay of a report does not turn 5
-// minutes into 4.
+// roundSkew converts a clock skew to seconds and rounds it to the nearest 10, so that the delay of
+// a report does not make a skew of 5 minutes display as 4 minutes.
 func roundSkew(millis int64) int64 { return (millis + 5000) / 10_000 * 10 }

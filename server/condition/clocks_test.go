@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestClockSkew(t *testing.T) {
+func TestStatusReportsMembersWithClockSkew(t *testing.T) {
 	const unknown = time.Duration(-1)
 	for _, row := range []struct {
 		name    string

@@ -42,7 +42,8 @@ type Config struct {
 	Election time.Duration
 	// Dirs lists one directory for each disk that Space reports, in the same order.
 	Dirs []string
-	// Shards describes all shards with their owners' reports, without sizes.
+	// Shards returns all shards, each with the status that its owner reports. It does not compute
+	// shard sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
 	// Safety computes which members are safe to stop, from the result of Shards.
 	Safety func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
@@ -54,13 +55,14 @@ type Config struct {
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
-	// HistoryShare, which may be nil, estimates which share of Size is history.
+	// HistoryShare estimates the fraction of Size that old key versions take up. It may be nil.
 	HistoryShare func(ctx context.Context) (float64, error)
 	// Certificates returns the validity of the certificates that this member uses.
 	Certificates func() []*kvdpb.CertificateLife
 	// Damaged returns the number of this member's replicas that have lost data.
 	Damaged func() int
-	// Decisions returns the automatic decisions that were made while this member was the sequencer.
+	// Decisions returns the decisions that the shard scheduler made while this member ran the
+	// sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
 	// Busiest names the prefixes and clients with the most requests to this member.
 	Busiest func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
@@ -68,12 +70,13 @@ type Config struct {
 	Work func() *kvdpb.Work
 	// Peers returns the state of the connections to the other members.
 	Peers func() []peer.Status
-	// Archiver reports this member's part in the continuous backup. It returns nil if backup is
+	// Archiver returns this member's status report for the continuous backup, or nil if backup is
 	// disabled.
 	Archiver func() *kvdpb.ArchiverReport
 	// Tenant, which may be nil, returns the name of the tenant; empty for the host cluster.
 	Tenant func() string
-	// Copying, which may be nil, lists the shards that this member is copying with recent progress.
+	// Copying lists the shards whose data this member is copying and has recently made progress on.
+	// It may be nil.
 	Copying func() []uint64
 	Logger  *zap.Logger
 }
@@ -107,5 +110,5 @@ func (c *Condition) storeBytes() int64 {
 // New returns a Condition. Call Register so that other members can query it.
 func New(cfg Config) *Condition { return &Condition{cfg: cfg, began: time.Now()} }
 
-// Register serves this member's reports to the others.
+// Register registers the gRPC service through which other members request this member's report.
 func (c *Condition) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterConditionsServer(r, c) }

@@ -105,7 +105,8 @@ func (n names) of(member uint64) string {
 	return fmt.Sprintf("%x", member)
 }
 
-// absent returns the longest time, in seconds, for which any report lists a member as unreachable.
+// absent returns how many seconds member has been unreachable: the longest time in any member's
+// report, or unknownSeconds if no report lists it.
 func absent(reports map[uint64]*kvdpb.MemberReport, member uint64) int64 {
 	longest := int64(unknownSeconds)
 	for _, r := range reports {

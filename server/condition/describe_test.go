@@ -37,7 +37,7 @@ func (fakeSpace) Quota() int64 { return 0 }
 
 // A member of an older release sends no report, which is not a problem. A removed member keeps
 // serving its replicas until they have moved.
-func TestMembersThatDoNotReport(t *testing.T) {
+func TestStatusIsHealthyWithOldReleaseAndDepartingMembers(t *testing.T) {
 	v := &clusterstate.View{
 		Members:   []*kvdpb.Member{{Id: 1, Name: "m1", Votes: true}, {Id: 2, Name: "m2", Votes: true}},
 		Departing: []*kvdpb.Member{{Id: 3, Name: "m3"}}, Settings: &kvdpb.ClusterSettings{},

@@ -25,10 +25,10 @@ const (
 	unknownSeconds = -1
 )
 
-// gathered holds the members' responses.
+// gathered holds the data that one status request has collected from the members.
 type gathered struct {
 	reports map[uint64]*kvdpb.MemberReport
-	// silent maps each member that sent no report to the reason.
+	// silent maps the ID of each member that sent no report to the reason why.
 	silent map[uint64]string
 	levels placement.Levels
 	shards []router.ShardInfo
@@ -74,7 +74,8 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 		g.levels = c.cfg.Placement.Levels(limited)
 	})
 	wg.Go(func() {
-		// Shards fails until there is a range map. The status then lists no shards.
+		// Ignore the error: Shards fails until the cluster has its first shard map, and the status
+		// then lists no shards.
 		g.shards, _, _ = c.cfg.Shards(ctx)
 		g.safety = c.cfg.Safety(ctx, g.shards)
 	})

@@ -19,7 +19,8 @@ const (
 	soonShare     = 4
 )
 
-// findProblems lists the problems, worst first. It uses only the gathered data.
+// findProblems lists the cluster's problems, worst first. It works only from its arguments and
+// sends no requests.
 func findProblems(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdpb.Problem {
 	j := &problemFinder{s: s, k: k, name: name, to: suggest.Cluster(s.Tenant), majority: s.VotersUp > s.Voters/2}
 	j.cluster()
@@ -50,7 +51,8 @@ type problemFinder struct {
 
 func (j *problemFinder) found(p *kvdpb.Problem) { j.problems = append(j.problems, p) }
 
-// leaveToHosts replaces advice about members, which a tenant's users cannot start or remove.
+// leaveToHosts replaces p's advice with a referral to the host cluster's administrator if this
+// cluster is a tenant. A tenant's users cannot start or remove members.
 func (j *problemFinder) leaveToHosts(p *kvdpb.Problem) {
 	if j.to != suggest.Host {
 		p.Advice, p.Command = suggest.AskHostAdministrator, ""
@@ -94,8 +96,8 @@ func (j *problemFinder) shards() {
 		"the cluster adds replicas automatically if the repair setting is on; to start now, run", j.to.Command("shard rebalance"))
 }
 
-// shortage reports the members that must keep running. It is listed after its causes, because
-// fixing those resolves it.
+// shortage reports the problem that no member is safe to stop. It is listed after the problems that
+// cause it, because fixing those resolves it.
 func (j *problemFinder) shortage() {
 	if short := j.k.shortage; j.majority && short != nil {
 		p := &kvdpb.Problem{
@@ -238,7 +240,8 @@ func (j *problemFinder) member(m *kvdpb.MemberStatus) {
 	j.found(p)
 }
 
-// report checks a member's own report.
+// report finds the problems that a member's own report shows: low disk space, expiring
+// certificates, a member that is not ready, and replicas that have lost data.
 func (j *problemFinder) report(m *kvdpb.MemberStatus) {
 	r, who := m.Report, j.name(m.MemberId)
 	for _, d := range r.GetDisks() {
@@ -276,7 +279,8 @@ func (j *problemFinder) report(m *kvdpb.MemberStatus) {
 const (
 	// backupBehind is the lag of the continuous backup, in seconds, that counts as a problem.
 	backupBehind = 60
-	// baseLate is the maximum age of the newest base snapshot, in seconds. One is due every day.
+	// baseLate is the age, in seconds, above which the backup's newest base snapshot counts as a
+	// problem. A new snapshot is due every day.
 	baseLate = 2 * 24 * 60 * 60
 )
 

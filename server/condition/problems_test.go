@@ -172,7 +172,7 @@ func TestShortLivedCertificateWarnsOnlyNearExpiry(t *testing.T) {
 	require.Len(t, findProblems(s, &census{}, name), 1)
 }
 
-func TestShardHealthCounts(t *testing.T) {
+func TestStatusCountsShardsByHealth(t *testing.T) {
 	shard := func(id uint64, phase string, owner uint64, members ...uint64) router.ShardInfo {
 		d := &kvdpb.Descriptor{Shard: id}
 		for _, m := range members {

@@ -18,7 +18,8 @@ const (
 	worthShare = 0.05
 )
 
-// reportQuota adds what quotaAdvice needs to the report of a member that has exceeded its quota.
+// reportQuota adds the current store size and the size of the history to this member's report if
+// the member has a quota alarm. quotaAdvice needs both.
 func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
 	exceeded := func(a *kvdpb.Alarm) bool { return a.Member == c.cfg.Member && a.Cause == kvdpb.Alarm_QUOTA }
 	if c.cfg.HistoryShare == nil || !slices.ContainsFunc(c.cfg.Placement.View().Alarms, exceeded) {
@@ -33,7 +34,8 @@ func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
 	}
 }
 
-// quotaSetting names the setting that limits the store, and says how to raise it.
+// quotaSetting returns the name of the setting that limits the store size, and advice on how to
+// raise it.
 func (j *problemFinder) quotaSetting() (name, raise string) {
 	if j.to == suggest.Host {
 		return "--quota-backend-bytes", "raise the quota (--quota-backend-bytes)"

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestQuotaAdviceDependsOnHistoryShare(t *testing.T) {
+func TestQuotaAlarmAdvisesCompactionOnlyIfItFreesSpace(t *testing.T) {
 	const quota, compact = 1000, "kvctl compaction --physical 99 && kvctl alarm disarm"
 	for _, row := range []struct {
 		name          string

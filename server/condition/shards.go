@@ -16,22 +16,25 @@ import (
 type census struct {
 	counts     *kvdpb.ShardCounts
 	operations []*kvdpb.ShardOperation
-	// replicas and owned count the shards of each member.
+	// replicas and owned count, by member ID, the replicas that a member holds and the shards that
+	// it owns.
 	replicas, owned map[uint64]uint32
-	// lost shards have no quorum, and electing shards have no serving owner. thin shards have too
-	// few replicas, even counting those on members that are down.
+	// lost lists the shards without quorum, and electing lists the shards without a serving owner.
+	// thin lists the shards with too few replicas, even when replicas on members that are down are
+	// counted.
 	lost, electing, thin shardList
-	// blocked shards cannot write until the awaited shards report the outcome of a transaction.
+	// blocked lists the shards whose writes wait for the outcome of a cross-shard transaction.
+	// awaited lists the shards that must report that outcome.
 	blocked, awaited shardList
 	// shortage is set if no member is safe to stop although the cluster is large enough.
 	shortage *safety.Shortage
-	// needed holds the members that must not be removed, with advice on what to do instead.
+	// needed maps the ID of each member that must not be removed to advice on what to do instead.
 	needed map[uint64]string
 	// revision is the highest revision that any shard has applied.
 	revision int64
 }
 
-// shardList counts shards and names some of them.
+// shardList counts a set of shards and keeps the IDs of the first maxShards of them.
 type shardList struct {
 	ids   []uint64
 	count uint32

@@ -14,14 +14,14 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// tolerance reports how many more members can fail. A low number is not a problem, because the
-// operator may have chosen it.
+// tolerance computes how many more members can fail before writes stop. A low number is not
+// reported as a problem, because the operator may have chosen it.
 func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 	out := &kvdpb.FaultTolerance{Failures: math.MaxUint32}
 	l, own := layout{view: p.View, cluster: math.MaxInt, tenants: math.MaxInt}, 0
 	for _, g := range p.Groups {
 		if strings.HasSuffix(g.Tenant, tenantspec.DeletedSuffix) {
-			continue // a deleted tenant has no clients, and a restore leaves one behind
+			continue // a soft-deleted tenant (every restore leaves one) has no clients
 		}
 		n := spareVoters(g)
 		if g.Tenant == "" {
@@ -67,8 +67,9 @@ func lostQuorum(g safety.Group) bool {
 	return g.Tenant == "" && len(safety.Judge([]safety.Group{g}, absent).Lost) > 0
 }
 
-// spareVoters returns how many arbitrary members can fail before a group stops accepting writes. It
-// assumes the worst case: that they are the members whose voters count toward quorum now.
+// spareVoters returns how many members can fail before a Raft group stops accepting writes. It
+// assumes the worst case, in which the failed members hold the voters that currently count toward
+// quorum.
 func spareVoters(g safety.Group) (n uint32) {
 	gone := safety.Members{}
 	for _, v := range g.Voters {
@@ -83,18 +84,20 @@ func spareVoters(g safety.Group) (n uint32) {
 	return n
 }
 
-// layout has the counts that limit fault tolerance even while all members are up.
+// layout holds the member and voter counts that limit fault tolerance even while all members are
+// up.
 type layout struct {
 	view *clusterstate.View
 	// members is the number of members that would be voters in etcd. voters is the number of voters
 	// in the placement group.
 	members, voters int
-	// cluster and tenants count the voters of the smallest group of the cluster and of any tenant.
+	// cluster is the number of voters in the cluster's smallest Raft group. tenants is the same for
+	// the smallest Raft group of any tenant.
 	cluster, tenants int
 }
 
-// advice returns the next step toward the fault tolerance of an etcd cluster of this size. It
-// ignores members that are down, because those are reported as problems.
+// advice returns what the operator should do next to reach the fault tolerance of an etcd cluster
+// of the same size. It ignores members that are down, because those are reported as problems.
 func (l layout) advice() (advice, command string) {
 	tolerates := replication.Tolerates
 	possible, wanted := tolerates(min(l.voters, replication.Large)), safety.Wanted(l.view)

@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// groupOf has a voter for each letter: c is current, b behind, a absent, and m current but moving.
+// groupOf returns a Raft group with one voter for each letter in voters: c is current, b is behind,
+// a is absent, and m is current but being added or removed.
 func groupOf(tenant, voters string) safety.Group {
 	g := safety.Group{Tenant: tenant}
 	standings := map[rune]safety.Standing{'c': safety.Current, 'm': safety.Current, 'b': safety.Behind}
@@ -21,11 +22,12 @@ func groupOf(tenant, voters string) safety.Group {
 	return g
 }
 
-func TestFaultToleranceReport(t *testing.T) {
+func TestStatusReportsHowManyMembersCanFail(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		members, replicas uint32
-		// groups begins with the placement group.
+		// groups has one word per Raft group, in groupOf's notation. The first is the placement
+		// group.
 		groups, tenant           string
 		failures, tenantFailures uint32
 		advice                   string

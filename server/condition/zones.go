@@ -66,7 +66,8 @@ func (r *risk) note(g *safety.Group, zone safety.Members) {
 	}
 }
 
-// advice returns the operator's next step. It never advises removing a member or a replica.
+// advice returns what the operator should do next so that the cluster survives the loss of a zone.
+// It never advises removing a member or a replica.
 func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command string) {
 	// takers counts, by zone, the members that can hold replicas. Members without a zone are
 	// counted under "".

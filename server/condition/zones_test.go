@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-func TestZoneLossReport(t *testing.T) {
+func TestStatusReportsImpactOfLosingEachZone(t *testing.T) {
 	for _, c := range []struct {
 		name, zones string
 		// voters and replicas list member IDs. down is the member that is not running.
