@@ -9,8 +9,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// adjust replaces values that etcd accepts but does not honor with what etcd effectively uses, and
-// adds a warning for each. If etcd honors a value that kvd cannot, the nearest one is used.
+// adjust corrects out-of-range settings and adds a warning for each. If etcd accepts a value but
+// does not honor it, adjust substitutes the value that etcd effectively uses. If etcd honors a
+// value that kvd cannot, adjust substitutes the nearest supported value.
 func (c *Config) adjust() {
 	if c.MaxRequestBytes > MaxWriteBytes {
 		c.warn("max-request-bytes", fmt.Sprintf(

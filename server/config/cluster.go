@@ -24,8 +24,9 @@ type Bootstrap struct {
 	Members types.URLsMap
 	// Token distinguishes clusters with the same initial members.
 	Token string
-	// FormerToken is the token as the first release parsed it, if that differs from Token. A
-	// cluster that was bootstrapped with that release derived its member IDs from FormerToken.
+	// FormerToken is the token as kvd's first release parsed it from the configuration file, if
+	// that differs from Token. A cluster that was bootstrapped with that release derived its member
+	// IDs from FormerToken.
 	FormerToken string
 	// New means that the cluster is being bootstrapped.
 	New bool
@@ -77,8 +78,8 @@ func (c *Config) Bootstrap(ctx context.Context) (*Bootstrap, error) {
 	bootstrap := &Bootstrap{Members: members, Token: c.InitialClusterToken,
 		FormerToken: c.former["initial-cluster-token"], New: c.InitialClusterState == StateNew}
 	if bootstrap.New {
-		// A joining member's URLs were registered by `member add`, and are checked against the
-		// cluster's member list instead.
+		// Check this only when bootstrapping. A joining member's URLs were registered by `member
+		// add`, and are checked against the cluster's member list instead.
 		if err := c.checkAdvertised(ctx, lg, members[c.Name]); err != nil {
 			return nil, err
 		}

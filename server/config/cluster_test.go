@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBootstrap(t *testing.T) {
+func TestBootstrapValidatesInitialCluster(t *testing.T) {
 	for _, row := range []struct {
 		name, args string
 		want       string // the expected error text
@@ -52,7 +52,7 @@ func TestBootstrap(t *testing.T) {
 	}
 }
 
-func TestBootstrapWithSeveralURLsPerMember(t *testing.T) {
+func TestInitialClusterAcceptsSeveralURLsPerMember(t *testing.T) {
 	cfg := parse(t, "--name=a", "--initial-cluster=b=http://127.0.0.1:3,a=http://127.0.0.1:2,,a=http://127.0.0.1:1",
 		"--initial-advertise-peer-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--initial-cluster-token=other")
 	bootstrap, err := cfg.Bootstrap(context.Background())

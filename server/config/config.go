@@ -199,8 +199,8 @@ type Config struct {
 	// Features holds etcd's feature gates.
 	Features featuregate.MutableFeatureGate
 
-	// RaiseTo is the highest compatibility level that the cluster moves to automatically (package
-	// version).
+	// RaiseTo is the highest cluster compatibility level (see package version) to which the cluster
+	// upgrades automatically.
 	RaiseTo version.Level
 
 	// File is the path of the configuration file that was read, empty if there was none.
@@ -221,13 +221,13 @@ type Config struct {
 	// derivedFrom maps each setting that Complete has derived to the settings that it was derived
 	// from.
 	derivedFrom map[string]string
-	// doubts holds the warnings that make a configuration check fail; see Doubt.
+	// doubts holds the warnings that do not prevent startup but make `kvd check` fail; see Doubt.
 	doubts map[Warning]*Problem
-	// former maps flags to the values that the first release parsed from the file, where those
-	// differ.
+	// former maps flag names to the values that kvd's first release parsed from the configuration
+	// file, where they differ from the values parsed now.
 	former map[string]string
-	// formerlyIgnored lists the flags that earlier releases ignored because of how the file spells
-	// their keys.
+	// formerlyIgnored lists the flags that earlier releases ignored because the configuration file
+	// spells their keys with other separators, such as data_dir for data-dir.
 	formerlyIgnored []string
 	// These settings are used only for validation and warnings.
 	discoveryURL, discoveryToken string
@@ -335,7 +335,7 @@ func (c *Config) addDoubt(problem *Problem) {
 	c.doubts[c.Warnings[len(c.Warnings)-1]] = problem
 }
 
-// Doubt returns an error if a warning concerns something that looks like a security setting, and
-// otherwise nil. The member still starts, because earlier releases ignored such settings, but a
-// configuration check fails.
+// Doubt returns a problem if the warning is about an unknown key that looks like a security
+// setting, and otherwise nil. The member still starts, because earlier releases ignored such keys,
+// but `kvd check` fails.
 func (c *Config) Doubt(warning Warning) *Problem { return c.doubts[warning] }

@@ -44,7 +44,7 @@ func page(t *testing.T) string {
 	return out.String()
 }
 
-func TestConfigurationPage(t *testing.T) {
+func TestConfigurationDocMatchesFlagTable(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "configuration.md")
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(page(t)), 0o644))

@@ -47,8 +47,9 @@ func (e environment) get(flag string) string {
 	return ""
 }
 
-// unknown handles a variable that names no flag. It is normally a warning, because clients have
-// their own ETCD_* variables. As in a file, a misspelled security setting is an error.
+// unknown reports an environment variable that matches no flag. That is normally a warning, because
+// etcd clients have their own ETCD_* variables. A misspelled security setting is an error, as it is
+// in the configuration file.
 func (e environment) unknown(cfg *Config, table []option, name string, wrong *problems) {
 	reason := "unrecognized environment variable"
 	flags := named(table)
@@ -78,8 +79,9 @@ func quotesHint(value string) string {
 	return ""
 }
 
-// apply sets the flags that are not on the command line. A variable that duplicates a flag is an
-// error, because it is ambiguous. A variable that names no flag is a warning.
+// apply sets flags from their environment variables. A variable for a flag that is also on the
+// command line is an error, because the intent is ambiguous. A variable that matches no flag is a
+// warning.
 func (e environment) apply(cfg *Config, table []option, wrong *problems) {
 	left := maps.Clone(e)
 	for i := range table {

@@ -38,7 +38,7 @@ func newFeatureGate() featuregate.MutableFeatureGate {
 	return gate
 }
 
-// gates is the value of --feature-gates.
+// gates returns the flag value that parses --feature-gates into gate.
 func gates(gate featuregate.MutableFeatureGate) *value {
 	return &value{kind: "list", show: gate.String, set: gate.Set}
 }

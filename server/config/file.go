@@ -181,14 +181,15 @@ type entry struct {
 	name, path string
 	line       int
 	content    *yaml.Node
-	// respelled is set if the key uses other word separators, such as data_dir for data-dir.
+	// respelled is set if the key uses nonstandard word separators, such as data_dir for data-dir.
 	// Earlier releases ignored such keys.
 	respelled bool
 }
 
-// entries sorts the keys of a table. known are its valid names. If a key has two spellings, the one
-// closer to kvd's wins, as in etcd, unless it is a security setting. An error means that the node
-// is not a table.
+// entries returns the entries of a YAML mapping, sorted by name. known lists the valid key names.
+// If a key appears in two spellings, the spelling closer to the canonical one wins, as in etcd; for
+// a security setting, this is recorded as a problem instead. entries returns an error if node is
+// not a mapping.
 func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([]entry, error) {
 	lines := f.lines(table, node)
 	if lines == nil {
@@ -263,7 +264,7 @@ func (f *file) lines(table string, node *yaml.Node) map[string]int {
 	return lines
 }
 
-// section reads one of etcd's nested tables.
+// section reads one nested section of etcd's configuration file, such as client-transport-security.
 func (f *file) section(table entry) {
 	if empty(table.content) {
 		return
@@ -325,7 +326,8 @@ func (f *file) unknown(e entry) {
 	f.ignore(e, hint, secure)
 }
 
-// ignore warns about a key without effect. secure means that it looks like a security setting.
+// ignore warns about an unknown key. If secure is true, the key looks like a security setting, and
+// it also makes `kvd check` fail unless its value is empty.
 func (f *file) ignore(e entry, hint string, secure bool) {
 	f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file%s", e.line, hint))
 	if secure && !empty(e.content) {
@@ -341,7 +343,7 @@ func soundsSecure(key string) bool {
 	return slices.ContainsFunc(wordsOf(key), func(word string) bool { return slices.Contains(secureWords, word) })
 }
 
-// guards returns the access control settings.
+// guards returns the names of the settings in table that control access.
 func guards(table map[string]*option) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for name, option := range table {

@@ -93,7 +93,7 @@ func TestEtcdSampleConfigFileIsAccepted(t *testing.T) {
 	require.Equal(t, []string{"proxy", "max-snapshots", "max-wals", "discovery-fallback"}, warned)
 }
 
-func TestFileValues(t *testing.T) {
+func TestConfigFileValuesAreParsedIntoConfig(t *testing.T) {
 	cfg, err := fromText(t, `
 name: a
 grpc-keepalive-interval: 3000000000   # nanoseconds, as etcd reads it
@@ -138,7 +138,7 @@ read-mode: quorum
 	require.True(t, cfg.Explicit("peer-cert-file"))
 }
 
-func TestAllFileErrorsAreReported(t *testing.T) {
+func TestAllConfigFileErrorsAreReportedAtOnce(t *testing.T) {
 	_, err := fromText(t, `
 name: [a, ~]
 snapshot-count: many
@@ -166,7 +166,7 @@ election-timeout: 60000
 	require.Len(t, invalid.Problems, 8)
 }
 
-func TestKeysAreCaseInsensitive(t *testing.T) {
+func TestConfigFileKeysAreCaseInsensitive(t *testing.T) {
 	cfg, err := fromText(t, "\xef\xbb\xbf"+strings.ReplaceAll(`
 Name: m1
 QUOTA-BACKEND-BYTES: 8589934592
@@ -192,7 +192,7 @@ Socket-Options: {Reuse-Port: true}
 	}
 }
 
-func TestStringValuesAreReadVerbatim(t *testing.T) {
+func TestConfigFileStringsAreReadVerbatim(t *testing.T) {
 	cfg, err := fromText(t, `
 name: 007
 initial-cluster: 007=http://localhost:2380
@@ -217,7 +217,7 @@ client-transport-security:
 	require.Equal(t, "3", cfg.ClientTLS.CertFile)
 }
 
-func TestMisspelledSecurityKeysAreRejected(t *testing.T) {
+func TestMisspelledSecuritySettingsInFileAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"client-transport-security: {client-cert-aut: true}":          "unknown key client-transport-security.client-cert-aut: did you mean client-cert-auth?",
 		"client-transport-security: {trustd_ca_file: x}":              "did you mean trusted-ca-file?",
@@ -235,7 +235,7 @@ func TestMisspelledSecurityKeysAreRejected(t *testing.T) {
 }
 
 // Earlier releases ignored these keys and started, so later releases must start with them too.
-func TestKeysIgnoredByEarlierReleasesAreAccepted(t *testing.T) {
+func TestUnknownConfigFileKeysOnlyCauseWarnings(t *testing.T) {
 	for text, want := range map[string]Warning{
 		"weather: fine":                  {"weather", "unknown key in line 1 of the configuration file"},
 		"x-tls-notes: renewed by puppet": {"x-tls-notes", "unknown key in line 1 of the configuration file"},
@@ -272,7 +272,7 @@ func TestKeysIgnoredByEarlierReleasesAreAccepted(t *testing.T) {
 	}
 }
 
-func TestKeysWithOtherSeparators(t *testing.T) {
+func TestConfigFileKeysAcceptUnderscoresAndCamelCase(t *testing.T) {
 	cfg, err := fromText(t, `
 quota_backend_bytes: 1073741824
 maxTxnOps: 7
@@ -290,7 +290,7 @@ socketOptions: {reuse_port: true}
 }
 
 // A member that was created by a release that ignored data_dir and wal_dir still finds its data.
-func TestDirectoryKeysIgnoredByEarlierReleases(t *testing.T) {
+func TestDataDirIsKeptIfOlderReleaseIgnoredItsConfigKey(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const text = "name: m1\ndata_dir: data\nwal_dir: wal"
 	cfg, err := fromText(t, text)
@@ -303,7 +303,7 @@ func TestDirectoryKeysIgnoredByEarlierReleases(t *testing.T) {
 	require.Len(t, cfg.Warnings, 2)
 }
 
-func TestMalformedConfigFiles(t *testing.T) {
+func TestMalformedConfigFilesAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"- a\n- b":                            "it is not a YAML mapping of keys to values",
 		"just words":                          "it is not a YAML mapping of keys to values",
@@ -345,7 +345,7 @@ func FuzzConfigFile(f *testing.F) {
 }
 
 // A configuration file has the same meaning in every text encoding that editors commonly use.
-func TestConfigFileEncodings(t *testing.T) {
+func TestConfigFileAcceptsBOMCRLFAndUTF16(t *testing.T) {
 	const text = "# grüße\nname: m1\nclient-transport-security:\n  client-cert-auth: true\n"
 	utf16le := []byte("\xff\xfe")
 	for _, unit := range utf16.Encode([]rune(text)) {

@@ -19,9 +19,9 @@ func resolved(node *yaml.Node) *yaml.Node {
 // empty reports whether a key has no value.
 func empty(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.ShortTag() == "!!null" }
 
-// written converts a value in the file to flag syntax. Text stays as written even if it looks like
-// a number or boolean, such as a token 0123, a name 007 or a host called no. A list is joined with
-// commas.
+// written converts a value in the configuration file to the syntax of a command-line flag. A string
+// setting keeps its exact text even if it looks like a number or a boolean, such as the token 0123,
+// the name 007 or the host name "no". A list is joined with commas.
 func written(node *yaml.Node, kind string) (string, error) {
 	switch node.Kind {
 	case yaml.ScalarNode:

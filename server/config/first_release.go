@@ -8,12 +8,13 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The first release read text in a configuration file by YAML's rules: the token 0123 became 83,
-// the name 007 became 7, and yes became true. Text is now read as written, but a member that was
-// created with the old interpretation must still find its directory and its cluster.
+// kvd's first release applied YAML's type rules to string settings in the configuration file: the
+// token 0123 became 83, the name 007 became 7, and yes became true. Strings are now read exactly as
+// written, but a member that was created with the old interpretation must still find its data
+// directory and its cluster.
 
-// formerly returns the value that the first release parsed from node. text is the value as it is
-// parsed now.
+// formerly returns the value that kvd's first release parsed from node, using YAML's rules for
+// numbers and booleans. text is the value as it is parsed now.
 func formerly(node *yaml.Node, text string) string {
 	if node.Kind != yaml.ScalarNode || node.Style != 0 || node.ShortTag() == "!!binary" {
 		return text
@@ -27,8 +28,8 @@ func formerly(node *yaml.Node, text string) string {
 	return text
 }
 
-// readFormerly records that the first release parsed a flag's value differently, if stored data
-// depends on that flag.
+// readFormerly records the different value that kvd's first release parsed for a flag. It does so
+// only for flags on which stored data depends.
 func (c *Config) readFormerly(flag, former string) {
 	switch flag {
 	case "name", "data-dir", "wal-dir", "initial-cluster-token":
@@ -39,16 +40,18 @@ func (c *Config) readFormerly(flag, former string) {
 	}
 }
 
-// ignoredFormerly records that earlier releases ignored a directory setting because of the
-// separators in its key. A member that such a release created has its data in the default location.
+// ignoredFormerly records that earlier releases ignored a directory setting because its key has
+// nonstandard separators, such as data_dir. A member that such a release created has its data in
+// the default location.
 func (c *Config) ignoredFormerly(flag string) {
 	if flag == "data-dir" || flag == "wal-dir" {
 		c.formerlyIgnored = append(c.formerlyIgnored, flag)
 	}
 }
 
-// keepDirectories keeps using the directories that an earlier release created from its different
-// interpretation of the file, if they exist and the configured directories do not.
+// keepDirectories handles an upgrade from a release that parsed the configuration file differently,
+// and so created the data or WAL directory under another path. If that directory exists and the
+// configured one does not, the member keeps using the existing directory.
 func (c *Config) keepDirectories() {
 	formerData := c.former["data-dir"]
 	if name := c.former["name"]; name != "" && !c.Explicit("data-dir") {

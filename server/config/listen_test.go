@@ -33,7 +33,7 @@ func TestURLsWithSameAddressShareAListener(t *testing.T) {
 }
 
 // A peer port that trusts any host that can connect causes exactly one warning.
-func TestUnprotectedPeerPortWarning(t *testing.T) {
+func TestUnprotectedPeerPortCausesOneWarning(t *testing.T) {
 	const tls = "--peer-cert-file=c --peer-key-file=k"
 	for flags, want := range map[string]int{
 		"--listen-peer-urls=http://127.0.0.1:1,http://localhost:2,http://[::1]:3":                                                    0,

@@ -47,8 +47,9 @@ func (c *Config) checkOutputs() error {
 	return nil
 }
 
-// NewLogger opens the log with etcd's keys: level, ts, caller, msg. The level can be changed at run
-// time. A blocked output does not block the logger. Call Sync before the process exits.
+// NewLogger creates the member's logger, which uses etcd's field names: level, ts, caller, msg. The
+// returned level can be changed at run time. A blocked output does not block the logger. Call Sync
+// before the process exits.
 func (c *Config) NewLogger() (*zap.Logger, zap.AtomicLevel, error) {
 	level, err := c.level()
 	if err != nil {
@@ -112,7 +113,7 @@ func (c *Config) openLogOutputs() (outputs []zapcore.WriteSyncer, err error) {
 	return outputs, nil
 }
 
-// sample limits repeated lines as etcd does, except for those of the audit log.
+// sample rate-limits repeated log lines as etcd does. Audit log lines are never dropped.
 func sample(core zapcore.Core) zapcore.Core {
 	rate := logutil.DefaultZapLoggerConfig.Sampling
 	return sampledCore{zapcore.NewSamplerWithOptions(core, time.Second, rate.Initial, rate.Thereafter)}

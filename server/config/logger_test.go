@@ -62,7 +62,7 @@ func TestLoggerReportsUnwritableOutput(t *testing.T) {
 	require.ErrorContains(t, err, "opening the log")
 }
 
-func TestJournalEntries(t *testing.T) {
+func TestLoggerWritesJournaldEntries(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "journal")
 	old := journalSocket
 	journalSocket = socket

@@ -43,7 +43,7 @@ func (o *option) guards() bool {
 	return (o.group == groupSecurity || o.group == groupAuth) && !strings.HasSuffix(o.name, "cert-file") && !strings.HasSuffix(o.name, "key-file")
 }
 
-// Reasons that several settings share.
+// These are explanations of why a setting has no effect. Several settings share each of them.
 const (
 	noBolt      = "kvd does not use bbolt"
 	noDiscovery = "kvd does not support discovery services"

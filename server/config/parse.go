@@ -47,8 +47,9 @@ func (p *problems) add(err error) {
 
 func (p *problems) addf(format string, args ...any) { p.about().addf(format, args...) }
 
-// about collects problems with the given settings. Each problem names the source of the first one
-// that was set.
+// about returns a helper that adds problems concerning the named settings. Each such problem is
+// attributed to the source (flag, variable or file line) of the first of those settings that was
+// set.
 func (p *problems) about(settings ...string) about { return about{p, settings} }
 
 type about struct {
@@ -89,8 +90,9 @@ func Parse(args, environ []string) (*Invocation, error) {
 	return invocation, nil
 }
 
-// Inspect is Parse for configuration checks. With an *InvalidError it also returns the Config as
-// far as it could be read, unless the file is unreadable. more adds the caller's own flags.
+// Inspect is like Parse, but is meant for `kvd check`: along with an *InvalidError it returns as
+// much of the Config as could be read, unless the file is unreadable. The functions in more
+// register the caller's own flags.
 func Inspect(args, environ []string, more ...func(*flag.FlagSet)) (*Invocation, error) {
 	cfg := Default()
 	table := cfg.options()

@@ -23,7 +23,7 @@ func parse(t testing.TB, args ...string) *Config {
 	return invocation.Config
 }
 
-func TestNoFlagsMeanOneMemberOnLocalhost(t *testing.T) {
+func TestDefaultConfigIsOneMemberOnLocalhost(t *testing.T) {
 	cfg := parse(t)
 	require.Equal(t, "default", cfg.Name)
 	require.Equal(t, "default.etcd", cfg.DataDir)
@@ -178,7 +178,7 @@ func TestHelpAndVersionNeedNoConfig(t *testing.T) {
 	require.Nil(t, invocation.Config)
 }
 
-func TestUsageErrors(t *testing.T) {
+func TestMalformedCommandLineReturnsUsageError(t *testing.T) {
 	for _, row := range []struct {
 		args string
 		want string
@@ -219,7 +219,7 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestEnvironmentSetsRemainingFlags(t *testing.T) {
+func TestEnvironmentSetsFlagsNotOnCommandLine(t *testing.T) {
 	invocation, err := Parse([]string{"--data-dir=/d"}, []string{
 		"HOME=/root", "ETCD_NAME=a", "KVD_MAX_TXN_OPS=5", "ETCD_MAX_TXN_OPS=5", "KVD_READ_MODE=quorum", "ETCD_WAL_DIR=",
 		"ETCD_UNSUPPORTED_ARCH=arm64", "KVD_SERVICE_HOST=10.0.0.1", "ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:9",
@@ -252,7 +252,7 @@ func TestAllEnvironmentErrorsAreReported(t *testing.T) {
 	}, texts)
 }
 
-func TestQuotedEnvironmentValues(t *testing.T) {
+func TestQuotesInEnvironmentValuesAreKeptWithWarning(t *testing.T) {
 	invocation, err := Parse(nil, []string{`ETCD_NAME="m1"`, "ETCD_DATA_DIR='"})
 	require.NoError(t, err)
 	require.Equal(t, `"m1"`, invocation.Config.Name, "as for etcd")

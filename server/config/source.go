@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Origin is the kind of a Source.
+// Origin is the kind of place that a setting's value comes from, such as a flag or the
+// configuration file.
 type Origin string
 
 // The origins of a setting.
@@ -58,7 +59,7 @@ type Setting struct {
 	// Name is the flag name or, for a key that exists only in the file, its name in
 	// docs/configuration.md. Group is its heading on that page.
 	Name, Group string
-	// Value is written as for the flag.
+	// Value is the setting's value in command-line syntax.
 	Value  string
 	Source Source
 	// Without is the reason why the setting has no effect. It is empty for a setting that has an

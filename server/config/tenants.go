@@ -26,7 +26,8 @@ type Tenants struct {
 	ClientURLs []string
 	// CertDir holds server certificates for tenants that do not use the client port's certificate.
 	CertDir string
-	// AllowHostAccess permits tenants whose clients are root of the host cluster.
+	// AllowHostAccess permits tenants without their own client CA even if their clients would
+	// thereby get root access to the host cluster.
 	AllowHostAccess bool
 	// DiscardHostKeys lets --force-new-cluster recover the tenants without the host cluster's own
 	// keys.

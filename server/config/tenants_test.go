@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTenantNameFromHostName(t *testing.T) {
+func TestTenantNameIsExtractedFromHostName(t *testing.T) {
 	inv, err := Parse([]string{"--tenant-domain= *.KVD.example. "}, nil)
 	require.NoError(t, err)
 	for host, want := range map[string]string{
@@ -24,7 +24,7 @@ func TestTenantNameFromHostName(t *testing.T) {
 	require.False(t, below)
 }
 
-func TestTenantURLs(t *testing.T) {
+func TestTenantURLsAreDerivedFromDomainAndPortFlags(t *testing.T) {
 	for _, row := range []struct {
 		args  string
 		place uint32

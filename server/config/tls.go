@@ -102,7 +102,7 @@ func checkTLSFiles(port string, info *transport.TLSInfo) error {
 	return nil
 }
 
-// checkPair reads a certificate and its key.
+// checkPair checks that a certificate file and its key file can be read and match each other.
 func checkPair(certFile, keyFile string) error {
 	if certFile == "" || keyFile == "" {
 		return nil
@@ -167,7 +167,7 @@ func (c *Config) selfCertify(lg *zap.Logger, name string, info *transport.TLSInf
 	for i, url := range urls {
 		hosts[i] = url.Host
 	}
-	if c.SelfSignedCertValidity > 0 { // otherwise the next call reports the error
+	if c.SelfSignedCertValidity > 0 { // otherwise transport.SelfCert below reports the error
 		if err := makeCertificate(c.fixtures(name), hosts, c.SelfSignedCertValidity); err != nil {
 			return fmt.Errorf("generating a certificate for the %s port: %w", name, err)
 		}

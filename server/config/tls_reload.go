@@ -69,8 +69,8 @@ func trustedCAs(info *transport.TLSInfo, initial *x509.CertPool) *reloaded[*x509
 	return r
 }
 
-// parseCAs parses a bundle of CA certificates. It rejects a bundle that ends within a certificate,
-// although the certificates before that one are valid.
+// parseCAs parses a bundle of CA certificates. It rejects a bundle that is truncated in the middle
+// of a certificate, even if the preceding certificates are valid.
 func parseCAs(path string, content []byte) (*x509.CertPool, error) {
 	if err := pemfile.Check(path, content); err != nil {
 		return nil, err
@@ -109,9 +109,10 @@ func parseRevoked(path string, content []byte) (map[string]bool, error) {
 	return serials, nil
 }
 
-// lastValidPair wraps a function of package transport that reads a certificate and its key, logs a
-// failure, and ignores its argument. The two files cannot be replaced at the same instant, so the
-// last valid pair stays in force while they are missing, incomplete or mismatched.
+// lastValidPair wraps a certificate callback from etcd's transport package, which reads a
+// certificate and its key, logs any failure, and ignores its argument. An operator cannot replace
+// both files at the same instant, so the wrapper keeps returning the last valid pair while the
+// files are missing, incomplete or mismatched.
 func lastValidPair[T any](read func(*T) (*tls.Certificate, error)) func(*T) (*tls.Certificate, error) {
 	if read == nil {
 		return nil
@@ -166,11 +167,11 @@ func serverTLS(info *transport.TLSInfo) (*tls.Config, error) {
 	return config, nil
 }
 
-// PeerClientTLS returns the configuration for connections to https peers. It is never nil: a member
-// without a certificate of its own still verifies those of its peers.
+// PeerClientTLS returns the TLS configuration for connections to https peers. It is never nil: a
+// member without its own certificate still verifies its peers' certificates.
 //
-// crypto/tls has no hook for a client's current CAs. Package peer calls GetConfigForClient, which
-// crypto/tls ignores in a client, before each connection.
+// crypto/tls has no hook for reloading a client's trusted CAs. As a workaround, package peer calls
+// GetConfigForClient before each connection; crypto/tls itself ignores that field in a client.
 func (c *Config) PeerClientTLS() (*tls.Config, error) {
 	config, err := c.PeerTLS.ClientConfig()
 	if err != nil {

@@ -93,7 +93,7 @@ func TestPlainPortsNeedNoTLS(t *testing.T) {
 	require.NoError(t, closeAll(listeners))
 }
 
-func TestErrorNamesPortInUse(t *testing.T) {
+func TestListenErrorNamesThePortThatIsInUse(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer taken.Close()
@@ -165,7 +165,7 @@ func saved(t *testing.T, path, how string) string {
 
 // If a file's encoding would make the parser skip its first certificate, the file is rejected with
 // an explanation.
-func TestCertificateFileEncodings(t *testing.T) {
+func TestCertificateFilesWithBOMOrUTF16AreRejected(t *testing.T) {
 	dir := t.TempDir()
 	made := parse(t, "--data-dir="+dir, "--auto-tls", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1")
 	require.NoError(t, made.SetupTLS(zap.NewNop()))

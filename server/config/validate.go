@@ -37,8 +37,8 @@ const (
 	minCacheBytes = 1 << 20
 )
 
-// Validate reports every problem at once, as an *InvalidError, or nil. It reads nothing outside of
-// c.
+// Validate returns an *InvalidError that lists all problems of the configuration, or nil. It looks
+// only at c, and reads no files.
 func (c *Config) Validate() error { return c.problems().err() }
 
 func (c *Config) problems() problems {
@@ -100,7 +100,8 @@ func (c *Config) checkURLs(wrong *problems) {
 	}
 }
 
-// checkBindable requires an IP address or localhost, because a name may resolve to another machine.
+// checkBindable checks that the host of a listen URL is an IP address or localhost. Other names are
+// rejected because they may resolve to another machine.
 func checkBindable(scheme, hostport, whole string) error {
 	if scheme == "unix" || scheme == "unixs" {
 		return nil

@@ -152,7 +152,7 @@ func TestValidateReportsAllProblems(t *testing.T) {
 	require.NoError(t, Default().Validate())
 }
 
-func TestCompleteAdvertisesAReachableAddress(t *testing.T) {
+func TestWildcardListenerAdvertisesMachineAddressByDefault(t *testing.T) {
 	old := defaultHost
 	t.Cleanup(func() { defaultHost = old })
 	listen := []string{"--name=m1", "--listen-peer-urls=http://0.0.0.0:1380", "--listen-client-urls=http://0.0.0.0:1379",
@@ -169,7 +169,7 @@ func TestCompleteAdvertisesAReachableAddress(t *testing.T) {
 	require.Equal(t, "http://localhost:2380", parse(t, listen...).AdvertisePeerURLs.String())
 }
 
-func TestCompleteWarnsAboutDefaultName(t *testing.T) {
+func TestDefaultNameInMultiMemberClusterCausesWarning(t *testing.T) {
 	cfg := parse(t, "--initial-cluster=default=http://localhost:2380,b=http://localhost:2381")
 	require.Len(t, cfg.Warnings, 1)
 	require.Equal(t, "name", cfg.Warnings[0].Flag)

@@ -10,7 +10,7 @@ import (
 
 // All common spellings of a value have the same meaning, in the file, as a flag and as an
 // environment variable.
-func TestEquivalentValueSpellings(t *testing.T) {
+func TestEquivalentSpellingsOfAValueParseTheSame(t *testing.T) {
 	quota := func(c *Config) any { return c.QuotaBackendBytes }
 	request := func(c *Config) any { return c.MaxRequestBytes }
 	heartbeat := func(c *Config) any { return c.HeartbeatInterval }
@@ -54,7 +54,7 @@ func TestEquivalentValueSpellings(t *testing.T) {
 	}
 }
 
-func TestWrongUnitsAreRejected(t *testing.T) {
+func TestConfigValuesWithInvalidUnitsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"quota-backend-bytes: 8 apples":        "expected a number of bytes, such as",
 		"quota-backend-bytes: 99999999999GB":   "expected a number of bytes",

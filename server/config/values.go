@@ -85,7 +85,8 @@ func boolean(p *bool) *value {
 	return parsedValue(p, kindBool, "true or false", strconv.ParseBool, strconv.FormatBool)
 }
 
-// unsigned accepts Go's prefixes 0x, 0o and 0b, as etcd does.
+// unsigned returns a flag value for an unsigned integer. It accepts Go's prefixes 0x, 0o and 0b, as
+// etcd does.
 func unsigned[T uint | uint32 | uint64](p *T) *value {
 	bits := 64
 	if _, small := any(*p).(uint32); small {
@@ -160,14 +161,16 @@ func shortDuration(d time.Duration) string {
 // longestInUnits limits durations that are given as plain numbers, so that they cannot overflow.
 const longestInUnits = 24 * time.Hour
 
-// milliseconds is a duration that is written as a plain number, or with its unit.
+// milliseconds returns a flag value for a duration, written either as a number of milliseconds or
+// with a unit.
 func milliseconds(p *time.Duration) *value {
 	parse := func(s string) (time.Duration, error) { return counted(s, time.Millisecond, longestInUnits) }
 	show := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 	return parsedValue(p, kindCounted, "a number of milliseconds, or a duration such as 100ms or 1s", parse, show)
 }
 
-// seconds is like milliseconds, in seconds.
+// seconds returns a flag value for a number of seconds, written either as a plain number or as a
+// duration with a unit.
 func seconds(p *uint) *value {
 	return &value{kind: kindCounted, show: func() string { return strconv.FormatUint(uint64(*p), 10) }, set: func(s string) error {
 		parsed, err := strconv.ParseUint(s, 0, 64)
@@ -184,7 +187,8 @@ func seconds(p *uint) *value {
 	}}
 }
 
-// counted reads a number of units, or a duration that is a whole number of them.
+// counted parses s as a duration of at most longest. s is either a plain number, which is
+// multiplied by unit, or a duration such as "5m" that is a whole multiple of unit.
 func counted(s string, unit, longest time.Duration) (time.Duration, error) {
 	n, err := strconv.ParseUint(s, 0, 64)
 	if errors.Is(err, strconv.ErrSyntax) {
@@ -248,7 +252,8 @@ func oneOf(p *string, words ...string) *value {
 	}}
 }
 
-// word is like oneOf, but leaves it to Validate to reject other words.
+// word returns a flag value that normalizes the case of the given words. Unlike oneOf, it accepts
+// other input too, and leaves it to Validate to reject it.
 func word(p *string, words ...string) *value {
 	return &value{kind: "string", show: func() string { return *p }, set: func(s string) error { *p = folded(s, words); return nil }}
 }
