@@ -15,20 +15,24 @@ import (
 
 // The numbers of file descriptors that a member needs, measured with /proc/PID/fd.
 const (
-	// process is for listeners, locks, the log, the runtime and the raft log.
+	// process is the fixed number of file descriptors for listeners, locks, log output, the Go
+	// runtime and the Raft log.
 	process = 24
-	// store is for one replica, or the placement group's: its lock and manifest, a table and a
-	// file of values that are being written, and a directory that is being synced.
+	// store is the number of file descriptors for the store of one shard or placement replica: its
+	// lock and manifest, an SSTable and a value file that are being written, and a directory that
+	// is being synced.
 	store = 5
-	// seed is for a split that is creating the new shard's store.
+	// seed is the number of file descriptors that a shard split needs while it creates the new
+	// shard's store.
 	seed = 32
-	// link is for the connections with one other member, in both directions.
+	// link is the number of file descriptors for the connections to and from one other member.
 	link = 8
-	// spares are held in reserve.
+	// spares is the number of file descriptors that are held in reserve, to be released when a
+	// store runs out.
 	spares = 8
 
-	// monitors is for connections to the metrics ports. extraPeers is for additional peer
-	// connections from joining or reconnecting members.
+	// monitors is the number of file descriptors for connections to the metrics ports. extraPeers
+	// is the number for additional peer connections from joining or reconnecting members.
 	monitors   = 16
 	extraPeers = 8
 	// minClients is the number of client connections that must remain possible after a shard is
@@ -43,7 +47,8 @@ const (
 	// waitTimeout is how long a store waits for a descriptor, and pollInterval how often it checks.
 	waitTimeout  = 30 * time.Second
 	pollInterval = 50 * time.Millisecond
-	// reservationTTL is how long descriptors stay reserved for a shard that is not opened.
+	// reservationTTL is how long file descriptors stay reserved for a new shard whose store has not
+	// been opened yet.
 	reservationTTL = 10 * time.Second
 	// logInterval is how often rejected connections are logged.
 	logInterval = time.Minute
@@ -57,14 +62,15 @@ type Config struct {
 	// Limit is the number of descriptors that the process may have. The Go runtime has raised the
 	// soft limit to the hard one.
 	Limit int
-	// Stores is how many stores there will be at the start.
+	// Stores is the number of stores that the member will open at startup.
 	Stores int
 	// Open returns the number of open stores. Others returns the number of other members.
 	Open, Others func() int
 	Logger       *zap.Logger
 }
 
-// Budget divides the file descriptors among their users. It is safe for concurrent use.
+// Budget divides the process's file descriptors among stores, clients, peers and monitoring. It is
+// safe for concurrent use.
 type Budget struct {
 	cfg Config
 	// Tables limits the SSTables that the shards' stores keep open, and LogTables those of the raft
@@ -119,7 +125,8 @@ func Limit() (int, error) {
 // New divides the file descriptor limit into budgets. It fails if the limit is too low for the
 // existing stores.
 func New(cfg Config) (*Budget, error) {
-	// The minimum, without descriptors for anything else.
+	// Fail if the limit does not even cover the process and the existing stores, before any
+	// connections.
 	if need := process + (store-2)*cfg.Stores; need > cfg.Limit {
 		return nil, fmt.Errorf("this member has %d shards, which need at least %d file descriptors, but its limit is %d: %s",
 			max(cfg.Stores-1, 0), need, cfg.Limit, advice)
@@ -144,8 +151,9 @@ func (b *Budget) maxClients(more int) int {
 	return max(left-b.Tables-b.LogTables-seed*b.Seeds, 0)
 }
 
-// Shard returns an error if there are too few descriptors for another shard. Otherwise it reserves
-// them for a while, because other calls may come before that shard's store is open.
+// Shard reserves file descriptors for one more shard, or returns an error if there are too few. The
+// reservation lasts until the shard's store is open, or for reservationTTL, so that other calls in
+// the meantime do not count on the same descriptors.
 func (b *Budget) Shard() error {
 	b.reserved.Lock()
 	defer b.reserved.Unlock()
@@ -199,7 +207,7 @@ func (b *Budget) releaseSpare() bool {
 	if n == 0 {
 		return false
 	}
-	// Nothing was written to it.
+	// Ignore the error: nothing was written to this file.
 	_ = b.mu.spare[n-1].Close()
 	b.mu.spare = b.mu.spare[:n-1]
 	b.mu.since = time.Now()
@@ -225,7 +233,7 @@ func (b *Budget) Crowded() bool {
 	return true
 }
 
-// Close gives up the spare descriptors.
+// Close closes the spare file descriptors.
 func (b *Budget) Close() {
 	for b.releaseSpare() {
 	}
@@ -235,11 +243,11 @@ func (b *Budget) Close() {
 type Stats struct {
 	// Clients is the number of open client connections, and MostClients is their limit.
 	Clients, MostClients int
-	// Refused counts the connections of all kinds that were turned away.
+	// Refused counts the client, peer and monitoring connections that were rejected.
 	Refused uint64
 }
 
-// Stats reads the counts.
+// Stats returns the current connection counts.
 func (b *Budget) Stats() Stats {
 	return Stats{
 		Clients: int(b.clients.open.Load()), MostClients: b.maxClients(0),

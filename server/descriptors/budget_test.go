@@ -27,7 +27,7 @@ func newBudget(t *testing.T, limit int, stores *int, others int) (*Budget, *obse
 	return b, logs
 }
 
-func TestLimitIsDividedIntoBudgets(t *testing.T) {
+func TestFileDescriptorLimitIsDividedIntoBudgets(t *testing.T) {
 	for _, row := range []struct{ limit, stores, others int }{
 		{256, 2, 0}, {256, 2, 4}, {1024, 2, 2}, {1024, 40, 2}, {20000, 1000, 2}, {1 << 20, 1000, 8},
 	} {
@@ -44,7 +44,7 @@ func TestLimitIsDividedIntoBudgets(t *testing.T) {
 	require.Equal(t, maxTables, b.Tables, "where there are many, the store has as many tables open as it likes")
 }
 
-func TestLowDescriptorLimitIsReported(t *testing.T) {
+func TestLowFileDescriptorLimitIsReported(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 64, &stores, 0)
 	require.Equal(t, 1, logs.FilterMessageSnippet("raise the open file limit").Len())
@@ -61,7 +61,7 @@ func TestLowDescriptorLimitIsReported(t *testing.T) {
 	require.EqualValues(t, min(l.Max, 1<<30), limit, "the soft limit was raised to the hard one")
 }
 
-func TestNewShardsLeaveDescriptorsForConnectedClients(t *testing.T) {
+func TestNewShardsLeaveFileDescriptorsForConnectedClients(t *testing.T) {
 	stores := 2
 	b, _ := newBudget(t, 256, &stores, 0)
 	for b.Shard() == nil {
@@ -74,7 +74,7 @@ func TestNewShardsLeaveDescriptorsForConnectedClients(t *testing.T) {
 	require.ErrorContains(t, b.Shard(), "close connections")
 }
 
-func TestDescriptorsAreNotReservedTwice(t *testing.T) {
+func TestFileDescriptorsAreNotReservedTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stores := 2
 		b, _ := newBudget(t, 256, &stores, 0)
@@ -91,7 +91,7 @@ func TestDescriptorsAreNotReservedTwice(t *testing.T) {
 	})
 }
 
-func TestDescriptorsAreReservedForInitialStores(t *testing.T) {
+func TestFileDescriptorsAreReservedForInitialStores(t *testing.T) {
 	open := 0
 	b, err := New(Config{Limit: 1024, Stores: 20, Open: func() int { return open }, Others: func() int { return 0 }, Logger: zap.NewNop()})
 	require.NoError(t, err)
@@ -153,7 +153,7 @@ func TestConnectionsOverBudgetAreRejected(t *testing.T) {
 
 // Idle connections to the metrics port do not lock out a health probe, and the number of
 // connections stays within its limit.
-func TestIdleScrapersAreEvicted(t *testing.T) {
+func TestIdleMetricsConnectionsAreEvictedForNewOnes(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 1024, &stores, 0)
 	raw, err := net.Listen("tcp", "127.0.0.1:0")
@@ -180,7 +180,7 @@ func TestIdleScrapersAreEvicted(t *testing.T) {
 	require.Zero(t, logs.Len())
 }
 
-func TestPeerConnectionBudget(t *testing.T) {
+func TestPeerConnectionsOverBudgetAreRejected(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 1024, &stores, 2)
 	require.True(t, b.Peer(2*link))
@@ -188,7 +188,7 @@ func TestPeerConnectionBudget(t *testing.T) {
 	require.Equal(t, 1, logs.Len())
 }
 
-func TestSpareDescriptorsAreReleasedToStores(t *testing.T) {
+func TestSpareFileDescriptorsAreReleasedToStores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stores := 2
 		b, logs := newBudget(t, 1024, &stores, 0)

@@ -13,8 +13,8 @@ func (b *Budget) Clients(l net.Listener) net.Listener {
 	return &listener{Listener: l, b: b, share: &b.clients, most: func() int { return max(b.maxClients(0), minClients) }, who: "a client"}
 }
 
-// Monitors is like Clients, for a port that serves only metrics and health. It has its own limit,
-// at which a new connection replaces an idle one.
+// Monitors is like Clients, but for a port that serves only metrics and health checks. These ports
+// have their own connection limit. At that limit, a new connection evicts an idle one.
 func (b *Budget) Monitors(l net.Listener) net.Listener {
 	return &listener{Listener: l, b: b, share: &b.monitors, most: func() int { return monitors }, who: "monitoring", idle: &b.monitored}
 }
@@ -46,7 +46,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		case err == nil && l.admit():
 			return l.track(conn), nil
 		case err == nil:
-			// The client can try another member immediately.
+			// Over budget: close the connection at once, so that the client can try another member.
 			l.logRejection()
 			_ = conn.Close()
 			continue

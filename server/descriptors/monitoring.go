@@ -41,7 +41,7 @@ func (m *monitored) evictIdle() bool {
 	if oldest == nil {
 		return false
 	}
-	// A client that still needs it reconnects.
+	// If the client still needs the connection, it will reconnect.
 	_ = oldest.Close()
 	return true
 }
