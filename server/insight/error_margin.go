@@ -2,17 +2,19 @@ package insight
 
 import "math"
 
-// spread estimates the error of a sum that is extrapolated from the start of each part. Neighboring
-// parts are similar, so their difference approximates the sampling error of each. The error is
-// larger where a sum's keys begin or end inside a part.
+// spread estimates the sampling error of a size that is extrapolated from samples. The key range is
+// divided into consecutive parts, and only the first keys of each part are read. Neighboring parts
+// are similar, so the difference between their estimates approximates the error of each. The error
+// is larger where the counted keys begin or end inside a part.
 type spread struct {
-	// variance is accumulated over the finished parts. here is the extrapolated size of the current
-	// part in bytes, and before that of the preceding part.
+	// variance is accumulated over the finished parts of the key range. here is the extrapolated
+	// size of the current part in bytes, and before is the size of the preceding part.
 	variance, here, before float64
 	part                   int
 }
 
-// add adds extrapolated bytes to a part. Parts must be added in ascending order.
+// add adds extrapolated bytes to the given part of the sampled key range. Parts must be added in
+// ascending order.
 func (s *spread) add(part int, bytes float64) {
 	if part != s.part {
 		s.end()

@@ -12,9 +12,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The test samples a tenth of the keys, as a survey does, with uneven value sizes and histories. It
-// checks how often the true total is within the margin of error.
-func TestErrorMarginsCoverTrueSize(t *testing.T) {
+// The test samples a tenth of the keys, as a space usage report does. The keys have uneven value
+// sizes and amounts of history. It checks how often the true total size is within the reported
+// margin of error.
+func TestSampledSizeIsWithinItsErrorMargin(t *testing.T) {
 	const parts, keys, read, kinds = 200, 200, 20, 8
 	random := rand.New(rand.NewPCG(1, 2))
 	within, wide, cases := 0, 0.0, 0
@@ -56,7 +57,7 @@ func TestErrorMarginsCoverTrueSize(t *testing.T) {
 	require.Less(t, wide/float64(cases), 0.5, "a margin that holds everything says nothing")
 }
 
-func TestErrorMarginsOfExactAndSampledSizes(t *testing.T) {
+func TestErrorMarginIsZeroIfExactAndCombinesAcrossMembers(t *testing.T) {
 	all := newUsage(10)
 	all.next()
 	for part := range 10 {
@@ -66,8 +67,8 @@ func TestErrorMarginsOfExactAndSampledSizes(t *testing.T) {
 	all.writeTo(resp, 1)
 	require.Zero(t, resp.Total.LiveErrorBytes, "all was read")
 
-	// An estimate from a single part has a large margin. The margins of two members combine as
-	// independent errors.
+	// An estimate from a single sampled key range has a large margin of error. The margins that
+	// different members report combine as independent errors.
 	guessed := newUsage(10)
 	guessed.next()
 	guessed.add(nil, &mvcc.Surveyed{Key: keyspace.User([]byte("a")), Live: true, LiveBytes: 100, Part: 3}, 50)

@@ -23,8 +23,8 @@ const (
 	maxHeatColumns = 240
 	maxHeatSpots   = 128
 	maxHeatClients = 200
-	// rowsPerHotKey limits the number of hot keys in a map. Each takes two rows: its own, and one
-	// for the keys after it.
+	// rowsPerHotKey limits a heat map to one hot key per this many rows. Each hot key takes two
+	// rows: its own, and one for the keys after it.
 	rowsPerHotKey = 4
 )
 
@@ -35,7 +35,8 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 	question := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds,
 		Columns: req.Columns, Spots: min(4*req.Rows, maxHeatSpots), SecondsAgo: req.SecondsAgo}
 	if req.Clients > 0 {
-		// The busiest client overall may not be the busiest on any one member.
+		// Request the maximum from each member, because the busiest client overall may not be the
+		// busiest on any one member.
 		question.Clients = maxHeatClients
 	}
 	resp := &kvdpb.HeatResponse{ColumnSeconds: float64(req.Seconds) / float64(req.Columns)}
@@ -181,8 +182,9 @@ func hotKeys(columns [][]*kvdpb.HeatSpot, start string, limit int) (hot []string
 	return hot
 }
 
-// rows returns the start keys of about n rows. Each hot key gets a row that has no other key. Shard
-// boundaries start rows if there are at most n/2 of them. The remaining rows divide keys evenly.
+// rows returns the start keys of about n heat map rows. Each hot key gets a row of its own. Each
+// shard boundary starts a row, if there are at most n/2 boundaries. The remaining rows divide keys
+// evenly.
 func rows(keys, hot []string, start string, borders []border, n int) []string {
 	starts := []string{start}
 	for _, key := range hot {

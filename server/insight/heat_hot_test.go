@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestHotKeysGetTheirOwnRows(t *testing.T) {
+func TestHotKeysGetTheirOwnHeatMapRows(t *testing.T) {
 	var spots []*kvdpb.HeatSpot
 	add := func(key string, reads float64) {
 		spots = append(spots, &kvdpb.HeatSpot{First: []byte(key), Last: []byte(key), Reads: reads})

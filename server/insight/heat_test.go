@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestHeatMapLayout(t *testing.T) {
+func TestHeatMapSpreadsRequestsOverRowsAndMarksShards(t *testing.T) {
 	spot := func(first, last string, reads, writes float64) *kvdpb.HeatSpot {
 		return &kvdpb.HeatSpot{First: []byte(first), Last: []byte(last), Reads: reads, Writes: writes}
 	}

@@ -46,7 +46,7 @@ type Config struct {
 type Insight struct {
 	cfg     Config
 	members poll.Members[kvdpb.InsightsClient]
-	// surveying is a semaphore that allows one space survey at a time.
+	// surveying is a semaphore that allows only one scan for disk space usage at a time.
 	surveying chan struct{}
 }
 

@@ -13,8 +13,8 @@ func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.
 	return i.LimitsWith(ctx, req, nil)
 }
 
-// LimitsWith is Limits with a limit that a tenant's hosts impose, which overrides one of the same
-// name.
+// LimitsWith is like Limits, but includes imposed, the rate limit that the host cluster sets for a
+// tenant. It replaces a limit of the same name.
 func (i *Insight) LimitsWith(ctx context.Context, req *kvdpb.LimitsRequest, imposed *kvdpb.Limit) (*kvdpb.LimitsResponse, error) {
 	view := i.cfg.View()
 	all := view.Limits()
@@ -43,7 +43,7 @@ func (i *Insight) LimitsWith(ctx context.Context, req *kvdpb.LimitsRequest, impo
 	return resp, nil
 }
 
-// unused returns the state of a limit for which no member has reported use.
+// unused returns the initial state of a rate limit, with all usage counts at zero.
 func unused(l *kvdpb.Limit) *kvdpb.LimitState {
 	s := &kvdpb.LimitState{Limit: l}
 	for measure, number := range []uint64{l.Requests, l.Writes, l.Bytes} {

@@ -47,8 +47,8 @@ func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.Pace
 }
 
 // timeSeries combines the members' samples into time series of n points. Each member's rate is
-// computed over the time that it was running, so a start in the middle of an interval does not
-// lower the rate.
+// computed over the time that the member was running, so a member that starts in the middle of an
+// interval does not lower the rate.
 func timeSeries(n int, members ...[]heat.Pace) *kvdpb.PaceLines {
 	l := &kvdpb.PaceLines{}
 	for c := range n {

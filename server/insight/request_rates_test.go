@@ -11,7 +11,7 @@ import (
 
 // The members' rates add up, each computed over the time that the member was running. Latency
 // quantiles cover the requests of all members.
-func TestTimeSeriesCombineMembers(t *testing.T) {
+func TestRequestRatesAndLatenciesAreCombinedAcrossMembers(t *testing.T) {
 	pace := func(seconds, writes, failed float64, byLimit map[int64]float64) heat.Pace {
 		var p heat.Pace
 		step := &kvdpb.PaceStep{Seconds: seconds, Writes: writes, Failed: failed}

@@ -55,7 +55,8 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	resp.Slowest = resp.Slowest[:min(len(resp.Slowest), int(req.Limit))]
 	for _, s := range resp.Slowest {
 		s.GatewayMemberName, s.OwnerMemberName = name(view, s.GatewayMemberId), name(view, s.OwnerMemberId)
-		// A read may have the same revision as a write, but must not get that write's breakdown.
+		// Attach the owner's latency breakdown only to writes. A read may have the same shard and
+		// revision as a write, and must not get that write's breakdown.
 		known := parts[write{s.Shard, s.Revision}]
 		if s.Shard != 0 && known != nil && !strings.HasPrefix(s.Method, "Range") && sum(known) <= s.Seconds {
 			s.Parts = append(slices.Clip(known), &kvdpb.RequestPart{Kind: kvdpb.RequestPart_ELSEWHERE, Seconds: s.Seconds - sum(known)})
@@ -73,8 +74,8 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	return resp, nil
 }
 
-// whole returns the category for the entire latency of a successful request for which no owner has
-// reported a breakdown.
+// whole returns the latency category to which a successful request's entire duration is attributed
+// when no shard owner has reported a breakdown.
 func whole(s *kvdpb.SlowRequest) kvdpb.RequestPart_Kind {
 	switch {
 	case s.Shard != 0:

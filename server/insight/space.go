@@ -21,7 +21,8 @@ const (
 	surveyBytes = 256 << 20
 	// minRows is the minimum sample size per shard, regardless of the number of shards.
 	minRows = 256
-	// maxUses limits the prefixes, and the kinds, in a response to another member.
+	// maxUses limits the number of key prefixes, and the number of Kubernetes resource kinds, in a
+	// space usage response to another member.
 	maxUses = 1000
 )
 
@@ -115,7 +116,8 @@ func (s *service) Space(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kv
 	return s.i.survey(ctx, req)
 }
 
-// survey samples this member's replicas of the requested shards. Only one survey runs at a time.
+// survey estimates the space usage of this member's replicas of the requested shards by sampling
+// their keys. Only one survey runs at a time.
 func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kvdpb.SpaceResponse, error) {
 	select {
 	case i.surveying <- struct{}{}:
@@ -157,7 +159,7 @@ func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*k
 	return resp, nil
 }
 
-// part is the span of one store that a survey covers.
+// part is the key span of one shard's store that a space usage request samples.
 type part struct {
 	store *mvcc.Store
 	span  keyspace.Span
@@ -178,7 +180,7 @@ func (i *Insight) parts(req *kvdpb.SpaceSurveyRequest) (all []part) {
 		if bytes.Equal(p.span.Start, whole.Start) && p.span.Equal(whole.Intersect(keyspace.Users())) {
 			p.size = store.Sizes().LiveBytes
 		} else {
-			// Without this size the part gets the smallest share.
+			// Ignore the error: with a size of 0, the span just gets the smallest sample.
 			p.size, _ = store.SpanBytes(p.span)
 		}
 		all = append(all, p)

@@ -14,19 +14,20 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// usage sums the size of keys by prefix and by kind.
+// usage sums the sizes of keys by key prefix and by Kubernetes resource kind.
 type usage struct {
-	// limit is the number of prefixes, and of kinds, in the result. Up to twice as many are
-	// tracked.
+	// limit is the maximum number of prefixes, and of resource kinds, in the result. Up to twice as
+	// many are tracked.
 	limit           int
 	total           use
 	prefixes, kinds map[string]*use
-	// part is the number of the current store's first part, and last is the number of the most
-	// recent part.
+	// The sampled key ranges ("parts", see spread) are numbered consecutively across stores. part
+	// is the number of the current store's first part, and last is the number of the most recent
+	// part.
 	part, last int
 }
 
-// use accumulates one SpaceUse.
+// use accumulates the totals for one kvdpb.SpaceUse: one prefix, one resource kind, or all keys.
 type use struct {
 	keys, live, versions, history float64
 	liveSpread, historySpread     spread
@@ -61,8 +62,8 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	u.last = u.part + s.Part
 }
 
-// next starts a new store. It skips a part number, so that parts of different stores are not
-// treated as neighbors.
+// next must be called before the samples of another store are added. It skips a part number, so
+// that the error estimate (see spread) does not treat key ranges of different stores as neighbors.
 func (u *usage) next() { u.part = u.last + 2 }
 
 func (u *use) add(o *use) {
@@ -77,7 +78,8 @@ func (u *usage) find(all map[string]*use, name string) *use {
 	sum := all[name]
 	if sum == nil {
 		if len(all) >= 2*u.limit {
-			// Keys arrive in order, so an evicted small entry is unlikely to grow later.
+			// Evict the smallest entries. Keys arrive in order, so an evicted entry is unlikely to
+			// grow later.
 			for _, small := range sorted(all)[u.limit:] {
 				delete(all, small)
 			}
@@ -139,11 +141,12 @@ func sorted(all map[string]*use) []string {
 	return names
 }
 
-// maxName is how many bytes a group's name may extend beyond the requested prefix.
+// maxName is how many bytes a reported key prefix may extend beyond the requested prefix.
 const maxName = 64
 
-// group returns the prefix under which a key is counted. For the whole key space it is the same as
-// for traffic. Otherwise it extends the prefix to the next slash or colon, or to the first digit.
+// group returns the prefix under which key is counted in a space usage report. If the requested
+// prefix is empty, it uses the same grouping as the traffic statistics. Otherwise it extends the
+// requested prefix to the next slash or colon, or else to the first digit.
 func group(prefix, key []byte) []byte {
 	if len(prefix) == 0 {
 		return busy.Prefix(key)
