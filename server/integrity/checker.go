@@ -75,7 +75,8 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// Checker compares the shards that this member owns until it is closed.
+// Checker periodically compares the replicas of the shards that this member owns, to detect
+// corruption. It runs until it is closed.
 type Checker struct {
 	cfg    Config
 	log    *zap.Logger
@@ -111,8 +112,8 @@ func (c *Checker) Close() {
 
 // Stats are counts since the member started.
 type Stats struct {
-	// Compared counts the shards' comparisons with at least one other replica. Differed counts the
-	// comparisons that found a difference.
+	// Compared counts the comparisons in which at least one other replica took part. Differed
+	// counts the comparisons that found a difference.
 	Compared, Differed uint64
 }
 
@@ -178,7 +179,7 @@ func (c *Checker) check(id uint64) {
 }
 
 // confirmAndRaise raises the CORRUPT alarm for each member that has diverged in two consecutive
-// comparisons. still reports whether the member still has the replica that was compared.
+// comparisons. sameReplica reports whether the member still has the replica that was compared.
 func (c *Checker) confirmAndRaise(compare func(context.Context) *comparison, sameReplica func(member uint64, first *comparison) bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, compareTimeout)
 	defer cancel()
@@ -213,8 +214,8 @@ func (c *Checker) sameReplica(id, member uint64, found *comparison) bool {
 func (c *Checker) raise(member uint64, found *comparison) {
 	shards, what := []uint64{found.shard}, "the data of a replica differs from that of the others"
 	if found.shard == placementGroup {
-		// The alarm lists shards to rebuild. A placement replica can only be replaced together with
-		// its member.
+		// An alarm's Shards field lists the replicas to rebuild. Leave it empty, because a
+		// placement group replica cannot be rebuilt; its whole member must be replaced.
 		shards, what = nil, "a member's replica of the placement group differs from that of the others: remove the member and add it again"
 	}
 	for _, a := range c.cfg.Alarms.StandingAlarms() {
@@ -230,7 +231,7 @@ func (c *Checker) raise(member uint64, found *comparison) {
 	defer cancel()
 	err := c.cfg.Alarms.RaiseAlarm(ctx, &kvdpb.Alarm{Member: member, Type: kvdpb.Alarm_CORRUPT, Cause: kvdpb.Alarm_CHECK, Shards: shards})
 	if err != nil {
-		// The next round retries.
+		// The next periodic check tries again.
 		c.log.Warn("could not raise the alarm CORRUPT", zap.Error(err))
 	}
 }

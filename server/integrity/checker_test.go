@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The hash of a majority of all replicas counts as correct. Without a majority, the owner's hash
-// does.
+// The hash that a majority of all replicas report counts as correct. If no hash has a majority, the
+// hash of the owner's replica counts as correct.
 func TestMajorityDeterminesDivergedReplicas(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -39,7 +39,7 @@ func TestMajorityDeterminesDivergedReplicas(t *testing.T) {
 			require.Equal(t, c.alone, found.alone())
 		})
 	}
-	// A replica whose lease records cannot be compared is not judged.
+	// A replica whose lease records cannot be compared does not count as diverged.
 	found := comparison{own: 1, replicas: 3, hashes: hashes{1: 7, 2: 7, 3: 7}, leases: hashes{1: 9}}
 	require.Empty(t, found.wrong())
 	require.False(t, found.alone())

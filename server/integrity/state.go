@@ -31,7 +31,8 @@ func (c *Checker) compareState(ctx context.Context) *comparison {
 	if len(answers) == 0 {
 		return nil
 	}
-	// If the members responded for different indexes, query them again at the lowest index.
+	// If the members returned hashes for different Raft indexes, query them again at the lowest of
+	// those indexes.
 	common := slices.MinFunc(answers, func(a, b stateAnswer) int { return int(a.Index) - int(b.Index) }).Index
 	if slices.ContainsFunc(answers, func(a stateAnswer) bool { return a.Index != common }) {
 		answers = c.askStates(ctx, members, []uint64{common})

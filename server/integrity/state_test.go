@@ -57,7 +57,7 @@ func stateConn(to *server) testconn.Func {
 
 // Placement replicas are compared at an index that all of them still have. Members that do not
 // respond are skipped.
-func TestPlacementReplicasAreCompared(t *testing.T) {
+func TestDivergedPlacementReplicaRaisesCorruptAlarm(t *testing.T) {
 	var members []*kvdpb.Member
 	for id := range uint64(4) {
 		members = append(members, &kvdpb.Member{Id: id + 1})
