@@ -25,11 +25,11 @@ const (
 	// requests.
 	memberTimeout = 15 * time.Second
 	pollEvery     = 250 * time.Millisecond
-	// snapshotGrace is how long Snapshot tolerates a writer's error. A writer reports a past error
-	// until it has stored a file.
+	// snapshotGrace is how long Snapshot keeps waiting although the member that writes the backup
+	// reports an error. That member keeps reporting a past error until it has stored another file.
 	snapshotGrace = 15 * time.Second
-	// recordTimeout limits each of Snapshot's two waits: for this cluster's log, and then for the
-	// host cluster's log.
+	// recordTimeout limits each of the two waits that follow a snapshot: for this cluster's backup
+	// log to be stored, and then for the host cluster's backup log.
 	recordTimeout = time.Minute
 )
 
@@ -43,8 +43,9 @@ func refused(format string, args ...any) error {
 	return status.Errorf(codes.FailedPrecondition, "kvd: "+format, args...)
 }
 
-// begin checks the caller, and brings this member's view up to date. A tenant's own users must not
-// reach the hosts' storage.
+// begin checks the caller's permission and brings this member's view of the cluster state up to
+// date. In a tenant, only an administrator of the host cluster is allowed, because the tenant's own
+// users must not reach the hosts' storage.
 func (a admin) begin(ctx context.Context) error {
 	if a.c.Tenant != nil && !remote.IsAdministrator(ctx) {
 		return status.Error(codes.PermissionDenied,
@@ -78,8 +79,8 @@ func (a admin) Change(ctx context.Context, req *kvdpb.BackupChangeRequest) (*kvd
 		if err != nil {
 			return nil, refused("nothing was changed: %v", err)
 		}
-		// The next iteration finds out whether this change was applied or a concurrent one came
-		// first.
+		// If a concurrent change of the settings comes first, the update is rejected as stale, and
+		// the next iteration tries again with the new settings.
 		_, err = a.c.Placement.Update(ctx, change)
 		if rejected, ok := errors.AsType[*placement.RejectedError](err); ok && rejected.Rejection != kvdpb.PlacementResult_STALE {
 			return nil, refused("%s", rejected.Reason)
@@ -138,8 +139,9 @@ func (a admin) flush(ctx context.Context, included bool, grace time.Duration) (*
 		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
 }
 
-// flushForTenant implements host.Host.FlushBackup. A tenant does not need the host cluster's base
-// snapshot.
+// flushForTenant implements host.Host.FlushBackup: it waits until the host cluster's backup has
+// stored all pending changes. Unlike flush, it does not wait for a base snapshot, which a tenant
+// does not need from the host cluster.
 func (a admin) flushForTenant(ctx context.Context) error {
 	_, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
 	if status.Code(err) == codes.Unimplemented {
@@ -148,9 +150,10 @@ func (a admin) flushForTenant(ctx context.Context) error {
 	return err
 }
 
-// Snapshot implements kvdpb.BackupAdminServer. In a tenant it applies to both of the tenant's
-// backups. It also stores what a base snapshot lacks: the log up to that snapshot, the settings,
-// and the host cluster's record of a tenant.
+// Snapshot implements kvdpb.BackupAdminServer by storing a new base snapshot. In a tenant, it does
+// so in both the tenant's own backup and its part of the host cluster's backup. It also stores what
+// a base snapshot lacks: the log up to that snapshot, the settings, and the host cluster's record
+// of a tenant.
 func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*kvdpb.BackupSnapshotResponse, error) {
 	if err := a.begin(ctx); err != nil {
 		return nil, err
@@ -207,8 +210,9 @@ func (a admin) storeRecord(ctx context.Context) error {
 
 var errNoBackup = status.Error(codes.NotFound, "kvd: there is no continuous backup, or it is paused because the cluster is a standby")
 
-// awaitWriter repeats a request until a writer's report satisfies done. It fails once all writers
-// report an error, but not before grace has passed.
+// awaitWriter sends req to all members repeatedly until the member that writes the backup returns a
+// report that satisfies done. It fails once every writing member reports an error, but not before
+// grace has passed.
 func (a admin) awaitWriter(
 	ctx context.Context, req *kvdpb.ArchiverReportRequest, grace time.Duration, done func(*kvdpb.ArchiverReport) bool,
 ) (*kvdpb.ArchiverReport, error) {
@@ -276,8 +280,8 @@ type peerServer struct {
 	*Backups
 }
 
-// Report brings the view up to date before a flush, so that it includes the newest users and
-// settings.
+// Report forwards a request to the archiver. Before a flush, it brings this member's view of the
+// cluster state up to date, so that the flush includes the newest users and settings.
 func (s peerServer) Report(ctx context.Context, req *kvdpb.ArchiverReportRequest) (*kvdpb.ArchiverReport, error) {
 	if req.Flush {
 		if err := s.c.Placement.Barrier(ctx); err != nil {

@@ -48,7 +48,8 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 	return b, nil
 }
 
-// alone reports whether a snapshot has to be made from this member's replicas alone.
+// alone reports whether quorum is lost, so that a snapshot has to be made from this member's local
+// replicas only.
 func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0 }
 
 // Feature returns the API and the background work of the continuous backup.
@@ -65,7 +66,8 @@ type source struct {
 	c *cluster.Cluster
 }
 
-// Replica hides the replicas that have diverged, so that their data cannot get into a snapshot.
+// Replica returns the local replica of a shard. It hides a replica that has diverged, so that its
+// data cannot get into a snapshot.
 func (s source) Replica(id uint64) (*shard.Replica, bool) {
 	if s.c.Fenced(id) {
 		return nil, false

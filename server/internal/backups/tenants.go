@@ -17,10 +17,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A backup includes the tenants if the host cluster's setting backup-tenants is on. The host
-// cluster's backup then lists the tenants, and each tenant writes its part below the host
-// cluster's target, with the same keys and retention period. That does not affect a backup that the
-// tenant has itself.
+// The host cluster's backup includes the tenants if the backup-tenants setting is on. That backup
+// then lists the tenants, and each tenant writes its own data under the host cluster's backup
+// target, with the same encryption keys and retention period. This does not affect a backup that a
+// tenant has configured for itself.
 
 // backupConfiguration implements archiver.Config.Configuration.
 func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
@@ -71,8 +71,9 @@ func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
 
-// tenantBackupSettings returns the settings for a tenant's part of the host cluster's backup. They
-// keep the encryption keys after the target is removed, so that the last changes can be stored.
+// tenantBackupSettings returns the settings for a tenant's part of the host cluster's backup. The
+// result has the encryption keys even after the target has been removed, so that the last changes
+// can still be stored.
 func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
 	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays}
 	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
@@ -89,7 +90,8 @@ func (b *Backups) Enabled() bool {
 	return b.c.Placement.View().Settings.GetBackupTarget() != "" || b.includedSettings().GetBackupTarget() != ""
 }
 
-// updateIncluded notes the progress of the tenant's part of its host cluster's backup.
+// updateIncluded records the progress of the tenant's part of the host cluster's backup in the
+// tenant's cluster state.
 func (b *Backups) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
 	if level := b.c.Placement.View().Level(); level < version.Level5 {
 		return nil, fmt.Errorf("the tenant is still at level %d, and needs level %d", level, version.Level5)
@@ -104,7 +106,8 @@ func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int6
 	return noted.GetStoring(), err
 }
 
-// claimIncluded implements archiver.Included.Claim. The id is always that of the host cluster.
+// claimIncluded implements archiver.Included.Claim. It ignores the requested backup ID and always
+// returns the host cluster's.
 func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 	b.awaitInclusion(ctx)
 	id := b.c.HostCluster.View().BackupID()
@@ -118,8 +121,9 @@ func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*k
 // inclusionTimeout limits the wait in awaitInclusion.
 const inclusionTimeout = 10 * time.Second
 
-// awaitInclusion waits for the host cluster's backup id and the tenant's level. A new backup or
-// tenant lacks them for a moment, which must not be reported as a failure.
+// awaitInclusion waits until the host cluster has a backup ID and the tenant has reached
+// compatibility level 5. A new backup or a new tenant briefly lacks them, and that must not be
+// reported as a failure.
 func (b *Backups) awaitInclusion(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, inclusionTimeout)
 	defer cancel()
@@ -136,8 +140,8 @@ func (b *Backups) awaitInclusion(ctx context.Context) {
 	}
 }
 
-// Report tells the host cluster whether this member writes a backup of the tenant, and reports that
-// backup's problems.
+// Report fills in the backup fields of a tenant member's report to the host cluster: whether this
+// member writes a backup of the tenant, and any problem with that backup.
 func (b *Backups) Report(report *kvdpb.SeatReport, brief bool) {
 	first := b.Archiver.Describe()
 	if !brief {
