@@ -19,8 +19,8 @@ func OfChain(chain []*x509.Certificate) *x509.Certificate {
 // OfBundle returns the issuing CA of a bundle that expires last, or nil for an empty bundle.
 //
 // A bundle holds old and new CAs during a rotation, so one valid CA is enough. A CA that has signed
-// another CA in the bundle does not count, because clients have their certificates from that other
-// CA.
+// an intermediate CA in the bundle does not count, because the clients' certificates are issued by
+// the intermediate.
 func OfBundle(bundle []*x509.Certificate) *x509.Certificate {
 	issuing := slices.DeleteFunc(slices.Clone(bundle), func(parent *x509.Certificate) bool {
 		return slices.ContainsFunc(bundle, func(c *x509.Certificate) bool {
