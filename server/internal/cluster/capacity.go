@@ -47,8 +47,8 @@ func (r *capacity) check(ctx context.Context, members []uint64) error {
 	return nil
 }
 
-// ask returns why a member cannot take another shard. It is empty if the member can, or does not
-// respond.
+// ask returns the reason why a member cannot take another shard. It returns "" if the member can
+// take one or does not respond.
 func (r *capacity) ask(ctx context.Context, member uint64) string {
 	if member == r.member {
 		return r.localRefusal()

@@ -23,12 +23,14 @@ import (
 
 // Timeouts of the shutdown.
 const (
-	// drainTimeout limits the release of the shards, and then the release of the sequencer.
+	// drainTimeout limits each handover step of a shutdown: transferring this member's shards, and
+	// then the sequencer, to other members.
 	drainTimeout = 5 * time.Second
 	// farewellTimeout limits the wait for other members' requests to drain.
 	farewellTimeout = time.Second
-	// stopTimeout limits the stop of the replicas. A restartable cluster then waits up to
-	// lastStopTimeout for those that are still running.
+	// stopTimeout limits the wait for the replicas to stop. A cluster that may be reopened in the
+	// same process (a tenant) then waits up to lastStopTimeout more for replicas that are still
+	// running.
 	stopTimeout     = 5 * time.Second
 	lastStopTimeout = time.Minute
 )
@@ -39,7 +41,8 @@ type Cluster struct {
 	lifecycle.Stack
 	Options
 	Host *host.Host
-	// Config is the host's configuration. Where Options has a setting, that one applies.
+	// Config is the host's configuration. If Options has the same setting, the value in Options
+	// takes precedence.
 	Config *config.Config
 
 	// The components, in the order of their construction.
@@ -109,14 +112,16 @@ func (c *Cluster) Start() {
 func (c *Cluster) Level() version.Level { return c.Placement.View().Level() }
 
 // HandOver transfers this member's shards and the sequencer to other members, if they accept them.
-// It calls stopClients after it has announced the shutdown and before it transfers anything.
+// It first announces the shutdown to the other members, then calls stopClients, and only then
+// starts the transfers.
 func (c *Cluster) HandOver(stopClients func()) {
 	c.Placement.Stopping()
 	c.Hub.StopFeeding()
 	stopClients()
 	c.WithTimeout(drainTimeout, "release this member's shards", c.Manager.Drain)
 	c.WithTimeout(drainTimeout, "release the sequencer", c.Placement.Release)
-	// A transfer to this member may have been in flight when it announced the shutdown.
+	// Drain again: a shard transfer to this member may have been in flight when the member
+	// announced its shutdown.
 	c.WithTimeout(drainTimeout, "release this member's shards", c.Manager.Drain)
 	c.WithTimeout(farewellTimeout, "take leave of the other members", c.Router.Farewell)
 }

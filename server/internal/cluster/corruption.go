@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// CorruptStateError reports that the local copy of the cluster state is corrupt. Without it, a
-// member knows neither its peers nor what it may serve. The other members have full copies.
+// CorruptStateError reports that the local copy of the cluster state is corrupt. A member cannot
+// run without the cluster state, because it then knows neither its peers nor which shards it may
+// serve. The other members have full copies.
 type CorruptStateError struct {
 	Dir string
 	Err error

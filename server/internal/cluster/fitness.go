@@ -33,7 +33,7 @@ func (c *Cluster) sequencerUnreachable() bool {
 }
 
 func (c *Cluster) relayedLinks() (all []*kvdpb.RelayedLink) {
-	if c.Tenant != nil { // only the host cluster has its own links
+	if c.Tenant != nil { // tenants use the host cluster's connections
 		return nil
 	}
 	for _, member := range c.Placement.View().Everybody() {

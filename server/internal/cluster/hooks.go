@@ -22,8 +22,8 @@ func (c *Cluster) CheckRemovalWith(f func(ctx context.Context, member uint64) (*
 	c.hooks.removal = f
 }
 
-// BeforeForget registers a function that runs before a physical compaction discards the history
-// below a revision. If it fails, the history is kept. Call BeforeForget before Start.
+// BeforeForget registers f to run before a physical compaction discards the history below a
+// revision. If f fails, the history is kept. Call BeforeForget before Start.
 func (c *Cluster) BeforeForget(f func(ctx context.Context, revision int64) error) {
 	c.hooks.beforeForget = append(c.hooks.beforeForget, f)
 }

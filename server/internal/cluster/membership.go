@@ -24,8 +24,9 @@ import (
 // change. It is the same as in etcd.
 const healthInterval = 5 * time.Second
 
-// Membership changes the members as etcd does. This member first checks what it can see locally,
-// and the replicated state may still reject the change. It implements api.Membership.
+// Membership adds, removes, updates and promotes members, following etcd's rules. It first checks a
+// change against what this member can see locally; the placement group may still reject the change.
+// It implements api.Membership.
 type Membership struct {
 	self      uint64
 	cfg       *config.Config
@@ -57,7 +58,8 @@ func (s *Membership) MarkRemoved() {
 	})
 }
 
-// Removed is closed by MarkRemoved.
+// Removed returns a channel that is closed once this member has learned that it was removed from
+// the cluster.
 func (s *Membership) Removed() <-chan struct{} { return s.removed }
 
 // connections returns the time at which each member connected, including this member.
@@ -71,9 +73,10 @@ func (s *Membership) connections() map[uint64]time.Time {
 	return since
 }
 
-// health determines which members count as healthy. As in etcd, those are the members that have
-// been connected for healthInterval. Once this member has run that long, a connected member that
-// has caught up also counts, so that a replacement member is usable at once.
+// health determines which members count as healthy for a membership change. As in etcd, a member is
+// healthy if it has been connected for healthInterval. Once this member has been running for
+// healthInterval, a recently connected member that has caught up is healthy too, so that a
+// replacement member is usable at once.
 func (s *Membership) health(ctx context.Context) placement.Health {
 	h := placement.Health{Self: s.self, Connected: s.connections(), HealthyBefore: time.Now().Add(-healthInterval)}
 	if s.started.After(h.HealthyBefore) {
@@ -119,7 +122,8 @@ func (s *Membership) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Memb
 		return s.remove(ctx, id, s.placement.ForceRemoveMember)
 	}
 	if err := s.health(ctx).MayRemove(s.placement.Members(), id); err != nil {
-		// If shards need the member, that is the more useful reason.
+		// If shards still need the member's replicas, report that instead, because it is the more
+		// useful reason.
 		if refusal, failed := s.hooks.checkRemoval(ctx, id); failed == nil && refusal != nil {
 			err = status.Error(codes.FailedPrecondition, "kvd: "+refusal.Why)
 		}
@@ -132,8 +136,8 @@ func (s *Membership) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Memb
 	return all, err
 }
 
-// remove removes a member. A member that removes itself may get no response, and only learn that it
-// was removed.
+// remove removes a member by calling the given function. A member that removes itself may never get
+// a response, so learning that it has been removed counts as success.
 func (s *Membership) remove(
 	ctx context.Context, id uint64, remove func(context.Context, uint64) ([]*kvdpb.Member, error),
 ) (all []*kvdpb.Member, err error) {

@@ -66,7 +66,8 @@ func HostOptions(h *host.Host) Options {
 	}
 }
 
-// LevelMark records the highest compatibility level that the data in a directory may have.
+// LevelMark records, in a data directory, the highest cluster compatibility level whose formats the
+// stored data may use.
 type LevelMark interface {
 	Raise(version.Level) error
 	Level() version.Level
@@ -76,7 +77,7 @@ type LevelMark interface {
 // through that mesh.
 type Mesh interface {
 	router.Mesh
-	// Client is like Conn, but returns an interface.
+	// Client returns a gRPC connection to a member. It is like Conn, but returns an interface type.
 	Client(to uint64) (grpc.ClientConnInterface, error)
 	Connected(to uint64, ch peer.Channel) (since time.Time, err error)
 	Alive(member uint64) bool

@@ -44,15 +44,16 @@ func (c *Cluster) peerDown(member uint64, ch peer.Channel) {
 	}
 }
 
-// endCalls fails everything that waits for a member's response, except the router's requests.
+// endCalls fails all pending sequencer requests and peer calls to member. It does not affect the
+// router's requests.
 func (c *Cluster) endCalls(member uint64) {
 	c.Placement.PeerDown(member)
 	c.Calls.PeerDown(member)
 }
 
-// returned handles the start of a frame that did not reach a tenant member. The router fails only
-// that request, because the member may have accepted others. The other components treat it as a
-// lost connection.
+// returned handles a frame that could not be delivered to a tenant member; head is the frame's
+// first bytes. The router fails only that frame's request, because the member may have accepted
+// others. The other components treat it as a lost connection.
 func (c *Cluster) returned(member uint64, head []byte) {
 	c.Router.Undelivered(member, head)
 	c.endCalls(member)
@@ -72,7 +73,8 @@ func (c *Cluster) Alive(member uint64) bool {
 // Conn returns a gRPC connection to another member.
 func (c *Cluster) Conn(member uint64) (grpc.ClientConnInterface, error) { return c.Mesh.Client(member) }
 
-// Ask is like Conn, but sends the small periodic queries on the request channel.
+// Ask is like Conn, but the returned connection sends two small periodic RPCs (Safety.Reached and
+// Shards.Describe) over the mesh's request channel instead of the gRPC connection.
 func (c *Cluster) Ask(member uint64) (grpc.ClientConnInterface, error) {
 	conn, err := c.Conn(member)
 	if err != nil {
@@ -81,7 +83,7 @@ func (c *Cluster) Ask(member uint64) (grpc.ClientConnInterface, error) {
 	return c.Calls.Prefer(member, conn, kvdpb.Safety_Reached_FullMethodName, kvdpb.Shards_Describe_FullMethodName), nil
 }
 
-// replicaStatus asks a member what its replica of a shard reports.
+// replicaStatus requests the status of a shard's replica from the member that holds it.
 func (c *Cluster) replicaStatus(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error) {
 	conn, err := c.Conn(member)
 	if err != nil {

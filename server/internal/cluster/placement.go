@@ -29,7 +29,8 @@ func (c *Cluster) openPlacement() error {
 			return
 		}
 		detach()
-		// A replica that did not stop in time would keep the next run from starting.
+		// Wait longer for any replica that did not stop in time, because it would prevent this
+		// process from opening the cluster again.
 		if c.Restartable && !c.Host.ShuttingDown() {
 			c.WithTimeout(lastStopTimeout, "stop the replicas", c.Groups.StopAll)
 		}
@@ -54,7 +55,8 @@ func (c *Cluster) openPlacement() error {
 	}
 	machine := containedMachine{c.Placement.Machine(), func(err error) { c.Fail(corrupt(err)) }}
 	if c.Restartable {
-		// Raft ends the process if it cannot load the state, so the state is checked here first.
+		// Raft terminates the whole process if it cannot load the state. Check the state first, so
+		// that corruption stops only this cluster.
 		if _, err := clusterstate.LoadState(placement.NewStorage(store)); err != nil {
 			return corrupt(err)
 		}
@@ -109,10 +111,12 @@ type flushedMachine struct {
 	store *mvcc.Store
 }
 
-// Flush drops the error, because a failed store reports it again at the next entry.
+// Flush flushes the store. It ignores the error, because a failed store reports the error again
+// when the next Raft entry is applied.
 func (m flushedMachine) Flush() { _ = m.store.Flush() }
 
-// placementReplica returns how the local replica of the placement group starts.
+// placementReplica returns the Raft configuration with which the local replica of the placement
+// group starts.
 func (c *Cluster) placementReplica() (multiraft.ReplicaConfig, error) {
 	rc, id := multiraft.ReplicaConfig{Shard: placement.Shard}, c.Identity
 	if id.Replica != 0 {
@@ -126,15 +130,17 @@ func (c *Cluster) placementReplica() (multiraft.ReplicaConfig, error) {
 		if _, votes := voters[rc.Replica]; votes {
 			rc.Initial = voters
 		} else {
-			// The voters add the replica as soon as there is a sequencer.
+			// This initial member is not an initial voter. The voters add its replica as soon as
+			// there is a sequencer.
 			rc.Join, rc.NonVoting = true, true
 		}
-		// A single member has no peer to wait for, and a new cluster has no leader that an early
-		// election could disturb.
+		// Start the first election early where that is harmless: a single member has no peer to
+		// wait for, and a new cluster has no leader that the election could disturb.
 		rc.QuickFirstElection = len(id.Birth.Members) == 1 || (id.Fresh && rc.Replica == 1)
 		return rc, nil
 	}
-	// The flags no longer describe the bootstrap, but the Raft log has the replica ID.
+	// The flags no longer describe the cluster's initial members, so look up the replica ID in the
+	// Raft log.
 	for replica := uint64(1); replica <= groups.MaxPlacementReplica; replica++ {
 		if c.Groups.HasReplica(placement.Shard, replica) {
 			rc.Replica = replica

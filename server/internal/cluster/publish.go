@@ -26,8 +26,9 @@ func (c *Cluster) Join(ctx context.Context) error {
 	return nil
 }
 
-// publish stores this member's name, client URLs and zone in the member list. A removed member
-// publishes nothing, but keeps running while its replicas are needed, because they may be the last.
+// publish stores this member's name, client URLs and zone in the member list. A member that is
+// being removed publishes nothing. It keeps running while the cluster needs its replicas, because
+// they may be the last copies.
 func (c *Cluster) publish(ctx context.Context) error {
 	v := c.Placement.View()
 	if v.Departs(c.Identity.Member) {
@@ -38,7 +39,8 @@ func (c *Cluster) publish(ctx context.Context) error {
 	if zone == "" && c.FindZone != nil {
 		var err error
 		if zone, err = c.FindZone(ctx); err != nil {
-			// A pod stays with its volume, and the volume stays in its zone.
+			// The previous zone is still right: a pod is tied to its volume, and a volume cannot
+			// change zones.
 			zone = v.Zone(c.Identity.Member)
 			c.Log.Warn("cannot determine the zone of this pod's node; keeping the previous zone",
 				zap.String("zone", zone), zap.Error(err))
@@ -70,7 +72,8 @@ func (c *Cluster) publish(ctx context.Context) error {
 	return nil
 }
 
-// awaitLevel waits until the cluster reaches a level. It returns false if ctx ends first.
+// awaitLevel waits until the cluster reaches the given compatibility level. It returns false if ctx
+// ends first.
 func (c *Cluster) awaitLevel(ctx context.Context, level version.Level) bool {
 	for {
 		changed := c.Placement.Changed()

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// replicaTable gives access to the local replicas to the components that are built before the
-// manager. Until the manager is stored in it, the member has no replicas.
+// replicaTable lets the components that are built before the shard manager reach the local
+// replicas. Until the manager is stored in the table, it reports that there are no replicas.
 type replicaTable struct {
 	manager atomic.Pointer[manager.Manager]
 }
@@ -63,11 +63,12 @@ func (c *Cluster) Stores() (all []*mvcc.Store) {
 	return all
 }
 
-// Reclaim frees the disk space of what this member's replicas have compacted. It visits every
-// replica even after ctx has ended, so that each finishes the work in the background.
+// Reclaim frees the disk space of compacted history in this member's replicas. It visits every
+// replica even after ctx has ended, so that each replica finishes the work in the background.
 func (c *Cluster) Reclaim(ctx context.Context) (first error) {
 	for _, store := range c.Stores() {
-		// A replica may be removed meanwhile, and a corrupt one is going to be replaced.
+		// Ignore errors from a closed store, whose replica may just have been removed, and from a
+		// corrupt store, which will be replaced.
 		if err := store.Reclaim(ctx); err != nil && first == nil && !errors.Is(err, mvcc.ErrClosed) && store.Damage() == nil {
 			first = fmt.Errorf("kvd: could not reclaim disk space: %w", err)
 		}
@@ -93,7 +94,8 @@ func (t routerReplicas) Replica(id uint64) (router.Replica, bool) {
 	return nil, false
 }
 
-// The router calls the next three methods only for requests, which arrive after Open has returned.
+// The next three methods need no nil check for the manager: the router calls them only for
+// requests, which arrive after Open has returned.
 
 func (t routerReplicas) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	return t.manager.Load().Split(ctx, key)
@@ -113,8 +115,8 @@ func (r replica) Status() *kvdpb.ReplicaStatus { return r.report(r.Replica.Statu
 
 func (r replica) Brief() *kvdpb.ReplicaStatus { return r.report(r.Replica.Brief()) }
 
-// report shows an owner without a connection to the sequencer as waiting, because it serves
-// nothing.
+// report changes the reported phase of a shard's owner to "waiting" if this member cannot reach the
+// sequencer, because the owner then cannot serve any request.
 func (r replica) report(s *kvdpb.ReplicaStatus) *kvdpb.ReplicaStatus {
 	if shard.Phase(s.Phase).Serves() && r.sequencerUnreachable() {
 		s.Phase = string(shard.PhaseWaiting)

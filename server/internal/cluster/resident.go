@@ -34,8 +34,9 @@ func (r *resident) Home(shard, replica uint64) (host uint64, known bool) {
 	return host, err == nil
 }
 
-// memberOf looks up the member that holds a replica. A missing replica of the placement group is
-// always unknown, because the local view may lag and only that replica can bring it up to date.
+// memberOf looks up the member that holds a replica. If the view does not list a placement group
+// replica, known is always false: the local view may be outdated, and only that replica may be able
+// to update it.
 func (r *resident) memberOf(v *clusterstate.View, shard, replica uint64) (member uint64, known bool) {
 	if shard == placement.Shard {
 		members := v.Members

@@ -79,8 +79,8 @@ func (c *Cluster) openShards() (err error) {
 	return nil
 }
 
-// placementView answers the questions of the manager and the router from the cluster state, as this
-// member has applied it. It implements manager.Placement.
+// placementView gives the shard manager and the router access to the cluster state, as this member
+// has applied it. It implements manager.Placement.
 type placementView struct {
 	*placement.Node
 	self uint64
@@ -117,8 +117,9 @@ func (p placementView) compactedBefore(revision int64) int64 {
 
 func (p placementView) standby() bool { return p.View().Standby() != nil }
 
-// leasesFrozen reports whether leases must not expire. The leases of a standby belong to its
-// source, and those of a cluster that is fenced for a migration continue in the destination.
+// leasesFrozen reports whether client leases must not expire. That is the case on a standby, whose
+// leases belong to the source cluster, and on a source cluster that is fenced for a migration,
+// whose leases continue in the destination.
 func (p placementView) leasesFrozen() bool {
 	return p.standby() || slices.ContainsFunc(p.View().Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Fence })
 }

@@ -27,8 +27,9 @@ func (c *Cluster) HasQuorum(id uint64) bool {
 // Ledger implements crossshard.Member.
 func (c *Cluster) Ledger() *crossshard.Ledger { return &c.ledger }
 
-// ResolvedRevision implements crossshard.Member. A serializable read of all keys is served at that
-// revision. Without a sequencer, it cannot fall back to other members.
+// ResolvedRevision implements crossshard.Member. It returns the revision at which the local
+// replicas serve a serializable read of all keys. It returns 0 if the read fails, or if there is a
+// sequencer, because the read may then have fallen back to other members.
 func (c *Cluster) ResolvedRevision(ctx context.Context) int64 {
 	ctx, cancel := context.WithTimeout(ctx, resolvedTimeout)
 	defer cancel()
