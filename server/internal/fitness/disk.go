@@ -15,10 +15,11 @@ const (
 	slowSync = 250 * time.Millisecond
 	// slowStreak is how many slow writes in a row make a disk slow.
 	slowStreak = 3
-	// A sample is slow if at least one in slowShare of its writes is. Outliers under load do not
-	// count.
+	// A sampling interval counts as slow if at least 1/slowShare of its writes are slow. Occasional
+	// outliers under load therefore do not count.
 	slowShare = 4
-	// recoveryTime is how long a disk must be without a slow sample to recover.
+	// recoveryTime is how long a slow disk must go without a slow sample before it counts as
+	// healthy again.
 	recoveryTime = 10 * time.Second
 )
 
@@ -36,7 +37,8 @@ type Disk struct {
 	outOfInodes        string
 }
 
-// Observe takes a sample of the cumulative write latency.
+// Observe updates the disk's state from s, the cumulative histogram of Raft log write latencies.
+// Each call is one sample, covering the writes since the previous call.
 func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 	if len(s.Bounds) == 0 {
 		return
@@ -54,13 +56,13 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 		d.streak = 0
 	}
 	d.recent = !d.lastSlow.IsZero() && now.Sub(d.lastSlow) < recoveryTime
-	// Recovery needs a fast write. Time alone would return the shards to an idle member whose disk
-	// is still slow.
+	// A slow disk recovers only after a fast write has reset the streak. If it recovered with time
+	// alone, shards would return to an idle member whose disk is still slow.
 	d.slow = d.streak >= slowStreak || d.slow && d.recent
 }
 
-// State reports whether the disk is slow, and whether it had any slow sample recently. A disk
-// without inodes counts as slow, because writes to new files wait.
+// State reports whether the disk is slow, and whether it had any slow sample recently. A disk that
+// is out of inodes counts as slow, because writes to new files block.
 func (d *Disk) State() (slow, recent bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

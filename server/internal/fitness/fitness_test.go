@@ -41,7 +41,7 @@ func (d *testDisk) samples(n int, writes ...time.Duration) bool {
 	return isSlow
 }
 
-func TestSlowDisk(t *testing.T) {
+func TestDiskIsSlowAfterRepeatedSlowSyncsUntilFastWrites(t *testing.T) {
 	d := newTestDisk()
 	require.False(t, d.samples(100, fast, fast, fast, fast, slow), "outliers")
 	require.False(t, d.samples(2, slow))
@@ -57,7 +57,8 @@ func TestSlowDisk(t *testing.T) {
 	require.False(t, d.samples(10, slow), "the election timeout allows for this disk")
 }
 
-// reporter responds to Check as m does, or as an older release if m is nil.
+// reporter returns a fake connection that answers the Check RPC as member m does. If m is nil, it
+// simulates a member of an older release.
 func reporter(m *Member) testconn.Func {
 	if m == nil {
 		return nil
@@ -65,8 +66,8 @@ func reporter(m *Member) testconn.Func {
 	return func(ctx context.Context, _ any) (proto.Message, error) { return m.Check(ctx, nil) }
 }
 
-// memberIn returns a member that has been in the given state for a while. It gets its peer's
-// reports from *other.
+// memberIn returns a member that has had the given link state and number of slow disk syncs for
+// failoverTime. The member gets its peer's fitness reports from *other.
 func memberIn(link Link, slowSyncs int, other **Member) *Member {
 	disk := newTestDisk()
 	disk.samples(slowSyncs, slow)
@@ -109,7 +110,7 @@ func TestOwnershipDoesNotOscillate(t *testing.T) {
 	})
 }
 
-func TestShortFailoverAndOlderReleaseDoNotCountAsImpaired(t *testing.T) {
+func TestBriefFailoverOrOldReleaseKeepsMemberFitToOwnShards(t *testing.T) {
 	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
 	began := time.Now()
 	m.Observe(began)

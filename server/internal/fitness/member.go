@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// failoverTime is how long a member may be without a sequencer before it is impaired.
+	// failoverTime is how long a member may be unable to reach a sequencer before it counts as
+	// impaired and hands its shards over.
 	failoverTime = 2 * time.Second
 	// Another member's report is refreshed after refreshAfter and ignored after reportExpiry.
 	refreshAfter = 400 * time.Millisecond
@@ -38,7 +39,8 @@ const (
 type Config struct {
 	Election time.Duration
 	Disk     *Disk
-	// Link and Relayed must be cheap.
+	// Link returns the state of this member's connection to the sequencer. Relayed lists this
+	// member's connections that go through a relay. Both must be cheap.
 	Link    func() Link
 	Relayed func() []*kvdpb.RelayedLink
 	Conn    func(member uint64) grpc.ClientConnInterface
@@ -46,8 +48,8 @@ type Config struct {
 	Changed func()
 }
 
-// Member tracks the fitness of this member in one cluster and caches the reports of the others. It
-// is safe for concurrent use.
+// Member tracks whether this member is healthy enough to own shards in one cluster, and caches the
+// same information about the other members. It is safe for concurrent use.
 type Member struct {
 	kvdpb.UnimplementedFitnessServer
 	cfg Config
@@ -66,7 +68,7 @@ type peer struct {
 	refreshing bool
 }
 
-// New returns a Member that is not impaired.
+// New returns a Member that starts out healthy.
 func New(cfg Config) *Member { return &Member{cfg: cfg, peers: map[uint64]*peer{}} }
 
 // Observe samples the link to the sequencer. Call it periodically.
@@ -83,7 +85,8 @@ func (m *Member) Observe(now time.Time) {
 	m.linkImpaired = link == Relayed || link == Missing && now.Sub(m.missingSince) >= m.scaled(failoverTime)
 }
 
-// Impaired reports whether this member should give its shards away.
+// Impaired reports whether this member should hand its shards over to other members, because its
+// disk is slow or it has no direct connection to the sequencer.
 func (m *Member) Impaired() bool {
 	slow, _ := m.cfg.Disk.State()
 	return slow || m.hasBadLink()
@@ -116,8 +119,9 @@ func (m *Member) Ask(ctx context.Context, member uint64) *kvdpb.FitnessResponse 
 	return report
 }
 
-// Accepts reports whether a planned hand-over to another member may proceed. It does not block:
-// without a recent report it returns false, requests one and calls Config.Changed.
+// Accepts reports whether member is healthy enough to be the target of a planned ownership
+// handover. It does not block. If there is no recent report from member, it returns false and
+// requests one; Config.Changed is called when the report arrives.
 func (m *Member) Accepts(member uint64) bool { return m.accepts(m.cached(member)) }
 
 // AcceptsNow is like Accepts, but waits for a new report.
@@ -126,16 +130,17 @@ func (m *Member) AcceptsNow(ctx context.Context, member uint64) bool {
 }
 
 func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
-	// If this member has slow syncs too, it is no better an owner than the target.
+	// Accept a target with a slow disk if this member has had slow syncs too, because this member
+	// is then no better as an owner.
 	slow, recent := m.cfg.Disk.State()
 	return r != nil && !r.NoSequencer && r.OutOfInodes == "" && (!r.SlowDisk || slow || recent)
 }
 
-// Relieves reports whether another member is clearly a better owner than this impaired member. Like
-// Accepts, it does not block.
+// Relieves reports whether member would clearly be a better shard owner than this member, which has
+// a slow disk or a bad link. Like Accepts, it does not block.
 func (m *Member) Relieves(member uint64) bool {
 	r := m.cached(member)
-	if m.cfg.Disk.OutOfInodes() != "" { // even a slow disk is better
+	if m.cfg.Disk.OutOfInodes() != "" { // even a target with a slow disk is better
 		return r != nil && !r.NoSequencer && r.OutOfInodes == ""
 	}
 	return r != nil && !r.NoSequencer && (m.hasBadLink() || !r.SlowDisk && !r.RecentSlowSync)

@@ -6,8 +6,9 @@ import (
 	"github.com/kvd-io/kvd/internal/timeouts"
 )
 
-// cutAfter is how long a running member must stay unreachable to count as cut off. By then a relay
-// has been found if there is one, and the other members have noticed if the member is down.
+// cutAfter is how long a running member must stay unreachable to count as partitioned from this
+// member. That is long enough to find a relay if there is one, and for the other members to notice
+// if the member is down.
 const cutAfter = 5 * time.Second
 
 // Cuts finds the members that are running but unreachable from this member. It is not safe for
