@@ -27,7 +27,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Config holds the parts of a host on which Raft has not started.
+// Config holds the components that Run needs. Raft must not have been started on them.
 type Config struct {
 	Flags    *config.Config
 	Identity *joining.Identity
@@ -84,8 +84,8 @@ func Run(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// tenants returns the plans with which the tenants continue on this host. It skips a tenant that
-// cannot be recovered.
+// tenants returns a recovery plan for each tenant, which makes the tenant's member on this host its
+// only member. It skips tenants that cannot be recovered.
 func (f *plan) tenants() (plans []*plan) {
 	for _, t := range f.state.Tenants {
 		member, seat := clusterstate.SeatOn(t, f.member)
@@ -123,11 +123,13 @@ type plan struct {
 	replayed  *placement.Foreseen
 	state     *kvdpb.PlacementState
 	survivors []multiraft.Survivor
-	// revision and compacted are the highest values that the shards report.
+	// revision and compacted are the highest revision and the highest compaction revision found in
+	// the local shards.
 	revision, compacted int64
 	// emptyShard is set if the host cluster continues with an empty shard in place of its lost one.
 	emptyShard bool
-	// audit is incomplete if auditErr is set, which does not prevent the recovery.
+	// audit finds partly committed cross-shard transactions. If auditErr is set, the audit is
+	// incomplete; the recovery continues anyway.
 	audit    txnAudit
 	auditErr error
 }
@@ -223,8 +225,8 @@ func (f *plan) surveyShards() error {
 			missing = append(missing, fmt.Sprint(d.Shard))
 			continue
 		}
-		// It is no longer possible to check whether the left neighbor's replica has the complete
-		// copy.
+		// Reject a shard that has already been handed over to its left neighbor in a merge. It is
+		// no longer possible to check whether the neighbor's replica has the complete copy.
 		if s.Surrendered || d.Merge.GetPhase() == kvdpb.Merge_SURRENDERED {
 			return fmt.Errorf("shard %d was in the middle of a merge that can no longer be canceled: restore a snapshot", d.Shard)
 		}
@@ -289,7 +291,8 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	began := slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica })
 	switch {
 	case !there && d.Phase == kvdpb.Descriptor_SEEDING:
-		// The parent still has the data. The split will continue or be canceled.
+		// The shard is the new half of an unfinished split, so its parent shard still has the data.
+		// The split will later continue or be canceled.
 		return &shardstate.Survey{}, nil
 	case !there, log.Last > 0 && !log.Member:
 		return nil, nil
@@ -298,8 +301,9 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A replica of a group that started empty has its data in its log. A seeded or joined replica
-	// has its data in its store.
+	// If the store is still empty, the replica is usable only if its log has all the data. That
+	// requires a complete log of a Raft group that started empty. A replica that was created by a
+	// split or a restore, or that joined later, gets its data through its store.
 	seeded := d.Parent != 0 || d.Restored
 	if !s.Begun && (seeded || !log.Whole) {
 		return nil, nil
@@ -308,8 +312,9 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 		f.survivors = append(f.survivors, multiraft.Survivor{Shard: groups.ID(f.cluster, d.Shard), Replica: replica})
 		return s, nil
 	}
-	// A seed that has never been started can start the group. If it was started, its log is lost,
-	// and may have held more than the store.
+	// The replica has a store but no log. If it is an initial replica that was never started, it
+	// can start the Raft group from its store. If it was started, its log is lost, and the log may
+	// have held more than the store.
 	started, err := manager.WasStarted(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
 	if err != nil || started || !began {
 		return nil, err
@@ -339,8 +344,9 @@ func (f *plan) surveyStore(d *kvdpb.Descriptor, replica uint64, dir string, log 
 	return s, unapplied(s.Add)
 }
 
-// reportPartialTxns tells the operator how to remove partial transactions. It does not roll them
-// back, because that also discards all later writes.
+// reportPartialTxns logs a warning about cross-shard transactions that are only partly committed
+// after the recovery, with the command that removes them. It does not roll them back itself,
+// because that would also discard all later writes.
 func (f *plan) reportPartialTxns() {
 	log := f.cfg.Logger
 	if f.tenant != "" {
@@ -357,7 +363,7 @@ func (f *plan) reportPartialTxns() {
 	}
 }
 
-// prepare collects the entries that make this member the only one.
+// prepare collects the Raft log entries that make this member the only member of the cluster.
 func (f *plan) prepare() error {
 	if err := f.surveyShards(); err != nil {
 		return err

@@ -14,14 +14,15 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// txnAudit finds the cross-shard transactions that one shard of the survivor has committed and
-// another shard never will. That happens if the shards had different owners, because the survivor's
-// logs then lag by different amounts.
+// txnAudit finds the cross-shard transactions that one shard on the surviving member has committed
+// but another shard never will. That can happen if the shards had different owners, because the
+// surviving member's Raft logs then lag by different amounts.
 type txnAudit struct {
 	shards []*shardEnd
 	// txns holds what the logs and stores show of each transaction, by ID.
 	txns map[string]*txnTrace
-	// horizon is the revision up to which a truncated log may hide commits.
+	// horizon is the highest revision for which a commit may be missing from the logs because a log
+	// was truncated.
 	horizon int64
 }
 
@@ -29,13 +30,15 @@ type txnAudit struct {
 type shardEnd struct {
 	start    []byte
 	revision int64
-	// prepared holds the IDs of undecided transactions. recorded holds the IDs of the commits that
-	// recovery will find in this shard.
+	// prepared holds the IDs of the transactions that are prepared in this shard but not yet
+	// decided. recorded holds the IDs of the transactions whose commit record transaction recovery
+	// will find in this shard.
 	prepared, recorded map[string]bool
 }
 
 type txnTrace struct {
-	// Commit has no keys if the parts were truncated, and no revision unless a shard has committed.
+	// Commit has no keys if the transaction's prepare entries were truncated from the logs, and no
+	// revision unless some shard has committed it.
 	crossshard.Commit
 	staged, aborted bool
 }
@@ -43,9 +46,10 @@ type txnTrace struct {
 // txnSteps holds the transaction steps in one Raft command.
 type txnSteps struct {
 	*kvdpb.ShardTransactions
-	// anchored holds the records of anchor commits.
+	// anchored holds the commit records that this shard wrote as a transaction's anchor (the shard
+	// that stores the outcome).
 	anchored []*kvdpb.TxnRecord
-	// revision is the last one that the command applies, or 0.
+	// revision is the last revision that the command applies, or 0.
 	revision int64
 }
 
@@ -85,8 +89,10 @@ func (source commandSource) each(fn func(txnSteps)) error {
 	})
 }
 
-// addShard adds a replica. stored is the state of its store, unapplied the rest of its log, and
-// retained its whole log, which is truncated unless it begins at the first entry.
+// addShard adds the local replica of a shard to the audit. stored is the state in the replica's
+// store. retained yields all commands that are still in its Raft log, and unapplied yields those
+// that the store has not applied yet. truncated is set if the log does not begin at the first
+// entry.
 func (a *txnAudit) addShard(start []byte, stored *shardstate.State, retained, unapplied commandSource, truncated bool) error {
 	end := &shardEnd{start: start, revision: stored.LastRevision, prepared: map[string]bool{}, recorded: map[string]bool{}}
 	a.shards = append(a.shards, end)
@@ -164,11 +170,12 @@ func (a *txnAudit) apply(end *shardEnd, s txnSteps) {
 	}
 }
 
-// partialTxns describes the transactions that the forced cluster will have only in part.
+// partialTxns describes the cross-shard transactions that will be only partly committed after
+// --force-new-cluster.
 type partialTxns struct {
 	count int
-	// first is the lowest revision among them. lastComplete is a revision at which no transaction
-	// is partial, including any that a truncated log hides.
+	// first is the lowest revision of any partial transaction. lastComplete is a revision at which
+	// no transaction is partial, including transactions that were truncated from a log.
 	first, lastComplete int64
 }
 
@@ -180,7 +187,8 @@ func (a *txnAudit) result() (p partialTxns) {
 		}
 		partial := false
 		for _, key := range t.Keys() {
-			// A shard applies revisions in order.
+			// A shard applies revisions in order, so a shard that has reached the transaction's
+			// revision has committed its share of the transaction.
 			s := a.shardOf(key)
 			if s.revision >= t.Record.Revision || s.prepared[id] && a.recoverable(id, t) {
 				continue
@@ -198,8 +206,9 @@ func (a *txnAudit) result() (p partialTxns) {
 	return p
 }
 
-// recoverable reports whether the recovery of an undecided part will find the commit. Recovery
-// finds an abort instead if a shard that it queries has already removed its record.
+// recoverable reports whether a shard in which transaction id is still only prepared will learn
+// that it committed. Transaction recovery concludes that it aborted if a shard that it queries has
+// already removed its record.
 func (a *txnAudit) recoverable(id string, t *txnTrace) bool {
 	if !t.staged {
 		return a.shardOf(t.Record.Anchor).recorded[id]

@@ -47,7 +47,8 @@ func audit(t *testing.T, left, right [][]byte) partialTxns {
 	return a.result()
 }
 
-// anchorLogs returns the logs of a participant and an anchor that commit at revision 9.
+// anchorLogs returns the Raft logs of the two shards of a cross-shard transaction that commits at
+// revision 9: a participant, and the anchor (the shard that stores the outcome).
 func anchorLogs(t *testing.T) (participant, anchor [][]byte) {
 	key, parts := []byte("z"), []*kvdpb.KeySpan{{Start: []byte("a")}}
 	commit := command.Batch{Epoch: 1, Txns: []command.Txn{{
@@ -58,7 +59,7 @@ func anchorLogs(t *testing.T) (participant, anchor [][]byte) {
 	return [][]byte{prepare, decision(t, 9)}, [][]byte{commit.Encode(), step(t, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}})}
 }
 
-func TestPartialTransactionsAreFoundAtEveryLag(t *testing.T) {
+func TestPartlyCommittedCrossShardTxnsAreFoundAtAnyLogLag(t *testing.T) {
 	stagedLog := func(key string) [][]byte {
 		return [][]byte{step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
 			Txn: txnID, Anchor: []byte(key), Participants: []*kvdpb.KeySpan{{Start: []byte("a")}, {Start: []byte("m")}},
@@ -68,7 +69,8 @@ func TestPartialTransactionsAreFoundAtEveryLag(t *testing.T) {
 	participant, anchor := anchorLogs(t)
 	for name, x := range map[string]struct {
 		left, right [][]byte
-		// partial marks the partial outcomes, by the number of left (row) and right entries.
+		// partial[i][j] is 'x' if the transaction is only partly committed when the left shard has
+		// i log entries and the right shard has j.
 		partial []string
 	}{
 		"parallel commit": {stagedLog("a"), stagedLog("m"), []string{"..xx", "...x", "x...", "xx.."}},
@@ -86,12 +88,12 @@ func TestPartialTransactionsAreFoundAtEveryLag(t *testing.T) {
 	}
 }
 
-func TestAbortedTransactionIsNotPartial(t *testing.T) {
+func TestAbortedTxnIsNotReportedAsPartlyCommitted(t *testing.T) {
 	participant, anchor := anchorLogs(t)
 	require.Zero(t, audit(t, [][]byte{participant[0], decision(t, 0)}, anchor[:1]))
 }
 
-func TestTruncatedLogMayHideEarlierCommits(t *testing.T) {
+func TestTruncatedLogLowersTheSafeRollbackRevision(t *testing.T) {
 	_, anchor := anchorLogs(t)
 	var a txnAudit
 	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(), logOf(), false))
