@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// HostCluster is the number of the cluster that lists the hosts and the tenants.
+	// HostCluster is the cluster number of the host cluster, which lists the hosts and the tenants.
 	HostCluster = 0
 	// MaxPlacementReplica limits the search for the ID of the local placement replica.
 	MaxPlacementReplica = 1024
@@ -29,8 +29,9 @@ type Set struct {
 	Unattended func() bool
 }
 
-// ID returns the group ID of a cluster's shard. The lower half selects the Raft worker. It includes
-// the cluster number, because all placement groups would otherwise share one worker.
+// ID returns the host-wide Raft group ID of a cluster's shard. The lower 32 bits select the Raft
+// worker. The cluster number is added to them, because the placement groups of all tenants would
+// otherwise share one worker.
 func ID(cluster uint32, shard uint64) uint64 {
 	return uint64(cluster)<<32 | uint64(cluster+uint32(shard))
 }
@@ -44,7 +45,8 @@ func Split(group uint64) (cluster uint32, shard uint64) {
 // ID returns the group ID of a shard.
 func (g Set) ID(shard uint64) uint64 { return ID(g.Cluster, shard) }
 
-// HostOf returns the host of a member. It fails if the record of a new seat has not arrived yet.
+// HostOf returns the ID of the host that runs member. It fails for a new tenant member that the
+// local copy of the tenant's record does not list yet.
 func (g Set) HostOf(member uint64) (uint64, error) {
 	if g.Record == nil {
 		return member, nil
@@ -55,7 +57,8 @@ func (g Set) HostOf(member uint64) (uint64, error) {
 	return 0, fmt.Errorf("the host of member %016x is not known here yet", member)
 }
 
-// members replaces each host by the member on it, in place. An unknown member becomes 0.
+// members converts the values of hosts, in place, from host IDs to the IDs of this cluster's
+// members on those hosts. A value becomes 0 if no member is known on that host.
 func (g Set) members(hosts map[uint64]uint64) map[uint64]uint64 {
 	if g.Record != nil {
 		for replica, host := range hosts {
@@ -127,7 +130,7 @@ func (g Set) KnownVoters(shard uint64) (map[uint64]uint64, error) {
 // StopAll stops all replicas of the cluster that have a log on this host.
 func (g Set) StopAll(ctx context.Context) error { return g.stopAll(ctx, false) }
 
-// RemoveAll is StopAll, but also deletes the logs.
+// RemoveAll is like StopAll, but also deletes the replicas' Raft logs.
 func (g Set) RemoveAll(ctx context.Context) error { return g.stopAll(ctx, true) }
 
 func (g Set) stopAll(ctx context.Context, remove bool) error {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGroupIDsAreUniqueAcrossClusters(t *testing.T) {
+func TestRaftGroupIDsAreUniqueAcrossClusters(t *testing.T) {
 	require.Equal(t, uint64(5), ID(HostCluster, 5))
 	for _, cluster := range []uint32{0, 1, 7, math.MaxUint32} {
 		for _, shard := range []uint64{1, 2, math.MaxUint32} {
