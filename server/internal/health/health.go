@@ -28,8 +28,8 @@ type Sources struct {
 	Storage *storage.Storage
 	Usage   *usage.Recorder
 	Backup  func() *kvdpb.ArchiverReport
-	// Tenants is set for the host cluster. HostAlarms is set for a tenant, and returns the alarms
-	// that its hosts impose.
+	// Tenants is set only for the host cluster. HostAlarms is set only for a tenant, and returns
+	// the host cluster's alarms that also apply to the tenant.
 	Tenants    *tenants.Tenants
 	HostAlarms func() []*kvdpb.Alarm
 }
@@ -42,7 +42,7 @@ type Health struct {
 	condition *condition.Condition
 	// pending records how long each operation has been at its current step.
 	pending lasting.Set[pendingStep]
-	// shardCheck lets concurrent health checks share one survey of the shards.
+	// shardCheck lets concurrent health checks share one query of all shards.
 	shardCheck singleflight.Group
 }
 
@@ -62,11 +62,13 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	return h
 }
 
-// Feature returns the methods, the checks and the background work.
+// Feature returns the gRPC methods, health checks and background loops that this package adds to a
+// member.
 func (h *Health) Feature() feature.Feature {
 	live := &liveness{replicas: h.c.Manager, raft: h.c.Host.Raft, disks: h.c.Host.Disks}
 	if h.c.Tenant != nil {
-		// A tenant must not see details of the host process, and its seat checks readiness.
+		// A tenant gets a reduced feature: it must not see details of the host process, and package
+		// seat runs its readiness check.
 		f := status.New(status.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		return f
@@ -90,7 +92,7 @@ func (h *Health) tenantName() string {
 
 // Certificates returns the remaining validity of the certificates on the ports that use TLS.
 func (h *Health) Certificates() []*kvdpb.CertificateLife {
-	if h.c.Tenant != nil { // a tenant has no ports
+	if h.c.Tenant != nil { // a tenant has no TLS ports of its own
 		return condition.Certificates(nil, time.Now())
 	}
 	generated := filepath.Join(h.c.Config.DataDir, "fixtures") + string(filepath.Separator)

@@ -21,7 +21,8 @@ import (
 const (
 	// stuckAfter is how long an operation must make no progress to count as stuck.
 	stuckAfter = time.Minute
-	// readTimeout is how long a check waits for a read. A read that takes longer is only slow.
+	// readTimeout is how long a liveness check waits for a disk read. A slower read does not fail
+	// the check until it has been blocked for stuckAfter.
 	readTimeout = 500 * time.Millisecond
 )
 
@@ -38,7 +39,7 @@ type liveness struct {
 // accumulate goroutines.
 type localRead struct {
 	sync.Mutex
-	// done is closed when the read has ended; nil while there is none.
+	// done is closed when the current read ends. It is nil while no read is running.
 	done  chan struct{}
 	began time.Time
 	err   error

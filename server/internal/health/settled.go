@@ -12,14 +12,16 @@ import (
 )
 
 const (
-	// handoverTimeout is how long a survey waits for shards that are between two owners.
+	// handoverTimeout is how long a health check waits for shards whose ownership is being handed
+	// over.
 	handoverTimeout = 500 * time.Millisecond
-	// firstRetry is the first pause before those shards are queried again.
+	// firstRetry is the first pause before shards without an owner are queried again.
 	firstRetry = 10 * time.Millisecond
 )
 
-// settledShards describes all shards for health checks. A handover leaves a shard without an owner
-// for a moment. That is not a problem, and among thousands of shards it is common.
+// settledShards returns the status of all shards for health checks, and waits briefly for shards
+// that have no owner. An ownership handover leaves a shard without an owner for a moment. That is
+// common among thousands of shards, and must not be reported as a problem.
 func (h *Health) settledShards(ctx context.Context) ([]router.ShardInfo, uint64, error) {
 	waiting, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
@@ -31,8 +33,9 @@ func (h *Health) settledShards(ctx context.Context) ([]router.ShardInfo, uint64,
 	return infos, version, err
 }
 
-// awaitOwners queries the shards again that have no owner although all their members are up, and
-// updates infos with the reports of the new owners, until ctx is canceled.
+// awaitOwners repeatedly queries the shards that have no owner although all their members are up,
+// and updates infos with the reports of the new owners. It returns when no such shard is left or
+// ctx ends.
 func awaitOwners(
 	ctx context.Context, infos []router.ShardInfo, alive func(member uint64) bool, ask func([]*kvdpb.Descriptor) []router.ShardInfo,
 ) {

@@ -15,7 +15,7 @@ import (
 
 // A health check waits briefly for a shard that is being handed over. It does not wait if one of
 // the shard's members is down.
-func TestHealthCheckWaitsForHandover(t *testing.T) {
+func TestHealthCheckWaitsForShardOwnershipHandover(t *testing.T) {
 	const up, down = 1, 2
 	for name, c := range map[string]struct {
 		member          uint64

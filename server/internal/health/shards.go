@@ -25,7 +25,8 @@ func (h *Health) CheckShards(ctx context.Context) error {
 	}
 }
 
-// awaitShards waits for as long as a failover takes, as a read of the shard would.
+// awaitShards waits until every shard has a reachable serving owner. Like a read request, it waits
+// for as long as a failover takes before it returns an error.
 func (h *Health) awaitShards() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*h.c.Config.ElectionTimeout+time.Second)
 	defer cancel()
@@ -33,7 +34,7 @@ func (h *Health) awaitShards() error {
 	for {
 		infos, _, err := h.settledShards(ctx)
 		if verdict != nil && ctx.Err() != nil {
-			return verdict // the last survey was cut short
+			return verdict // the timeout interrupted this query, so use the previous result
 		}
 		if verdict = err; err == nil {
 			verdict = unserved(infos, h.c.Alive)

@@ -23,7 +23,8 @@ const (
 	maxStalled = 5
 )
 
-// pendingStep is the removal of a member or an operation on a shard, at one step of its progress.
+// pendingStep identifies an unfinished operation (a member removal or a shard operation) together
+// with its current progress. An operation whose pendingStep stays the same is not making progress.
 type pendingStep struct {
 	member, shard uint64
 	progress      [2]uint64
@@ -59,10 +60,12 @@ func (h *Health) watchOperations(ctx context.Context) {
 	}
 }
 
-// SampleOperations samples the pending operations of a tenant, which has no loop for that.
+// SampleOperations records the progress of a tenant's unfinished shard operations. A tenant needs
+// this call because it does not run the watchOperations loop.
 func (h *Health) SampleOperations(v *clusterstate.View) { h.pending.Observe(time.Now(), shardSteps(v)) }
 
-// copyingShards lists the groups whose incoming snapshot has advanced recently.
+// copyingShards lists the shards, including the placement group, for which this member is receiving
+// a Raft snapshot that has made progress recently.
 func (h *Health) copyingShards() (all []uint64) {
 	for _, shard := range append(slices.Sorted(maps.Keys(h.c.Placement.Map().All())), placement.Shard) {
 		if time.Since(h.c.Host.Raft.SnapshotAdvancedAt(h.c.Groups.ID(shard))) < lasting.StalledAfter {
@@ -75,8 +78,9 @@ func (h *Health) copyingShards() (all []uint64) {
 // Copying implements tenants.Seat.
 func (h *Health) Copying() bool { return len(h.copyingShards()) > 0 }
 
-// stalledOperations reports the steps that have made no progress for some minutes. status has the
-// members' reports, and tenantCopies holds the hosts of the tenants that are being copied.
+// stalledOperations returns a problem for each operation that has made no progress for several
+// minutes, unless it is waiting for a data copy that is still advancing. status has the members'
+// reports, and tenantCopies holds the hosts of the tenants that are being copied.
 func (h *Health) stalledOperations(
 	steps func(*clusterstate.View) []pendingStep, status *kvdpb.StatusResponse, tenantCopies map[uint64]bool,
 ) (problems []*kvdpb.Problem) {

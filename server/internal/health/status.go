@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Hidden replaces text that could reveal a path or a backup target of the hosts.
+// Hidden is shown to a tenant's users in place of text that could reveal a host's file paths or
+// backup target.
 const Hidden = "(visible to host administrators only)"
 
 // hostStatus returns the host cluster's status, followed by the problems of its tenants.
@@ -33,7 +34,8 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 	return resp, nil
 }
 
-// explainInodeAlarms corrects the advice for the disk alarm of a member that is out of inodes.
+// explainInodeAlarms corrects the advice for a member's NOSPACE alarm if the cause is that its disk
+// is out of inodes, not out of bytes.
 func explainInodeAlarms(problems []*kvdpb.Problem) {
 	for _, cause := range problems {
 		if cause.Command != suggest.CheckInodes {
@@ -47,8 +49,8 @@ func explainInodeAlarms(problems []*kvdpb.Problem) {
 	}
 }
 
-// tenantStatus returns the tenant's status. It includes the conditions that the hosts impose, omits
-// facts about the host processes, and suggests only commands that apply to the tenant.
+// tenantStatus returns a tenant's status. It adds the disk alarms of the tenant's hosts, omits the
+// hosts' CPU and memory usage, and suggests only commands that apply to a tenant.
 func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
 	resp, err := h.condition.Status(ctx, req)
 	if err != nil {
