@@ -18,18 +18,20 @@ import (
 type Disks struct {
 	// wal is the path of --wal-dir, or empty.
 	wal string
-	// Dirs lists the directories, and ballasts reserve space on their disks.
+	// Dirs lists the data directory and, if set, the WAL directory. ballasts holds the ballast file
+	// that reserves disk space in each of them.
 	Dirs     []string
 	ballasts []*space.Ballast
-	// gaveUp is set once writes no longer wait for space.
+	// gaveUp is set by stopWaiting. From then on, writes to a full disk fail instead of waiting for
+	// space.
 	gaveUp atomic.Bool
-	// detach stops the cancellation of the startup context from calling stopWaiting.
+	// detach unregisters the callback that calls stopWaiting when the startup context is canceled.
 	detach    func() bool
 	LastWrite LastWrite
 	// Health tracks the write latency of the Raft log. Package monitor supplies the samples.
 	Health fitness.Disk
-	// NeededWithoutInodes is set by package monitor while this member cannot create files and the
-	// other members cannot take its place.
+	// NeededWithoutInodes is set by package monitor while this member's disk is out of inodes and
+	// some Raft group has no quorum without this member.
 	NeededWithoutInodes atomic.Bool
 }
 
@@ -75,7 +77,7 @@ func (d *Disks) reserveBallast() {
 	}
 }
 
-// stopWaiting fails the writes that wait for space.
+// stopWaiting makes the writes that are waiting for disk space fail, now and in the future.
 func (d *Disks) stopWaiting() {
 	d.gaveUp.Store(true)
 	for _, b := range d.ballasts {
@@ -95,8 +97,8 @@ func (d *Disks) BallastBytes() int64 {
 	return sum
 }
 
-// Space returns the size and the free space of each disk. A disk without inodes counts as full
-// while the cluster needs this member.
+// Space returns the size and the free space of each disk. A disk that is out of inodes is reported
+// as full, but only while the cluster needs this member for quorum.
 func (d *Disks) Space() ([]space.Disk, error) {
 	disks, err := space.RoomWith(d.ballasts)
 	for i := range disks {
@@ -122,7 +124,8 @@ func scarceFS(b *space.Ballast, files *descriptors.Budget) logstore.FS {
 	return scarce.New(nil, scarce.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 
-// logMemtableBytes limits the Raft log in memory, which the next start has to write to disk.
+// logMemtableBytes returns the size limit for the Raft log's memtable. The limit matters because
+// the next startup needs the disk space to flush that data.
 func (d *Disks) logMemtableBytes() int64 {
 	return space.MemtableShare(d.Dirs[0], multiraft.MaxLogMemtable)
 }

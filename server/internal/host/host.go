@@ -26,7 +26,8 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// runsFile stores the run counter of each member.
+// runsFile stores how many times each member has been started. Members compare these counters to
+// detect an outdated data directory.
 const runsFile = "runs.json"
 
 // Host holds the resources that all clusters of a process share. Its exported fields do not change
@@ -44,12 +45,13 @@ type Host struct {
 	Engine      *mvcc.Engine
 	Mesh        *peer.Mesh
 	Raft        *multiraft.Host
-	// Heads is the cache of newest key versions, and Responses the memory for large responses.
+	// Heads caches the newest version of keys. Responses is the memory budget for large responses.
 	Heads     *shard.Heads
 	Responses *room.Room
 	// Tracing creates the spans of gRPC calls. It is nil if tracing is off.
 	Tracing stats.Handler
-	// Snapshots limits the base snapshots of the tenants' backups.
+	// Snapshots limits how many tenants store a base snapshot for their continuous backup at the
+	// same time.
 	Snapshots SnapshotSlots
 	// FlushBackup stores the last changes of the host cluster in its continuous backup. It is set
 	// before any tenant starts.
@@ -70,8 +72,9 @@ type status struct {
 	abort context.CancelCauseFunc
 }
 
-// Open opens the host. A failure of the host calls abort, which has to cancel ctx. Until Started
-// is called, the end of ctx also fails the writes that wait for disk space.
+// Open opens the process-wide resources: the data directory, storage engine, peer port and Raft
+// log. If the host fails, it calls abort, which must cancel ctx. Until Started is called, canceling
+// ctx also fails the writes that are waiting for disk space.
 func Open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc) (*Host, error) {
 	h := &Host{Config: cfg, status: status{failed: make(chan error, 1), abort: abort}}
 	h.Log = cmp.Or(cfg.Logger, zap.NewNop())
@@ -87,7 +90,8 @@ func Open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc
 	return h, nil
 }
 
-// Started detaches the host from the context of Open. It returns false if that context has ended.
+// Started marks the end of the startup: canceling the context that was passed to Open no longer
+// affects the host. It returns false if that context has already ended.
 func (h *Host) Started() bool { return h.Disks.detach() }
 
 // Fail reports that this process cannot continue. Only the first call has an effect.
@@ -99,7 +103,7 @@ func (h *Host) Fail(err error) {
 	})
 }
 
-// Failed delivers the error of Fail.
+// Failed returns a channel that delivers the error that was passed to Fail.
 func (h *Host) Failed() <-chan error { return h.status.failed }
 
 // BeginShutdown records that all clusters are about to stop, and Raft with them.
@@ -121,7 +125,9 @@ func (h *Host) openDirectory(ctx context.Context) (err error) {
 		return err
 	}
 	h.Identity, h.Roster = id, newRoster(h.Config, id)
-	// A forced new cluster continues without the other members, even if they know a newer run.
+	// ErrOutlived means that other members have seen a later start of this member, so the data
+	// directory is outdated. --force-new-cluster ignores that, because it continues without the
+	// other members.
 	h.Runs, err = peer.OpenRuns(h.Dir.Join(runsFile))
 	if err != nil && !(h.Config.ForceNewCluster && errors.Is(err, peer.ErrOutlived)) {
 		return h.explain(err)
@@ -137,7 +143,9 @@ func (h *Host) openDirectory(ctx context.Context) (err error) {
 }
 
 func (h *Host) openEngine(context.Context) error {
-	// The descriptor budget limits the engine, and counts the engine's stores once it exists.
+	// The file descriptor budget and the engine depend on each other: the budget limits the
+	// engine's open files, and counts the engine's open stores. Create the budget first; it reads
+	// the engine through this pointer once the engine exists.
 	var opened atomic.Pointer[mvcc.Engine]
 	err := h.openDescriptors(func() int {
 		if engine := opened.Load(); engine != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// fileCheckInterval bounds how long a member keeps running without its files.
+	// fileCheckInterval is how often a member checks that its essential files still exist.
 	fileCheckInterval = time.Second
 	// rescueTimeout limits the attempt to save the Raft log from memory.
 	rescueTimeout = 10 * time.Second
@@ -26,18 +26,20 @@ const (
 	walExtension  = ".log"
 )
 
-// fileWatch fails the host when it has lost a file that its next start needs. The stores check
-// their own files, because a lost store affects only one replica.
+// fileWatch stops the host with an error if a file that the next startup needs has been deleted or
+// moved. It does not cover the stores' files: each store checks its own, because a lost store
+// affects only one replica.
 type fileWatch struct {
 	host *Host
 	log  *inventory.FS
-	// paths lists the files that a running member never removes. seen holds those that have existed
-	// in this run.
+	// paths lists the files that a running member never removes. seen holds the paths that have
+	// existed at some point since the process started.
 	paths []string
 	seen  map[string]bool
 }
 
-// newFileWatch returns a fileWatch. The Raft log must use its file system.
+// newFileWatch returns a fileWatch. The caller must open the Raft log with the file system in its
+// log field, so that the log's files are tracked.
 func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 	w := &fileWatch{host: h, seen: map[string]bool{}, paths: []string{
 		h.Dir.Join(), h.Dir.Join(stampFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
@@ -65,7 +67,8 @@ func (w *fileWatch) run(ctx context.Context) {
 			return
 		}
 	}
-	// A log rotation job may stop the member right after it has moved the files.
+	// Check once more at shutdown: a log rotation job may stop the member right after moving its
+	// files.
 	w.host.LogError("find all files at shutdown", w.check())
 }
 
@@ -82,7 +85,8 @@ func (w *fileWatch) check() error {
 	if len(loss) == 0 {
 		return nil
 	}
-	// A closed log file is either kept for reuse, or its entries are still in memory.
+	// Losing a *.log file is recoverable. If the file was closed, it was only kept for reuse;
+	// otherwise its entries are still in memory, and rescue saves them.
 	spare := w.log.Closed(loss)
 	switch {
 	case !loss.Only(walExtension) || w.rescue() != nil:
@@ -101,8 +105,9 @@ func lossError(loss inventory.Loss) error {
 	return fmt.Errorf("%w: %s while the member was running", multiraft.ErrLogLost, loss)
 }
 
-// lostDirectory returns an error if the data directory is gone. Any component may fail first in
-// that case, and would advise replacing a member whose directory was only moved.
+// lostDirectory returns an error if the data directory is gone. Fail prefers this error, because
+// whichever component fails first would otherwise advise replacing a member whose directory was
+// only moved.
 func (h *Host) lostDirectory() error {
 	if _, err := os.Stat(h.Dir.Join(stampFile)); inventory.Missing(err) && h.Dir.Stamp() != nil {
 		return lossError(inventory.Loss{h.Dir.Join(stampFile): "deleted or moved"})
@@ -110,8 +115,8 @@ func (h *Host) lostDirectory() error {
 	return nil
 }
 
-// rescue saves the contents of lost *.log files from memory. A log cleanup job tends to run on all
-// hosts at once, so without this no member could restart.
+// rescue flushes the Raft log from memory to disk after its *.log files were lost. A log cleanup
+// job tends to run on all hosts at once, so without this rescue no member could restart.
 func (w *fileWatch) rescue() error {
 	done := make(chan error, 1)
 	go func() { done <- w.host.Raft.FlushLog() }()

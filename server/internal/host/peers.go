@@ -60,8 +60,9 @@ func (h *Host) Listen(hostCluster tunnel.Receiver, tunnels *tunnel.Set) error {
 			hostCluster.Frame(from, frame)
 		}
 	})
-	// Raft has been dialing peers since its first replica started. No request was waiting on the
-	// connections that were lost until now.
+	// Registering these callbacks only now is safe. Raft has been dialing peers since its first
+	// replica started, but no request was waiting on any connection that was lost before this
+	// point.
 	h.Mesh.NotifyDown(hostCluster.Down)
 	h.Mesh.NotifyAccepted(hostCluster.Accepted)
 	if err := h.Mesh.Start(); err != nil {

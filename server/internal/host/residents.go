@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/server/internal/groups"
 )
 
-// Resident is a cluster that takes part in Raft on this host. Raft and the mesh call its methods
-// from their own goroutines, with the cluster's own shard IDs. The methods must not block.
+// Resident is the interface through which the host notifies one of its clusters: the host cluster
+// or a tenant. Raft and the mesh call its methods from their own goroutines, with shard IDs that
+// are local to that cluster. The methods must not block.
 type Resident interface {
 	// View returns the cluster state as this member has applied it.
 	View() *clusterstate.View
@@ -36,8 +37,9 @@ type corruptionWatch struct {
 	notify func(store string, err error)
 }
 
-// Attach registers a cluster, which has to happen before its first replica starts. From then on,
-// the member list of the host cluster also configures the mesh.
+// Attach registers a cluster with the host. It must be called before the cluster's first replica
+// starts. Once the host cluster is attached, the peer mesh takes its addresses from that cluster's
+// member list.
 func (h *Host) Attach(number uint32, r Resident) (detach func(), err error) {
 	if _, attached := h.residents.clusters.LoadOrStore(number, r); attached {
 		return nil, fmt.Errorf("cluster %d runs on this host already", number)
@@ -64,8 +66,8 @@ func (r *residents) storeCorrupt(store string, err error) {
 	}
 }
 
-// find returns the cluster of a Raft group and its ID for that group. The cluster is nil unless it
-// is attached.
+// find maps a host-wide Raft group ID to its cluster and the shard ID within that cluster. The
+// cluster is nil if it is not attached.
 func (r *residents) find(group uint64) (_ Resident, shard uint64) {
 	number, shard := groups.Split(group)
 	if c, ok := r.clusters.Load(number); ok {
@@ -74,7 +76,8 @@ func (r *residents) find(group uint64) (_ Resident, shard uint64) {
 	return nil, 0
 }
 
-// home makes Raft drop the messages for clusters that are not attached.
+// home implements multiraft.Config.Home. For a cluster that is not attached, it returns (0, true),
+// which makes Raft drop the message.
 func (r *residents) home(group, replica uint64) (host uint64, known bool) {
 	if c, shard := r.find(group); c != nil {
 		return c.Home(shard, replica)

@@ -15,15 +15,16 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Roster tells the mesh which hosts exist and where they are. It uses the member list of the host
-// cluster, and the flags and the data directory until that list is available.
+// Roster tells the peer mesh which hosts exist and what their addresses are. It uses the host
+// cluster's member list. Until that list is available, it uses the flags and the data directory.
 type Roster struct {
 	cfg *config.Config
 	id  *joining.Identity
 	// hostCluster is registered by Host.Attach.
 	hostCluster atomic.Pointer[Resident]
 	confirmed   chan struct{}
-	// lineage is nil with --unsafe-no-fsync, where a power loss is allowed to roll the log back.
+	// lineage detects a member whose Raft log was rolled back. It is nil with --unsafe-no-fsync,
+	// because a power loss is then allowed to roll the log back.
 	lineage *lineage.Table
 }
 
@@ -43,7 +44,8 @@ func (r *Roster) Confirm() {
 	close(r.confirmed)
 }
 
-// Confirmed is closed by Confirm.
+// Confirmed returns a channel that is closed once this member has caught up with the cluster; see
+// Confirm.
 func (r *Roster) Confirmed() <-chan struct{} { return r.confirmed }
 
 // view returns the state of the host cluster, which is empty until that cluster is attached.
@@ -54,8 +56,9 @@ func (r *Roster) view() *clusterstate.View {
 	return &clusterstate.View{}
 }
 
-// peerURLs returns where the mesh may find a member. Until the roster is confirmed, that includes
-// the URLs in --initial-cluster, because all members may have moved while they were stopped.
+// peerURLs returns the URLs at which the peer mesh should dial a member. Until this member has
+// caught up, they include the URLs in --initial-cluster, because all members may have changed
+// addresses while they were stopped.
 func (r *Roster) peerURLs(member uint64) []string {
 	v := r.view()
 	if known := v.Peer(member); known != nil {

@@ -7,10 +7,11 @@ import (
 )
 
 const (
-	// maxSnapshots is how many tenants store a base snapshot at once. Each needs tens of MiB.
+	// maxSnapshots is how many tenants may store a base snapshot for their backup at once. Each
+	// snapshot needs tens of MiB.
 	maxSnapshots = 2
-	// snapshotLease is the time after which a snapshot gives up its slot, so that one hanging
-	// upload does not block the others.
+	// snapshotLease is how long a snapshot may hold its slot. The slot is then released
+	// automatically, so that one hanging upload does not block other tenants' snapshots.
 	snapshotLease = 5 * time.Minute
 )
 
