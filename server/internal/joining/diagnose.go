@@ -23,7 +23,8 @@ const diagnoseTimeout = 2 * time.Second
 const bootstrapAdvice = "a member can only join a running cluster; to bootstrap a new cluster, " +
 	"start its initial members with --initial-cluster and --initial-cluster-state=new"
 
-// explainFailure adds the likely cause and the remedy to err, with which all peer URLs have failed.
+// explainFailure diagnoses why connecting to all the given peer URLs failed with err. It returns an
+// error with the likely cause and the remedy.
 func explainFailure(ctx context.Context, urls []string, clientTLS *tls.Config, err error) error {
 	problems, listening := diagnoseAll(ctx, urls, clientTLS)
 	switch {
@@ -46,8 +47,8 @@ func brokeOff(err error) bool {
 	return !(ok && (op.Op == "dial" || op.Timeout())) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
 }
 
-// warnAboutTLS logs the TLS problems of peer URLs. A member that bootstraps a cluster would
-// otherwise wait for these peers without a known reason.
+// warnAboutTLS logs any TLS problems with the given peer URLs. Without this warning, a member that
+// bootstraps a cluster would wait for these peers without saying why.
 func warnAboutTLS(ctx context.Context, log *zap.Logger, urls []string, clientTLS *tls.Config) {
 	problems, _ := diagnoseAll(ctx, urls, clientTLS)
 	if len(problems) > 0 && log != nil {

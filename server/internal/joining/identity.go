@@ -16,16 +16,18 @@ import (
 // Identity holds the cluster and member IDs of a process or a tenant member.
 type Identity struct {
 	Cluster, Member, Incarnation uint64
-	// Birth is the bootstrap configuration. It is nil if the flags no longer match the data
-	// directory, which is normal because members and URLs change.
+	// Birth is the cluster's bootstrap configuration, as computed from the flags. It is nil if the
+	// flags no longer match the data directory, which is normal because members and URLs change.
 	Birth *clusterstate.Cluster
-	// Fresh is set at the first start of the directory, and LogUsed if its Raft log has been used.
+	// Fresh is set on the first start with this data directory. LogUsed is set if the directory's
+	// Raft log has been used before.
 	Fresh, LogUsed bool
-	// Unverified is set if neither the name nor the bootstrap flags match the directory. The caller
-	// then has to compare the peer URLs with the member list.
+	// Unverified is set if neither --name nor the bootstrap flags match the data directory. The
+	// caller must then compare the peer URLs with the member list, to rule out that the directory
+	// belongs to another member.
 	Unverified bool
-	// Replica is the ID of the local placement replica if the member joined a running cluster, and
-	// otherwise zero. Peers are the members that the cluster had then.
+	// Replica is the ID of the local placement group replica if the member joined a running
+	// cluster, and otherwise zero. Peers lists the cluster's members at the time of that join.
 	Replica uint64
 	Peers   []datadir.Peer
 }
@@ -42,8 +44,9 @@ func (id *Identity) InitialMember(member uint64) *kvdpb.Member {
 	return nil
 }
 
-// Identify returns the identity of this process. It reads the stamp of the data directory. For a
-// new directory, it uses the flags or asks a running cluster, and writes the stamp.
+// Identify returns the identity of this process from the data directory's identity file (the
+// stamp). For a new directory, it derives the identity from the flags or asks a running cluster,
+// and then writes that file.
 func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, error) {
 	id, err := identify(ctx, cfg, dir)
 	if err != nil {
@@ -59,8 +62,8 @@ func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if id.LogUsed = stores || started; id.LogUsed || id.Fresh || log {
 		return id, nil
 	}
-	// Either the first start was interrupted, or the data was lost and only the stamp is left. Ask
-	// the peers which it is.
+	// The directory has an identity file but no data. Either the first start was interrupted, or
+	// the data was lost. Ask the peers whether this member has served before.
 	peers := id.Peers
 	if id.Birth != nil {
 		peers = PeersOf(id.Birth.Members)
@@ -125,8 +128,9 @@ func bootstrapsFor(ctx context.Context, cfg *config.Config, name string) []*clus
 	return births
 }
 
-// bootstraps returns the configuration of a new cluster. If the first release parsed the token
-// differently, it also returns the configuration that members of that release compute.
+// bootstraps returns the bootstrap configuration of a new cluster. If kvd's first release parsed
+// the cluster token differently, it also returns the configuration that members of that release
+// compute.
 func bootstraps(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluster, error) {
 	tokens := []string{b.Token}
 	if b.FormerToken != "" {
@@ -142,7 +146,8 @@ func bootstraps(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluste
 	return births, nil
 }
 
-// firstIdentity returns the identity and the stamp for a new data directory.
+// firstIdentity determines the identity of a member with a new data directory, and the identity
+// file (stamp) to write there.
 func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
 	if cfg.JoinsByItself() {
 		return joinByItself(ctx, cfg)
@@ -167,7 +172,8 @@ func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir
 	return id, stamp, nil
 }
 
-// joinByItself is firstIdentity for a member whose flags name no cluster except through --join.
+// joinByItself asks a running cluster to add this member, and returns the new identity and identity
+// file. It is used when the flags name the cluster only through --join.
 func joinByItself(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
 	j, err := requestJoin(ctx, cfg)
 	switch {
@@ -214,7 +220,8 @@ func bootstrapIdentity(
 		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
 }
 
-// identity returns the identity and the stamp of a member that was added to a running cluster.
+// identity returns the identity, and the data directory's identity file (stamp), of a member that
+// was added to a running cluster.
 func (j *runningCluster) identity(name string) (*Identity, *datadir.Stamp) {
 	s := &datadir.Stamp{
 		ClusterID: datadir.ID(j.id), MemberID: datadir.ID(j.me.Id), Name: name, Replica: j.me.Replica, Peers: PeersOf(j.members),

@@ -28,8 +28,8 @@ import (
 const (
 	// joinTimeout limits the search for a member that can describe the cluster.
 	joinTimeout = 15 * time.Second
-	// requestTimeout limits one such request. probeTimeout limits the request before a bootstrap or
-	// a forced new cluster, when usually no member is running.
+	// requestTimeout limits one request to a peer while joining. probeTimeout is the shorter limit
+	// for the probes before a bootstrap or --force-new-cluster, when usually no peer is running.
 	requestTimeout = 5 * time.Second
 	probeTimeout   = time.Second
 	joinRetry      = 250 * time.Millisecond
@@ -188,8 +188,8 @@ func matchFlags(ctx context.Context, cfg *config.Config, b *config.Bootstrap, re
 	return joinedAs(me, resp)
 }
 
-// joinedAs returns the cluster that this process joins as the member me. It fails if that member
-// has served before.
+// joinedAs returns the description of the running cluster that this process joins as member me. It
+// fails if that member has served before, because its data must then have been lost.
 func joinedAs(me *kvdpb.Member, resp *kvdpb.MembershipResponse) (*runningCluster, error) {
 	if HasServed(me) {
 		return nil, errAlreadyBootstrapped(me.Id)
@@ -197,12 +197,12 @@ func joinedAs(me *kvdpb.Member, resp *kvdpb.MembershipResponse) (*runningCluster
 	return &runningCluster{id: resp.ClusterId, members: resp.Members, me: me, level: version.Level(resp.Level)}, nil
 }
 
-// HasServed reports whether a member has ever been ready. Its name does not show that, because
-// initial members have a name from the bootstrap on.
+// HasServed reports whether a member has ever been ready, which is when it publishes its client
+// URLs. Having a name is no evidence, because initial members get their names at bootstrap.
 func HasServed(m *kvdpb.Member) bool { return len(m.GetClientUrls()) > 0 }
 
-// errAlreadyBootstrapped rejects a member that has lost its data. It may have voted and
-// acknowledged writes.
+// errAlreadyBootstrapped returns the error for a member that has served before but lost its data.
+// It must not start under its old ID, because it may have voted and acknowledged writes.
 func errAlreadyBootstrapped(member uint64) error {
 	return fmt.Errorf("member %x has already been bootstrapped and its data directory is gone: "+
 		"if its disk is not mounted, mount it; otherwise remove the member from the cluster and add it again: "+
@@ -216,7 +216,8 @@ func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*k
 			return m
 		}
 	}
-	// The URLs may be two spellings of one address.
+	// No URLs match literally. Compare them after DNS resolution, in case they are two spellings of
+	// the same address.
 	for _, m := range members {
 		if equal, _ := netutil.URLStringsEqual(ctx, cmp.Or(lg, zap.NewNop()), want, m.PeerUrls); equal {
 			return m
@@ -235,7 +236,7 @@ func formatMembers(resp *kvdpb.MembershipResponse) string {
 }
 
 // ProbePeers asks the peers whether this member may start without data. It fails if a peer knows
-// that the member has served before or was removed. expected reports that a peer is running and
+// that the member has served before or was removed. expected is true if a peer is running and
 // waiting for this member.
 func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, members []datadir.Peer) (expected bool, err error) {
 	clientTLS, err := cfg.PeerClientTLS()
@@ -269,7 +270,8 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 	wg.Wait()
 	warnAboutTLS(ctx, cfg.Logger, broken, clientTLS)
 	for _, err := range answers {
-		// If the peer is down or is another process, the handshake checks again later.
+		// Ignore a peer that is down or turns out to be another process. The peer handshake repeats
+		// this check later.
 		var refused *peer.RefusedError
 		if !errors.As(err, &refused) {
 			expected = expected || err == nil
@@ -287,7 +289,7 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 	return expected, nil
 }
 
-// PeersOf converts members to the form in which the directory stamp stores them.
+// PeersOf converts members to the form in which the data directory's identity file stores them.
 func PeersOf(members []*kvdpb.Member) []datadir.Peer {
 	peers := make([]datadir.Peer, len(members))
 	for i, m := range members {

@@ -25,10 +25,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A member with --join does not have to be added beforehand. It asks a running cluster to add it as
-// a learner, and to promote it once it has caught up. The request is idempotent: a cluster that
-// knows the peer URLs returns the existing member. A member that has served and lost its directory
-// is rejected as usual.
+// A member that is started with --join needs no prior `member add`. It asks a running cluster to
+// add it as a learner, and to promote it once it has caught up. The request is idempotent: a
+// cluster that already knows the peer URLs returns the existing member. A member that has served
+// before and lost its data directory is rejected as usual.
 
 // joinService serves the requests of processes that want to join.
 type joinService struct {
@@ -79,9 +79,10 @@ func hasMemberAt(members []*kvdpb.Member, urls []string) bool {
 	return slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return SharesURL(m.PeerUrls, urls) })
 }
 
-// joinIfRunning is called for an initial member. It finds that member in a cluster that is running
-// at --join, and returns nil if there is none. A member that merely starts late keeps its initial
-// identity. A member that was removed after it lost its directory gets a new one.
+// joinIfRunning is called for an initial member with a new data directory. It checks whether the
+// cluster is already running at the --join URLs, and returns nil if not. If it is, a member that
+// merely starts late keeps its initial identity, and a member that was removed after losing its
+// directory joins with a new identity.
 func joinIfRunning(ctx context.Context, cfg *config.Config) (*runningCluster, error) {
 	urls := joinURLs(cfg)
 	if len(urls) == 0 {
