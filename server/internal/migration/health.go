@@ -11,14 +11,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxLag is the lag at which a standby becomes unhealthy. It is measured with the wall clocks of
-// different members, so it equals the clock skew at which the status warns.
+// maxLag is the replication lag at which a standby becomes unhealthy. The lag is measured across
+// the wall clocks of different members, so maxLag is set to the clock skew at which the status
+// warns.
 const maxLag = time.Minute
 
 // Health is the state of a standby, according to the last reports of the migration tools.
 type Health struct {
 	standby *kvdpb.Standby
-	// copying is set until the standby follows its source.
+	// copying is set during the initial copy, until the standby follows the source's live changes.
 	copying bool
 	// silence is the age of the last progress report, and lag the time since the standby was last
 	// known to be current. Both are 0 before the first report.
@@ -73,7 +74,8 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 	return p
 }
 
-// Warning reports a copy that is incomplete, or returns nil. h may be nil.
+// Warning returns a warning if the standby's initial copy of its source has not finished, and
+// otherwise nil. h may be nil.
 func (h *Health) Warning(cluster suggest.Cluster) *kvdpb.Problem {
 	if h == nil || !h.copying || h.standby.Incomplete {
 		return nil
@@ -84,7 +86,8 @@ func (h *Health) Warning(cluster suggest.Cluster) *kvdpb.Problem {
 	}
 }
 
-// Report adds a tenant's part in a migration to the report for its host cluster.
+// Report fills in the migration fields of a tenant member's report to the host cluster: any problem
+// with its standby, and whether it is fenced.
 func Report(r *kvdpb.SeatReport, v *clusterstate.View) {
 	r.StandbyProblem = HealthOf(v, time.Now()).Problem(suggest.Host).GetWhat()
 	r.Fenced = r.Corrupt && !slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool {

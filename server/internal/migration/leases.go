@@ -17,12 +17,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// renewalTimeout is how long a keep-alive waits under the cutover alarm before it fails. That gives
-// a proxy time to send it to the new cluster, and a failed cutover time to disarm the alarm.
+// renewalTimeout is how long a lease keep-alive waits while the migration's cutover alarm is
+// active, before it fails. The wait gives a proxy time to send the keep-alive to the new cluster,
+// and gives a failed cutover time to disarm the alarm.
 const renewalTimeout = 3 * time.Second
 
-// alarmsMaxAge is how long this member assumes that there is no fence after it last checked. A
-// migration waits 8 seconds between the fence and the cutover alarm.
+// alarmsMaxAge is how long this member trusts its last check that the cluster is not fenced for a
+// migration. It is below the 8 seconds that a migration waits between raising the fence and raising
+// the cutover alarm.
 const alarmsMaxAge = 6 * time.Second
 
 // barrierTimeout limits how long a request waits for this member to catch up.
@@ -38,12 +40,14 @@ type Alarms interface {
 var errMigrated = status.Error(codes.FailedPrecondition,
 	"kvd: cannot renew the lease: this cluster has been migrated; connect to the cluster that replaced it")
 
-// Leases is a lease manager that renews nothing once another cluster takes over. The lease expires
-// there, so a client that could renew it here would keep a lock that another client holds.
+// Leases wraps the lease manager so that it stops renewing leases after a migration's cutover. The
+// lease will expire in the new cluster, so a client that could still renew it in the old cluster
+// would keep a lock that another client has acquired.
 type Leases struct {
 	*lease.Manager
 	Placement Alarms
-	// confirmed is when the last successful barrier began, or 0.
+	// confirmed is the monotonic time at which this member began its last successful catch-up with
+	// the cluster state, or 0.
 	confirmed atomic.Int64
 }
 
@@ -63,8 +67,9 @@ func (l *Leases) Revoke(ctx context.Context, id int64) (revision int64, err erro
 	return l.Manager.Revoke(ctx, id)
 }
 
-// checkFence fails under a fence, even one that this member has missed. The sequencer cannot reject
-// grants and revocations, because they need no revision.
+// checkFence fails if the cluster is fenced for a migration. It first catches up in case this
+// member has missed the fence alarm. Lease grants and revocations need this check because they take
+// no revision, so the sequencer cannot reject them.
 func (l *Leases) checkFence(ctx context.Context) error {
 	if err := l.refreshAlarms(ctx); err != nil || !l.active(alarmid.Fence) {
 		return err
@@ -78,7 +83,8 @@ func (l *Leases) KeepAlive(ctx context.Context, id int64) (lease.Info, error) {
 	if err != nil {
 		return info, err
 	}
-	// The check follows the renewal, which may have waited until after the cutover.
+	// Check the alarms after the renewal, not before, because the renewal may have been delayed
+	// until after the cutover.
 	if err := l.refreshAlarms(ctx); err != nil {
 		return lease.Info{}, err
 	}
@@ -99,8 +105,9 @@ func (l *Leases) KeepAlive(ctx context.Context, id int64) (lease.Info, error) {
 	return l.Manager.KeepAlive(ctx, id)
 }
 
-// refreshAlarms catches up with the cluster state if this member could have missed a cutover: while
-// the cluster is fenced, or if the member may have been paused or cut off since its last barrier.
+// refreshAlarms catches up with the cluster state if this member could have missed a migration's
+// cutover alarm. That is possible while the cluster is fenced, or if the last catch-up is so old
+// that the member may have been paused or partitioned since.
 func (l *Leases) refreshAlarms(ctx context.Context) error {
 	if last := l.confirmed.Load(); last != 0 && monotime.Since(last) < alarmsMaxAge && !l.active(alarmid.Fence) {
 		return nil

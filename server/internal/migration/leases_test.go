@@ -54,7 +54,7 @@ func TestLaggingMemberLearnsOfCutoverBeforeRenewing(t *testing.T) {
 	})
 }
 
-func TestLaggingMemberRejectsLeaseChangesUnderFence(t *testing.T) {
+func TestLaggingMemberRejectsLeaseChangesUnderMigrationFence(t *testing.T) {
 	fenced := func() *Leases {
 		return &Leases{Placement: &laggingAlarms{committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}}
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// Snapshots is a saver that rejects requests while a standby's data matches no revision of its
-// source. The file would look intact and lack keys.
+// Snapshots wraps a snapshot saver so that it rejects requests while a standby is still copying.
+// The standby's data then matches no revision of its source, so the snapshot would look intact but
+// lack keys.
 type Snapshots struct {
 	*backup.Saver
 	View func() *clusterstate.View
