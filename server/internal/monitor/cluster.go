@@ -23,8 +23,9 @@ func leadsShards(c *cluster.Cluster) (leads bool) {
 	return leads
 }
 
-// sequencerSuccessor returns the voter with the lowest ID that is healthier than this impaired
-// member (fitness.Member.Relieves), or 0.
+// sequencerSuccessor chooses the member that should take over the sequencer from this unhealthy
+// member: the voter with the lowest ID that is healthier (see fitness.Member.Relieves). It returns
+// 0 if there is none.
 func sequencerSuccessor(c *cluster.Cluster) uint64 {
 	voters, _ := c.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	for _, id := range slices.Sorted(maps.Values(voters)) {
@@ -40,7 +41,8 @@ func sequencerSuccessor(c *cluster.Cluster) uint64 {
 func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
 	ctx, cancel := context.WithTimeout(ctx, c.Config.RequestTimeout())
 	defer cancel()
-	// Unlike placement.Ready, this needs no quorum round through the slow disk.
+	// Ask the successor directly whether it has caught up. placement.Ready would need a quorum
+	// round, which would wait for this member's slow disk.
 	question := &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{c.Placement.View().Index}}
 	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, question); err != nil || len(reached.Behind) > 0 {
 		return

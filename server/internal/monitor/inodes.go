@@ -16,9 +16,9 @@ import (
 
 const inodeCheckInterval = time.Second
 
-// watchInodes marks this member as impaired while it cannot create files, so that other members
-// take over its shards. Its disk counts as full, which stops all writes, only while some Raft group
-// has no quorum without it.
+// watchInodes marks this member as unfit to own shards while its disk is out of inodes, so that
+// other members take over its shards. Reporting the disk as full would stop all writes, so that
+// happens only while some Raft group has no quorum without this member.
 func (m *Monitor) watchInodes(ctx context.Context) {
 	disks, log := m.hostCluster.Host.Disks, m.hostCluster.Log
 	for pause.For(ctx, inodeCheckInterval) {
@@ -38,8 +38,8 @@ func (m *Monitor) watchInodes(ctx context.Context) {
 	}
 }
 
-// needed reports whether any Raft group on this host lacks a quorum of other hosts that are running
-// and can create files.
+// needed reports whether some Raft group needs this member for quorum, counting only the other
+// hosts that are running and have free inodes.
 func (m *Monitor) needed(ctx context.Context) bool {
 	hosts, able := m.hostCluster, map[uint64]bool{}
 	for _, host := range hosts.Placement.View().Everybody() {

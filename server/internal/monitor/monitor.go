@@ -17,12 +17,13 @@ import (
 const (
 	// sampleInterval is how often the disk and the links to the sequencers are sampled.
 	sampleInterval = 500 * time.Millisecond
-	// While the disk and all links are healthy, only every calmSamples-th sample includes the
-	// tenants, of which there may be thousands.
+	// calmSamples reduces the sampling of tenants, of which there may be thousands. While the disk
+	// and all links are healthy, only one sample in calmSamples includes them.
 	calmSamples = 4
 	// probeInterval is how often the monitor checks whether a slow disk needs a probe.
 	probeInterval = 2 * time.Second
-	// cutCheckInterval is how often another member is asked about the members that are unreachable.
+	// cutCheckInterval is how often the monitor checks for a partial network partition, by asking
+	// other members whether they can reach the members that this member cannot.
 	cutCheckInterval = 2 * time.Second
 	cutCheckTimeout  = time.Second
 )
@@ -40,7 +41,7 @@ type Monitor struct {
 // New returns a monitor without clusters.
 func New(hostCluster *cluster.Cluster) *Monitor { return &Monitor{hostCluster: hostCluster} }
 
-// Add watches a cluster that has started, until it is closed.
+// Add starts monitoring a running cluster. Monitoring ends when the cluster is closed.
 func (m *Monitor) Add(c *serving.Server) {
 	m.clusters.Store(c, nil)
 	c.OnClose(func() { m.clusters.Delete(c) })
@@ -65,7 +66,9 @@ func (m *Monitor) all(yield func(*serving.Server) bool) {
 	}
 }
 
-// sample makes each cluster in which this member is impaired give up its shards and its sequencer.
+// sample checks the disk and the links to the sequencers. In each cluster in which this member is
+// unfit to own shards, it triggers the handover of the shards and, if the disk is slow, of the
+// sequencer.
 func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 	h := m.hostCluster.Host
 	h.Disks.Health.Observe(h.Raft.LogLatency(), now)
@@ -117,8 +120,9 @@ func (m *Monitor) linksAreDirect() bool {
 	return true
 }
 
-// watchCuts takes this member out of service in each cluster that has an owner on a host which is
-// running but unreachable from here, even through a relay.
+// watchCuts detects partial network partitions: hosts that are running but that this member cannot
+// reach, even through a relay. In each cluster that has a shard owner on such a host, it makes this
+// member fail its health checks and close its watch streams.
 func (m *Monitor) watchCuts(ctx context.Context) {
 	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
 	for pause.For(ctx, cutCheckInterval) {
@@ -161,7 +165,8 @@ func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 	return found
 }
 
-// maxWitnesses limits the members that are asked in one round.
+// maxWitnesses limits how many members one check asks about the hosts that this member cannot
+// reach.
 const maxWitnesses = 3
 
 func (m *Monitor) askWitness(ctx context.Context, member uint64) (*kvdpb.MemberReport, error) {
