@@ -26,8 +26,8 @@ type Members[C any] struct {
 
 var errDown = errors.New("it is down")
 
-// Ask sends request q to a member. For the local member it calls the function here, and for any
-// other the RPC there.
+// Ask sends request q to a member. If that is the local member, Ask calls the function `here`
+// directly. Otherwise it calls the gRPC method `there`.
 func Ask[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, here func(context.Context, Q) (A, error),
 	there func(C, context.Context, Q, ...grpc.CallOption) (A, error)) (answer A, err error) {
 	if member == m.Self {
