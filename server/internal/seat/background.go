@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// idleAfter is how long a seat must have applied nothing before its background loops stop. The work
-// that the last write has triggered is finished by then.
+// idleAfter is how long a tenant member must have applied no Raft entry before its background loops
+// stop. Any work that the last write triggered has finished by then.
 const idleAfter = 15 * time.Second
 
-// background runs the loops of a seat only while the seat is active, so that idle seats cost their
-// host no timers.
+// background runs a tenant member's background loops only while that member is active, so that idle
+// tenants cost their host no timers.
 type background struct {
 	mu sync.Mutex
 	// applied is the last observed count of applied entries, and activeAt is when it last changed.
@@ -24,8 +24,9 @@ type background struct {
 	done    sync.WaitGroup
 }
 
-// update starts the loops if the seat is active, and stops them once it has been idle for
-// idleAfter. If needed is set, the seat counts as active.
+// update starts the background loops if the tenant member is active, and stops them once it has
+// been idle for idleAfter. The member is active if its count of applied entries has changed, or if
+// needed is true.
 func (b *background) update(applied uint64, needed bool, loops func() []func(context.Context)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -28,10 +28,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// watchRingBytes limits the recent events that a seat keeps in memory for watches.
+// watchRingBytes limits the recent events that a tenant member keeps in memory for watches.
 const watchRingBytes = 2 << 20
 
-// Factory opens the seats of one host.
+// Factory opens the tenant members (seats) of one host.
 type Factory struct {
 	HostCluster *cluster.Cluster
 	Tunnels     *tunnel.Set
@@ -63,7 +63,7 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 	h, t := f.HostCluster.Host, place.Record()
 	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
 	id, err := identify(place, raft)
-	if err == nil && id.Fresh { // a new seat needs descriptors for the placement group and one shard
+	if err == nil && id.Fresh { // a new tenant member has two stores: the placement group and one shard
 		err = errors.Join(h.Descriptors.Shard(), h.Descriptors.Shard())
 	}
 	if err != nil {
@@ -78,8 +78,10 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 		FindZone: func(context.Context) (string, error) {
 			return f.HostCluster.Placement.View().Zone(h.Identity.Member), nil
 		},
-		// Simple tokens are signed with the tenant's own secret, whereas all tenants would share a
-		// JWT key. A seat only sees client certificates that the tenant's own CA has signed.
+		// Tenants always use simple tokens, which are signed with the tenant's own secret; with
+		// JWT, all tenants would share one key. Client certificate authentication is safe to
+		// enable, because a tenant member sees only certificates that the tenant's own CA has
+		// signed.
 		AuthToken: "simple", ClientCertAuth: true,
 		Tenant: place.Record, HostCluster: f.HostCluster.Placement, Restartable: true,
 		WatchRingBytes: watchRingBytes, Memory: memory, Admission: f.Admission.Tenant(),
@@ -105,8 +107,8 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 	}, nil
 }
 
-// identify derives the identity of a seat from the tenant's record and, for a restored tenant, from
-// the restored data.
+// identify derives a tenant member's identity from the tenant's record and, for a restored tenant,
+// from the restored data.
 func identify(place tenants.Place, raft groups.Set) (id *joining.Identity, err error) {
 	t := place.Record()
 	replica := clusterstate.SeatOf(t, place.Member).Replica
@@ -129,7 +131,8 @@ func identify(place tenants.Place, raft groups.Set) (id *joining.Identity, err e
 	return id, err
 }
 
-// markPermanent marks the errors after which a seat can never run again.
+// markPermanent wraps err with tenants.Permanent if it means that the tenant member can never run
+// again: its state is corrupt, or it was removed.
 func markPermanent(err error) error {
 	if corrupt, ok := errors.AsType[*cluster.CorruptStateError](err); ok {
 		return tenants.Permanent(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))
@@ -140,7 +143,9 @@ func markPermanent(err error) error {
 	return err
 }
 
-// hostLevel limits a tenant's level to that of the host cluster, which marks the data directory.
+// hostLevel implements cluster.LevelMark for a tenant. It keeps the tenant's compatibility level
+// from exceeding the host cluster's, because only the host cluster records the level in the data
+// directory.
 type hostLevel struct{ *datadir.Dir }
 
 func (m hostLevel) Raise(level version.Level) error {
@@ -188,7 +193,7 @@ func (s *seat) Take(conn net.Conn, grpc bool) {
 // Tick implements tenants.Seat.
 func (s *seat) Tick() {
 	if s.Placement().View().Departs(s.Identity.Member) {
-		go s.stopAPI() // the clients move to other seats while this one can still respond
+		go s.stopAPI() // move clients to other tenant members while this one can still respond
 	}
 	s.background.update(s.Applied(), s.TenantTick(), s.TenantLoops)
 }
@@ -211,7 +216,7 @@ func (s *seat) HandOver() { s.Server.HandOver(func() {}) }
 
 // Close implements tenants.Seat.
 func (s *seat) Close() {
-	s.stopAPI() // a removed seat skips HandOver and may still have clients
+	s.stopAPI() // a removed tenant member skips HandOver and may still have clients
 	s.Cluster.Close()
 	s.Memory.Close()
 }
