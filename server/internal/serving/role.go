@@ -18,7 +18,8 @@ import (
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
-// role holds the differences between the host cluster's API and a tenant's.
+// role holds the parts of the client API's configuration that differ between the host cluster and a
+// tenant.
 type role struct {
 	cluster          api.Cluster
 	membership       api.Membership
@@ -33,7 +34,7 @@ type role struct {
 	features   []feature.Feature
 }
 
-// hostRole opens the client ports, and returns the role of the host cluster.
+// hostRole opens the client ports and returns the API configuration of the host cluster.
 func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 	tenants := hosted.Tenants
 	r = role{

@@ -88,8 +88,8 @@ func (c *Server) Start() {
 	c.integrity.Start()
 }
 
-// StartProbes starts the disk space checks and the metrics port of the host cluster. Probes may
-// query a member that is not ready yet.
+// StartProbes starts the host cluster's disk space checks and metrics port. They start early,
+// because health probes may query a member that is not ready yet.
 func (c *Server) StartProbes() error {
 	c.Space.Start()
 	return c.API.StartMetrics()

@@ -16,11 +16,12 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// caughtUpTimeout is how long a cutover waits for the members to apply it.
+// caughtUpTimeout is how long a migration's cutover waits for all members to apply it.
 const caughtUpTimeout = 2 * time.Second
 
-// standby returns the standby feature, which is empty if the cluster is held below the level that a
-// standby needs.
+// standby returns the feature that lets this cluster be the destination of a migration. The feature
+// is empty if the configuration keeps the cluster below compatibility level 2, which a standby
+// needs.
 func (c *Server) standby() feature.Feature {
 	if c.Config.RaiseTo < version.Level2 {
 		return feature.Feature{}

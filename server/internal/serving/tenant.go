@@ -15,16 +15,18 @@ import (
 	"github.com/kvd-io/kvd/server/internal/migration"
 )
 
-// imposedLimit is the name under which a tenant sees the rate limit that its hosts impose.
+// imposedLimit is the name under which a tenant sees the rate limit that the host cluster sets for
+// it.
 const imposedLimit = "tenant"
 
 // tenant holds the state with which a Server enforces the limits of a tenant.
 type tenant struct {
 	*cluster.Cluster
-	// splitting is held from the check of the shard limit until the split is done.
+	// splitting is a semaphore that serializes shard splits. It is held from the check of the
+	// tenant's shard limit until the split is done.
 	splitting      chan struct{}
 	refusedWatches atomic.Uint64
-	// authMemory is the part of the budget that users and roles occupy.
+	// authMemory is the part of the tenant's memory budget that its users and roles occupy.
 	authMemory *room.Hold
 
 	applied struct {
@@ -58,8 +60,9 @@ func (c *Server) ApplyLimits() {
 // TenantLoops returns the background loops of a tenant, which run only while it is active.
 func (c *Server) TenantLoops() []func(context.Context) { return c.periodic }
 
-// TenantTick samples the pending operations of a tenant. It reports whether the background loops
-// are needed even without writes: idle shards are merged, alarms expire and backups continue.
+// TenantTick records the progress of a tenant's pending shard operations. It reports whether the
+// tenant needs its background loops even without writes: to merge idle shards, to clear alarms, or
+// to continue a backup.
 func (c *Server) TenantTick() (needsLoops bool) {
 	v := c.Placement.View()
 	c.SampleOperations(v)

@@ -20,9 +20,10 @@ import (
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
-// role returns the role of a tenant. Its root user is not trusted by the hosts. That user can do
-// anything that affects only the tenant, but cannot exceed its limits, reach the hosts' files, or
-// keep a host from stopping. The tenant learns only the names and zones of its hosts.
+// role returns the API configuration of a tenant. The hosts do not trust a tenant's root user. That
+// user can do anything that affects only the tenant, but cannot exceed the tenant's limits, reach
+// the hosts' files, or keep a host from stopping. A tenant learns only the names and zones of its
+// hosts.
 func (s *tenant) role() role {
 	view, name := seatPlacement{s.Placement, s}, func() string { return s.Tenant().Name }
 	r := role{
@@ -66,14 +67,16 @@ const maxAuthBytes = 8 << 20
 // authCopies is the memory that users and roles take, as a multiple of their encoded size.
 const authCopies = 4
 
-// chargeAuth updates the memory that users and roles are charged for, and returns their size.
+// chargeAuth charges the current size of the tenant's users and roles to its memory budget, and
+// returns their encoded size.
 func (s *tenant) chargeAuth() (bytes int) {
 	bytes = proto.Size(s.Placement.Auth().Proto())
 	s.authMemory.Set(authCopies * int64(bytes))
 	return bytes
 }
 
-// smallAuthBytes is the size of users and roles that a tenant may always store.
+// smallAuthBytes is the size of users and roles that a tenant may store even if its memory budget
+// is used up.
 const smallAuthBytes = 64 << 10
 
 func (s *tenant) admitAuth() error {
@@ -90,7 +93,7 @@ func (s *tenant) admitAuth() error {
 	return nil
 }
 
-// split enforces the tenant's limit of shards.
+// split splits a shard at key, unless the tenant has reached its limit on the number of shards.
 func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	select {
 	case s.splitting <- struct{}{}:
@@ -105,8 +108,8 @@ func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 	return s.Operations.Split(ctx, key)
 }
 
-// seatPlacement is a tenant's placement node. It adds the disk alarms of the hosts to the tenant's
-// own, so that they need not be written to the log of every tenant.
+// seatPlacement wraps a tenant's placement node. It adds the hosts' disk alarms to the tenant's own
+// alarms, so that a host's alarm does not have to be written to the Raft log of every tenant.
 type seatPlacement struct {
 	*placement.Node
 	s *tenant
@@ -158,8 +161,8 @@ func (fixedMembers) PromoteMember(context.Context, uint64) ([]*kvdpb.Member, err
 	return nil, errFixedMembers
 }
 
-// seatOperations reserves for administrators of the host cluster the operations that remove a
-// replica or change the tenant's use of its hosts.
+// seatOperations wraps a tenant's shard operations. Only administrators of the host cluster may run
+// the operations that remove a replica or change how the tenant uses its hosts.
 type seatOperations struct{ shards.Operations }
 
 func requireAdministrator(ctx context.Context, what string) error {
@@ -183,7 +186,8 @@ func (o seatOperations) Rebuild(ctx context.Context, shard, member uint64, wait 
 	return o.Operations.Rebuild(ctx, shard, member, wait)
 }
 
-// Settings hides the backup target, a path or bucket of the hosts, from the tenant's own users.
+// Settings returns the tenant's settings. It hides the backup target from the tenant's own users,
+// because the target is a path or bucket that belongs to the hosts.
 func (o seatOperations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
 	all, err := o.Operations.Settings(ctx)
 	for i, one := range all {
