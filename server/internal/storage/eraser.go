@@ -20,7 +20,8 @@ const (
 	maxEraseRetries = 12
 )
 
-// A client waits at most obstacleTimeout for retries, the first of them after firstObstacleRetry.
+// While a Defragment client waits, erasing is retried for at most obstacleTimeout. The first retry
+// comes after firstObstacleRetry.
 const (
 	obstacleTimeout    = 10 * time.Second
 	firstObstacleRetry = 100 * time.Millisecond
@@ -54,10 +55,11 @@ func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
 	return e
 }
 
-// start begins erasing, and returns nil once an attempt has succeeded. After a temporary obstacle
-// such as a split, it retries briefly and then returns the error. It returns errStillErasing
-// shortly before the client's deadline, because routine defragmentation must not fail when the
-// store is large or another member hangs. In any case the work continues in the background.
+// start begins to erase discarded history, and returns nil once an attempt has succeeded. If a
+// temporary obstacle such as a shard split makes the attempt fail, start retries briefly and then
+// returns the error. It returns errStillErasing shortly before the client's deadline, because
+// routine defragmentation must not fail when the store is large or another member hangs. In all
+// cases, erasing continues in the background.
 func (e *eraser) start(ctx context.Context) error {
 	retryFor := obstacleTimeout
 	if deadline, ok := ctx.Deadline(); ok {

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-func TestErasingContinuesAfterClientDeadline(t *testing.T) {
+func TestErasingHistoryContinuesAfterClientDeadline(t *testing.T) {
 	for failures, want := range map[int64]int64{0: 1, 2: 3, 1000: 1 + maxEraseRetries} {
 		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int64
@@ -35,7 +35,7 @@ func TestErasingContinuesAfterClientDeadline(t *testing.T) {
 	}
 }
 
-func TestDefragmentationReportsTheOutcomeOfErasing(t *testing.T) {
+func TestDefragmentReportsWhetherHistoryWasErased(t *testing.T) {
 	split := errors.New("a split is in progress")
 	for name, x := range map[string]struct {
 		took     time.Duration

@@ -30,16 +30,18 @@ const (
 // retry or another defragmentation repeats no finished work. One attempt runs at a time.
 type erasure struct {
 	c *cluster.Cluster
-	// floorKnown is cleared by each defragmentation. Retries keep their floor, because the
-	// cluster's floor may rise every minute.
+	// floorKnown is set once floor has been read from the cluster state, and cleared by each
+	// defragmentation. Retries keep the same floor, because the cluster's oldest retained revision
+	// may rise every minute.
 	floorKnown atomic.Bool
-	// floor is the oldest revision of history. stores holds the replicas whose stores are erased up
-	// to it.
+	// floor is the oldest retained revision; everything older is to be erased. stores holds the
+	// replicas whose stores have been erased up to floor.
 	floor  int64
 	stores map[replicaKey]*erasedStore
 }
 
-// replicaKey changes when a replica is rebuilt, split or merged.
+// replicaKey identifies one version of a replica. It changes when the replica is rebuilt, split or
+// merged.
 type replicaKey struct{ shard, replica, generation uint64 }
 
 func keyOf(r *shard.Replica) replicaKey {
@@ -47,12 +49,13 @@ func keyOf(r *shard.Replica) replicaKey {
 }
 
 type erasedStore struct {
-	// index is a Raft index after all writes of the erased values.
+	// index is the replica's applied Raft index when its store was erased. No later entry contains
+	// an erased value.
 	index     uint64
 	truncated bool
 }
 
-// attempt erases as much as it can, and returns the first obstacle.
+// attempt erases as much discarded history as it can, and returns the first error that it met.
 func (e *erasure) attempt(ctx context.Context) error {
 	first := e.updateFloor(ctx)
 	if e.floor > 0 {
@@ -71,7 +74,9 @@ func (e *erasure) attempt(ctx context.Context) error {
 	return nil
 }
 
-// updateFloor fails if this member may have missed a compaction that another member has served.
+// updateFloor catches up with the cluster state and reads the oldest retained revision, once per
+// defragmentation. It fails if it cannot catch up, because this member may then have missed a
+// compaction that another member served.
 func (e *erasure) updateFloor(ctx context.Context) error {
 	if e.floorKnown.Swap(true) {
 		return nil
@@ -119,7 +124,8 @@ func (e *erasure) replicas() (all []*shard.Replica) {
 	return all
 }
 
-// checkComplete fails if a replica was missed, because it is not running or has changed meanwhile.
+// checkComplete fails if any local replica has not been erased, because it is not running or has
+// changed in the meantime.
 func (e *erasure) checkComplete() error {
 	for id, d := range e.c.Placement.Map().All() {
 		for _, r := range d.Replicas {
@@ -149,8 +155,8 @@ func (e *erasure) eraseStore(ctx context.Context, r *shard.Replica) (*erasedStor
 	return e.stores[key], nil
 }
 
-// truncateLog removes the entries before an index, unless another replica still needs them. That
-// replica would have to copy the whole shard instead.
+// truncateLog removes a shard's Raft log entries before index. It fails if another replica still
+// needs them, because that replica would then have to copy the whole shard.
 func (e *erasure) truncateLog(ctx context.Context, r *shard.Replica, index uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, truncateTimeout)
 	defer cancel()

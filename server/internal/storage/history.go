@@ -16,11 +16,13 @@ const (
 	checkEvery = 10 * time.Second
 	// logEvery limits how often the member logs that history takes too much space.
 	logEvery = time.Hour
-	// History may use at most 1/quotaParts of the quota, and the same fraction must stay free.
+	// Retained history may use at most 1/quotaParts of the quota, and is discarded early if less
+	// than 1/quotaParts of the quota is free.
 	quotaParts = 4
 	// changeBytes is the approximate overhead of a change, apart from its key and value.
 	changeBytes = 80
-	// minRevisions is how many revisions are needed to estimate their average size.
+	// minRevisions is how many revisions must have been written before their average size is
+	// estimated.
 	minRevisions = 100
 )
 
@@ -28,16 +30,19 @@ const (
 type historyMeter struct {
 	// start is nil until limitHistory has run.
 	start atomic.Pointer[historyStart]
-	// logged is when the log last said that history is being discarded, as a monotime reading.
+	// logged is the monotonic time (monotime.Now) of the last log message about discarding history
+	// early.
 	logged atomic.Int64
 }
 
-// historyStart is the revision and the value of changedBytes from which changes are measured.
+// historyStart is the baseline for estimating the average size of a revision: a revision, and the
+// value of changedBytes at that revision.
 type historyStart struct{ revision, bytes int64 }
 
-// limitHistory discards history before it takes space that live data needs. The quota counts all
-// rows, so history must be discarded before the alarm would be raised. Every member checks its own
-// space, and the fullest member decides for all.
+// limitHistory periodically discards retained history that takes space which live data needs. The
+// quota counts history too, so history must be discarded before it triggers the NOSPACE alarm.
+// Every member checks its own space, and history is discarded cluster-wide, so the fullest member
+// decides for all.
 func (s *Storage) limitHistory(ctx context.Context) {
 	if s.hasEngineAlone() {
 		s.history.start.Store(&historyStart{revision: s.Sum().Revision, bytes: s.changedBytes()})
@@ -47,13 +52,15 @@ func (s *Storage) limitHistory(ctx context.Context) {
 	}
 }
 
-// hasEngineAlone reports whether the engine's counters, which cover all clusters of the member,
-// describe only this cluster.
+// hasEngineAlone reports whether this cluster is the only user of the storage engine: it is the
+// host cluster and has never had a tenant. Only then do the engine's counters describe this cluster
+// alone.
 func (s *Storage) hasEngineAlone() bool {
 	return s.c.Tenant == nil && s.c.Placement.View().LastTenant() == 0
 }
 
-// trimHistory raises the floor of history if history takes too much space.
+// trimHistory discards the oldest retained history, cluster-wide, if history takes too much of this
+// member's quota.
 func (s *Storage) trimHistory(ctx context.Context) {
 	v := s.c.Placement.View()
 	floor, compacted := v.HistoryFloor(), v.CompactRevision
@@ -92,7 +99,8 @@ type usage struct {
 	used, quota, history int64
 }
 
-// floor returns the revision from which history can be kept, between floor and compacted.
+// floor returns the oldest revision that can be kept within the quota. The result lies between
+// floor, the oldest revision that is kept now, and compacted, the compaction revision.
 func (r usage) floor(floor, compacted int64) int64 {
 	over := max(r.history-r.quota/quotaParts, r.used-(r.quota-r.quota/quotaParts))
 	switch {

@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// floorTimeout limits the wait for a new history floor to reach this member's replicas. That
-	// needs quorum, and defragmentation must also work without quorum.
+	// floorTimeout limits the wait for this member's replicas to apply a discard of history.
+	// Applying it needs quorum, but defragmentation must also work without quorum.
 	floorTimeout = 2 * time.Second
 	floorPoll    = 10 * time.Millisecond
-	// guardTimeout bounds how long the quota check, and with it a write, waits for disk space to be
-	// reclaimed. The work continues in the background.
+	// guardTimeout limits how long the quota check waits for disk space to be reclaimed, because a
+	// write may be waiting for that check. Reclaiming continues in the background.
 	guardTimeout = 2 * time.Second
 )
 
@@ -52,8 +52,8 @@ func (s *Storage) freeCompacted(ctx context.Context) error {
 	return s.c.Reclaim(ctx)
 }
 
-// freeDiscarded frees the disk space of discarded history. A compaction through another member may
-// not have reached the local replicas yet.
+// freeDiscarded frees the disk space of discarded history. It first waits briefly, because a
+// compaction that was requested through another member may not have reached the local replicas yet.
 func (s *Storage) freeDiscarded(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, guardTimeout/4)
 	defer cancel()
@@ -61,7 +61,8 @@ func (s *Storage) freeDiscarded(ctx context.Context) error {
 	return s.c.Reclaim(ctx)
 }
 
-// awaitFloor waits until the local replicas have applied the history floor, or ctx ends.
+// awaitFloor waits until the local replicas have been compacted up to the cluster's oldest retained
+// revision, or until ctx ends.
 func (s *Storage) awaitFloor(ctx context.Context) {
 	for floor := s.c.Placement.View().HistoryFloor(); ctx.Err() == nil && !s.compactedTo(floor); {
 		pause.For(ctx, floorPoll)

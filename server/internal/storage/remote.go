@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// remoteShards fetches the status of the shards that this member has no replica of. It sends one
-// query at a time for all callers, and nothing while there are no callers.
+// remoteShards fetches the status of the shards of which this member has no replica. Concurrent
+// callers share one query, and nothing is sent while there are no callers.
 type remoteShards struct {
 	*job
 	// timeout limits a caller's wait. Status, metrics and logins must work while peers hang.
@@ -41,7 +41,7 @@ func (r *remoteShards) update(infos []router.ShardInfo) {
 	old, known := *r.known.Load(), make(map[uint64]*kvdpb.ReplicaStatus, len(infos))
 	for _, info := range infos {
 		id := info.Descriptor.Shard
-		// The response may be missing, or come from a replica that lags.
+		// Keep the previous status if the new one is missing or comes from a replica that lags.
 		if known[id] = info.Status; info.Status.GetAppliedIndex() < old[id].GetAppliedIndex() {
 			known[id] = old[id]
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-func TestRemoteStatusSurvivesFailingPeers(t *testing.T) {
+func TestLastKnownShardStatusIsUsedWhenPeersFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		responses := make(chan *kvdpb.ReplicaStatus, 1)
 		r := newRemoteShards(func(ctx context.Context) []router.ShardInfo {

@@ -14,16 +14,18 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// Report describes the store to clients. The revision and the Raft index cover all shards, so that
-// they can be compared between members, whichever replicas those hold.
+// Report returns the store statistics that clients see. The revision and the Raft index cover all
+// shards, not just the local ones, so that they are comparable between members that hold different
+// replicas.
 func (s *Storage) Report() api.Storage {
 	remote := s.remoteSum()
 	sum := s.Sum()
 	sum.Revision = max(sum.Revision, remote.revision)
 	sum.Applied += remote.applied
 	if len(s.c.Stores()) == 0 {
-		// Report the fullest member, because the quota applies to each member. etcd never reports a
-		// size of zero, and maintenance jobs divide by it.
+		// This member has no replicas, so report the size of the fullest member, because the quota
+		// applies per member. Never report zero: etcd never does, and maintenance jobs divide by
+		// the size.
 		sum.LiveBytes = max(sum.LiveBytes, remote.fullest, s.clusterStateBytes())
 		sum.DiskBytes = max(sum.DiskBytes, sum.LiveBytes)
 	}
@@ -42,7 +44,8 @@ func (s *Storage) HoldsKey(key []byte) bool {
 	return s.c.Placement.Map().Lookup(keyspace.User(key)).VoterOn(s.c.Identity.Member) != nil
 }
 
-// shardSum is what the shards without a usable local replica add to the local numbers.
+// shardSum holds the totals of the shards that have no usable replica on this member. They are
+// added to the local totals.
 type shardSum struct {
 	revision, keys int64
 	applied        uint64
@@ -50,7 +53,8 @@ type shardSum struct {
 	fullest int64
 }
 
-// remoteSum contacts no other member if this member has a usable replica of every shard.
+// remoteSum returns the totals of the shards that have no usable replica on this member. If there
+// are no such shards, it contacts no other member.
 func (s *Storage) remoteSum() (sum shardSum) {
 	missing := s.missing(s.c.Placement.Map().Live())
 	if len(missing) == 0 {
@@ -60,7 +64,8 @@ func (s *Storage) remoteSum() (sum shardSum) {
 	for _, d := range missing {
 		status := statuses[d.Shard]
 		if status == nil {
-			// The cluster state records the revision about once per second.
+			// The shard's status is unknown. Fall back to the revision in the cluster state, which
+			// is recorded about once per second.
 			v := s.c.Placement.View()
 			newest, _ := v.Times().Newest()
 			sum.revision = max(sum.revision, newest.Revision, v.CompactRevision)

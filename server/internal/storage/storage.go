@@ -47,7 +47,8 @@ func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 	return s
 }
 
-// Feature returns the background work.
+// Feature returns the background loops: limiting the size of history and, in a tenant, checking the
+// quota.
 func (s *Storage) Feature() feature.Feature {
 	loops := []feature.Loop{s.limitHistory}
 	if s.c.Tenant != nil { // the host cluster starts its guard earlier, before it is ready
@@ -71,8 +72,8 @@ func (s *Storage) Sum() api.Storage {
 		sum.Revision = max(sum.Revision, revision)
 		return true
 	})
-	// Some of the bytes in use are still in memory. Clients expect a size that includes them and
-	// that, like etcd's, falls only with a defragmentation.
+	// Some live data is still only in memtables, but clients expect the database size to include
+	// it. As in etcd, the reported size must also decrease only after a defragmentation.
 	sum.DiskBytes = max(sum.DiskBytes, sum.LiveBytes)
 	for {
 		shown := s.shown.Load()
@@ -94,7 +95,7 @@ func (s *Storage) compactedTo(revision int64) bool {
 	return !slices.ContainsFunc(s.c.Stores(), func(store *mvcc.Store) bool { return store.CompactRevision() < revision })
 }
 
-// HistoryShare estimates which share of the bytes in use is history.
+// HistoryShare estimates the fraction of the bytes in use that old key versions take up.
 func (s *Storage) HistoryShare(ctx context.Context) (float64, error) {
 	var replicas []*shard.Replica
 	s.c.Manager.Each(func(r *shard.Replica) bool {
