@@ -35,7 +35,7 @@ func viewWith(t *testing.T, level version.Level, tenants ...*kvdpb.Tenant) *clus
 	return s.View(nil, 1)
 }
 
-func TestFirstTenantWithHostAccessIsRejected(t *testing.T) {
+func TestTenantWithoutCAIsRejectedIfItExposesHostCluster(t *testing.T) {
 	c := &Config{Flags: &config.Config{}, TLS: &tls.Config{}}
 	ca := issue(t, "a", 1, nil, true).pem
 	isolated := viewWith(t, version.Level5,
@@ -93,7 +93,7 @@ func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 	require.Equal(t, 2, verified, "the port's own check still runs")
 	require.NoError(t, checkChains(tenants, chain(team)), "the tenant itself")
 
-	// An administrator cannot reserve the CA of their own certificate.
+	// An administrator cannot make the CA that issued their own certificate a tenant's client CA.
 	c := &Config{Flags: &config.Config{}}
 	caller := &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: chain(team, middle, root)}}}
 	tenant, given := &kvdpb.Tenant{ClientCa: team.pem}, &kvdpb.TenantSettings{ClientCa: team.pem}

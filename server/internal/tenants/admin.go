@@ -29,8 +29,8 @@ const (
 	// levelTimeout limits the wait for a new or just upgraded cluster to reach the compatibility
 	// level that tenants need.
 	levelTimeout = 3 * time.Second
-	// deadlineMargin is how long before the caller's deadline a request reports that the tenant is
-	// not serving yet.
+	// deadlineMargin is how long before the caller's deadline a request stops waiting and reports
+	// that the tenant is not serving yet.
 	deadlineMargin = hostTimeout + time.Second/2
 )
 
@@ -63,7 +63,8 @@ func (a *Admin) Create(ctx context.Context, req *kvdpb.TenantCreateRequest) (*kv
 	return a.respond(ctx, "created", t)
 }
 
-// create adds a new record. complete fills in the request's settings, and may be called repeatedly.
+// create adds a new tenant record to the cluster state. complete fills in the settings from the
+// request, and may be called more than once.
 func (a *Admin) create(
 	ctx context.Context, name string, complete func(*clusterstate.View, *kvdpb.Tenant) error,
 ) (t *kvdpb.Tenant, err error) {
@@ -76,11 +77,12 @@ func (a *Admin) create(
 		return nil, status.FromContextError(err).Err()
 	}
 	defer done()
-	// The IDs above the cluster ID are reserved for the members.
+	// Choose a random cluster ID, leaving room above it: the tenant's member IDs are the cluster ID
+	// plus 1, 2, and so on.
 	id := 1 + rand.Uint64N(math.MaxInt64-math.MaxUint32)
 	err = change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		switch {
-		case v.Level() < version.Level4: // a sequencer of an older release could not explain this
+		case v.Level() < version.Level4: // check here, because an older sequencer would give an unclear error
 			return nil, refused("tenants require cluster compatibility level %d, but the cluster is at level %d: "+
 				"run `kvctl cluster versions` to see why", version.Level4, v.Level())
 		case v.Tenant(t.GetNumber()).GetClusterId() == id: // an earlier attempt was applied
@@ -118,8 +120,8 @@ func (a *Admin) awaitLevel(ctx context.Context) {
 	}
 }
 
-// applyNewSettings is applySettings for a new tenant, which gets a port if it would otherwise have
-// no address.
+// applyNewSettings is like applySettings, but for a new tenant. It also assigns a port if clients
+// would otherwise have no address for the tenant.
 func (a *Admin) applyNewSettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.TenantSettings) error {
 	if flags := &a.cfg.Flags.Tenants; (s == nil || s.Port == nil && s.PortNumber == nil) && flags.Domain == "" && flags.Ports() > 0 {
 		if err := a.cfg.applySettings(v, t, &kvdpb.TenantSettings{Port: new(true)}); err != nil {
@@ -129,8 +131,8 @@ func (a *Admin) applyNewSettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb
 	return a.cfg.applySettings(v, t, s)
 }
 
-// respond waits until the hosts have acted on a record, and returns the response. If the tenant
-// should serve, it also waits until one of its seats does.
+// respond builds the response to a change of tenant t, after the hosts have acted on the new
+// record. If the tenant is meant to be serving, respond also waits until one of its members serves.
 func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvdpb.TenantResponse, error) {
 	a.cfg.Logger.Info("a tenant was "+what, zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -154,8 +156,8 @@ func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvd
 	}
 }
 
-// update changes the tenant that find selects. All retries apply to that same tenant. A change of
-// its name, state, port or CA closes its connections.
+// update applies edit to the tenant record that find selects. It fails if find selects a different
+// tenant on a retry. Changing a tenant's name, state, port or CA closes its client connections.
 func (a *Admin) update(
 	ctx context.Context, find func(*clusterstate.View) (*kvdpb.Tenant, error), edit func(*clusterstate.View, *kvdpb.Tenant) error,
 ) (next *kvdpb.Tenant, err error) {
@@ -179,7 +181,8 @@ func (a *Admin) update(
 	return next, err
 }
 
-// serving returns a function that finds the tenant in service with a name.
+// serving returns a function that looks up the tenant with the given name, among the tenants that
+// are in service.
 func serving(name string) func(*clusterstate.View) (*kvdpb.Tenant, error) {
 	return func(v *clusterstate.View) (*kvdpb.Tenant, error) {
 		if t := v.TenantNamed(name); t != nil {
@@ -193,8 +196,8 @@ func notFound(name string) error {
 	return status.Errorf(codes.NotFound, "kvd: there is no tenant %.80q; list all tenants with `kvctl tenant list --deleted`", name)
 }
 
-// inactive returns the deleted and restoring tenants with a name, latest purge time first. A
-// nonzero number selects one of them.
+// inactive returns the tenants with the given name that are deleted or being restored, latest purge
+// time first. If number is not 0, it returns only the tenant with that number.
 func inactive(v *clusterstate.View, name string, number uint32) []*kvdpb.Tenant {
 	all := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool {
 		return t.State == kvdpb.Tenant_SERVING || t.Name != name || (number != 0 && t.Number != number)

@@ -29,8 +29,8 @@ func selfIssued(c *x509.Certificate) bool {
 	return bytes.Equal(c.RawIssuer, c.RawSubject) && (len(c.AuthorityKeyId) == 0 || bytes.Equal(c.AuthorityKeyId, c.SubjectKeyId))
 }
 
-// missingIssuer names an issuer that a bundle refers to but does not contain; empty if there is
-// none. kvd cannot tell what such a CA chains to.
+// missingIssuer returns the name of an issuer that a CA bundle refers to but does not contain, or
+// "" if there is none. Without the issuer, kvd cannot tell which root such a CA chains to.
 func missingIssuer(text []byte) string {
 	bundle := parseBundle(text)
 	for _, c := range bundle {
@@ -43,12 +43,13 @@ func missingIssuer(text []byte) string {
 
 // trust is the set of CAs that the members or one tenant accept.
 type trust struct {
-	// tenant is nil for the members.
+	// tenant is nil if the CAs are those that the host cluster's members trust.
 	tenant *kvdpb.Tenant
 	bundle []*x509.Certificate
 }
 
-// trusts returns the CAs of the members, followed by those of all tenants in service.
+// trusts returns the CAs that the host cluster's members trust, followed by the client CAs of all
+// tenants in service.
 func (c *Config) trusts(v *clusterstate.View) []trust {
 	all := []trust{{}}
 	for _, path := range []string{c.Flags.ClientTLS.TrustedCAFile, c.Flags.PeerTLS.TrustedCAFile} {
@@ -91,8 +92,9 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 	return ""
 }
 
-// checkAccess rejects a record whose clients could reach another cluster. replaced is a tenant that
-// does not count, and given holds the settings of the request.
+// checkAccess rejects a tenant record that would let the tenant's clients access another cluster.
+// replaced is the number of a tenant to ignore because t replaces it, or 0. given holds the
+// settings in the request.
 func (c *Config) checkAccess(
 	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
 ) error {
@@ -102,11 +104,12 @@ func (c *Config) checkAccess(
 	return c.checkCA(ctx, v, t, replaced, given)
 }
 
-// checkCA rejects a client CA that overlaps with the members' or another tenant's, because one
-// certificate for root would be valid for both.
+// checkCA rejects a tenant's client CA if it overlaps with the CAs of the host cluster or of
+// another tenant, because one certificate for the user root would then be valid in both clusters.
 //
-// A CA that the request does not set may have been accepted by an older release. Undeleting or
-// restoring its tenant must keep working, so the status reports such an overlap instead.
+// If the request does not set the CA, only an identical certificate is rejected. An older release
+// may have accepted that CA, and undeleting or restoring its tenant must keep working, so the
+// status reports any other overlap instead.
 func (c *Config) checkCA(
 	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
 ) error {

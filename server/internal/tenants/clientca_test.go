@@ -43,7 +43,7 @@ func issue(t *testing.T, name string, seed byte, parent *authority, isCA bool) *
 	return a
 }
 
-func TestOverlappingCAs(t *testing.T) {
+func TestOverlapBetweenClientCAsIsDetected(t *testing.T) {
 	root := issue(t, "root", 1, nil, true)
 	middle := issue(t, "middle", 2, root, true)
 	members := trust{bundle: []*x509.Certificate{middle.cert}}
@@ -63,7 +63,7 @@ func TestOverlappingCAs(t *testing.T) {
 	require.Empty(t, missingIssuer(slices.Concat(sibling.pem, root.pem)))
 }
 
-func TestClientCABundles(t *testing.T) {
+func TestClientCABundleIsNormalizedOrRejected(t *testing.T) {
 	a, b := string(issue(t, "a", 1, nil, true).pem), string(issue(t, "b", 2, nil, true).pem)
 	clean, err := tenantspec.CleanCA([]byte("subject=a\r\n" + strings.ReplaceAll(a, "\n", "\r\n") + "\n# renewed\n" + b))
 	require.NoError(t, err)
@@ -81,7 +81,7 @@ func TestClientCABundles(t *testing.T) {
 	}
 }
 
-func TestClientCAExpiry(t *testing.T) {
+func TestExpiringTenantClientCACausesWarning(t *testing.T) {
 	tenant := &kvdpb.Tenant{ClientCa: issue(t, "a", 1, nil, true).pem}
 	require.Empty(t, clientCAWarning(tenant, issuedAt.AddDate(0, 10, 0)))
 	require.Contains(t, clientCAWarning(tenant, issuedAt.AddDate(0, 11, 15)), "expires on 2031-01-01")

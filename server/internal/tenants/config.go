@@ -21,7 +21,7 @@ type Config struct {
 	HostCluster *placement.Node
 	// Read makes one linearizable read in the host cluster.
 	Read func(ctx context.Context) error
-	// Dir contains one directory per seat.
+	// Dir contains one directory for each tenant member on this host.
 	Dir   string
 	Flags *config.Config
 	Ports *PortLedger
@@ -36,28 +36,30 @@ type Config struct {
 	Conn  func(host uint64) (grpc.ClientConnInterface, error)
 	// LimitListener makes a listener reject the connections that exceed the file descriptor budget.
 	LimitListener func(net.Listener) net.Listener
-	// DeleteLogs deletes the Raft logs of a tenant whose local seat is closed.
+	// DeleteLogs deletes the Raft logs of a tenant whose member on this host has been closed.
 	DeleteLogs func(ctx context.Context, number uint32) error
 	Logger     *zap.Logger
 }
 
-// Place describes a seat that is about to start.
+// Place holds the parameters for starting a tenant member on this host.
 type Place struct {
 	Member uint64
 	Dir    string
 	// Record returns the newest record of the tenant, or the last one if the tenant was purged.
 	Record func() *kvdpb.Tenant
-	// Fail reports that the seat cannot continue. It does not block.
+	// Fail reports that the tenant member cannot continue. It does not block.
 	Fail func(error)
-	// Unattended reports whether the seat has no clients.
+	// Unattended reports whether the tenant member has no client connections.
 	Unattended func() bool
 }
 
 // Seat is this host's member of a tenant.
 type Seat interface {
-	// Join returns once the seat has caught up with the cluster state and can take connections.
+	// Join returns once the tenant member has caught up with its cluster state and can accept
+	// connections.
 	Join(ctx context.Context) error
-	// CaughtUp is closed once the seat's shard replicas have caught up too.
+	// CaughtUp returns a channel that is closed once the tenant member's shard replicas have caught
+	// up too.
 	CaughtUp() <-chan struct{}
 	// Follow applies the limits and client URLs in the tenant's newest record.
 	Follow(ctx context.Context) error
@@ -65,23 +67,25 @@ type Seat interface {
 	Take(conn net.Conn, grpc bool)
 	// Tick is called by the supervisor every second, and must not block.
 	Tick()
-	// Report fills in the seat's status. A brief report has no usage statistics.
+	// Report fills in the tenant member's status. A brief report has no usage statistics.
 	Report(r *kvdpb.SeatReport, brief bool)
-	// Copying reports whether a snapshot that the seat receives has advanced in the last minutes.
+	// Copying reports whether the tenant member is receiving a Raft snapshot that has made progress
+	// in the last few minutes.
 	Copying() bool
 	// Groups returns the tenant's Raft groups, with the tenant's own member IDs.
 	Groups(ctx context.Context) []safety.Group
-	// Placement returns the seat's placement node. Votes reports whether a replica of the placement
-	// group is a voter.
+	// Placement returns the tenant member's placement node. Votes reports whether a replica of the
+	// tenant's placement group is a voter.
 	Placement() *placement.Node
 	Votes(replica uint64) bool
-	// HandOver ends the client requests and transfers the seat's work to the other seats.
+	// HandOver stops serving client requests and transfers this tenant member's shards and
+	// sequencer to the tenant's other members.
 	HandOver()
 	Close()
 }
 
-// PermanentError is the error of a seat that can never run again, because its data is lost or it
-// was removed.
+// PermanentError is the error of a tenant member that can never run again, because its data is lost
+// or it was removed.
 type PermanentError struct{ error }
 
 // Permanent wraps an error in a PermanentError.
@@ -109,7 +113,7 @@ func New(cfg Config) *Tenants {
 
 // Runtime holds the dependencies that are built after Tenants, because they depend on it.
 type Runtime struct {
-	// Open starts a seat. It does not wait for the other seats.
+	// Open starts a tenant member on this host. It does not wait for the tenant's other members.
 	Open func(Place) (Seat, error)
 	// CheckSpace returns an error if the disk cannot take that many more bytes.
 	CheckSpace func(bytes int64) error
@@ -122,7 +126,7 @@ func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
 	kvdpb.RegisterSeatsServer(r, &seatsServer{supervisor: t.supervisor, door: t.Door})
 }
 
-// Start starts the local seats. The host must have caught up with the host cluster.
+// Start starts this host's tenant members. The host must have caught up with the host cluster.
 func (t *Tenants) Start() error {
 	if err := t.supervisor.start(); err != nil {
 		return err
@@ -137,11 +141,12 @@ func (t *Tenants) Start() error {
 	return nil
 }
 
-// Missed is called by the tunnels when another host has sent a frame to a local seat that is not
-// running yet. It does not block.
+// Missed is called by package tunnel when another host sends a message to a tenant member on this
+// host that is not running yet. It moves that member's start forward, and does not block.
 func (t *Tenants) Missed(member uint64) { t.supervisor.missed(member) }
 
-// Stop stops all seats, gracefully if handOver is set. It may be called repeatedly.
+// Stop stops all tenant members on this host. If handOver is set, they first transfer their work to
+// other members. Stop may be called repeatedly.
 func (t *Tenants) Stop(handOver bool) {
 	t.Door.shut()
 	t.supervisor.stop(handOver)

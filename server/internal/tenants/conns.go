@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// clientConns tracks the client connections of one seat.
+// clientConns tracks the client connections of one tenant member.
 type clientConns struct {
 	mu sync.Mutex
 	// doorVersion is the version of the tenant's access settings (name, state, port and CA) under

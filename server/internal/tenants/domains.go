@@ -26,7 +26,7 @@ func (c *Config) facts() *kvdpb.HostFacts {
 }
 
 // domains holds the --tenant-domain of each host that has one. Hosts exchange their domains when a
-// host starts, when a tenant changes, and for every status.
+// host starts, when a tenant changes, and on every status request.
 type domains struct {
 	mu sync.Mutex
 	// byHost is replaced, never modified, because every request to the host cluster reads it.
@@ -54,8 +54,9 @@ func (d *domains) learn(h *kvdpb.HostFacts) {
 	d.byHost.Store(&next)
 }
 
-// BelowOtherDomain reports whether a host name is below the tenant domain of another member but not
-// of this one, or is a tenant's name in a former domain. The host cluster must not serve it: all
+// BelowOtherDomain reports whether a host name looks like a tenant's although this member cannot
+// route it: the name is under another member's --tenant-domain, or it names a tenant under one of
+// this member's former domains. The host cluster must not serve such a name, or the clients of all
 // tenants would share the host cluster's keys.
 func (t *Tenants) BelowOtherDomain(name string) bool {
 	cfg, other := t.supervisor.cfg, false

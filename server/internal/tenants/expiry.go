@@ -14,12 +14,13 @@ import (
 	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
-// A certificate expires soon in its last expiresSoon, or in the last quarter of its lifetime if
-// that is shorter. The same rule applies to the members' certificates.
+// expiresSoon is how long before its expiry a certificate causes a warning. For a short-lived
+// certificate, the warning starts only in the last quarter of its lifetime. The same rule applies
+// to the members' certificates.
 const expiresSoon = 30 * 24 * time.Hour
 
-// expiry returns a phrase for a certificate that has expired or expires soon; otherwise it is
-// empty.
+// expiry returns warning text for a certificate that has expired or expires soon, and "" for any
+// other certificate.
 func expiry(c *x509.Certificate, now time.Time) string {
 	date := c.NotAfter.UTC().Format("2006-01-02 15:04 MST")
 	switch left := c.NotAfter.Sub(now); {
@@ -74,7 +75,9 @@ func (c *Config) serverCertificate(tenant string) (*tls.Certificate, error) {
 	return &own, nil
 }
 
-// serverCertificateWarnings checks this host's certificates for some tenants.
+// serverCertificateWarnings checks this host's server certificates for the tenants with the given
+// numbers. It returns a warning, by tenant number, for each certificate that cannot be loaded, has
+// expired or expires soon.
 func (c *Config) serverCertificateWarnings(numbers []uint32, now time.Time) map[uint32]string {
 	warnings := map[uint32]string{}
 	v := c.HostCluster.View()

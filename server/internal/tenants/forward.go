@@ -22,20 +22,23 @@ import (
 )
 
 const (
-	// routeTimeout limits how long a connection waits for a seat that serves, and routeRetry is the
-	// pause between attempts. forwardTimeout limits the wait for one host's response.
+	// routeTimeout limits how long a client connection waits for a serving member of its tenant,
+	// and routeRetry is the pause between attempts. forwardTimeout limits the wait for one host to
+	// accept a forwarded connection.
 	routeTimeout   = 10 * time.Second
 	routeRetry     = 100 * time.Millisecond
 	forwardTimeout = time.Second
-	// localStartTimeout limits the wait for a local seat that is starting. A forwarded connection
-	// stays forwarded, and breaks when either host stops.
+	// localStartTimeout is how long a connection waits for a starting tenant member on this host
+	// before it is forwarded to another host. Waiting is better, because a forwarded connection
+	// stays forwarded and breaks when either host stops.
 	localStartTimeout = time.Second
 )
 
 var errNoSeat = status.Error(codes.Unavailable, "kvd: no member of the tenant is available")
 
-// route passes an authenticated connection to the local seat if that serves, and otherwise to
-// another seat. After an error, the caller closes the connection.
+// route passes an authenticated connection to the tenant's member on this host if that member is
+// serving, and otherwise forwards it to a member on another host. After an error, the caller must
+// close the connection.
 func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
@@ -66,7 +69,8 @@ func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn ne
 	return errNoSeat
 }
 
-// routeToHost is route for the seat on one specific host. It tries once.
+// routeToHost is like route, but uses only the tenant member on the given host, and tries only
+// once.
 func (d *Door) routeToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
 	if host == d.cfg.Host && d.serveLocally(head, conn) || host != d.cfg.Host && d.cfg.Alive(host) && d.forwardTo(host, head, conn) {
 		return nil
@@ -74,7 +78,8 @@ func (d *Door) routeToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.
 	return status.Error(codes.Unavailable, "kvd: this member of the tenant is not available")
 }
 
-// localSeatStarting reports whether a tenant has a local seat that is starting and is not moving.
+// localSeatStarting reports whether tenant t has a member on this host that is still starting and
+// is neither joining nor leaving.
 func (d *Door) localSeatStarting(t *kvdpb.Tenant) bool {
 	l := d.supervisor.seat(t.Number)
 	if l == nil {
@@ -85,14 +90,15 @@ func (d *Door) localSeatStarting(t *kvdpb.Tenant) bool {
 	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
 }
 
-// serveLocally passes a connection to the local seat, and reports whether the connection was taken.
+// serveLocally passes a connection to the tenant's member on this host. It returns false if the
+// caller still owns the connection.
 func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 	l := d.supervisor.seat(head.Number)
 	if l == nil {
 		return false
 	}
 	r := l.serving()
-	if r == nil || r.Placement().View().Member(l.member) == nil { // the seat is starting or leaving
+	if r == nil || r.Placement().View().Member(l.member) == nil { // the tenant member is starting or leaving
 		l.prioritize()
 		return false
 	}
@@ -127,8 +133,8 @@ func withClientIdentity(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
 	return c
 }
 
-// forwardTo forwards a connection to the seat on another host, and reports whether that seat took
-// it.
+// forwardTo forwards a connection to the tenant's member on another host, and reports whether that
+// member accepted it.
 func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) (taken bool) {
 	ctx, cancel := context.WithCancel(d.ctx)
 	defer func() {

@@ -8,10 +8,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The clients of a tenant without a client CA need a certificate that the host cluster accepts. If
-// the host cluster has no authentication, that certificate is root of every tenant. No request can
-// lead a cluster into this state without --tenant-allow-host-access. A cluster that is already in
-// it keeps working, and its status has a warning.
+// The clients of a tenant without its own client CA use certificates that the host cluster also
+// accepts. If the host cluster has authentication disabled, such a certificate gives root access to
+// the host cluster, and thereby to every tenant. A request that would create this situation is
+// rejected unless --tenant-allow-host-access is set. A cluster that is already in this situation
+// keeps working, and its status shows a warning.
 
 const (
 	hostAccessAdvice = "enable authentication in the host cluster (kvctl auth enable), or give each tenant its own --client-ca"
@@ -35,8 +36,9 @@ func withoutCA(v *clusterstate.View, states ...kvdpb.Tenant_State) []*kvdpb.Tena
 	})
 }
 
-// checkHostAccess rejects a record that would be the first to make a tenant's clients root of the
-// host cluster. A tenant that is undeleted as it was does not count.
+// checkHostAccess rejects a tenant without a client CA if its clients would get root access to the
+// host cluster. It makes two exceptions: another serving tenant already has no CA, or the tenant is
+// being undeleted and had no CA before.
 func (c *Config) checkHostAccess(v *clusterstate.View, t *kvdpb.Tenant) error {
 	if len(t.ClientCa) > 0 || !c.certificatesOnly(v) || c.Flags.Tenants.AllowHostAccess {
 		return nil

@@ -12,18 +12,19 @@ import (
 const (
 	// maxTransfersPerTick limits the leadership transfers that a host starts in one tick.
 	maxTransfersPerTick = 4
-	// leadSlack is how many more of their shared tenants one host may lead than another. If a fifth
-	// of the tenants that the host leads is more, that is used instead. The slack lets a few
-	// leaders stay where an operator has put them.
+	// leadSlack is the imbalance that is tolerated between two hosts: how many more of their common
+	// tenants one host may lead than the other. The tolerance grows to a fifth of the tenants that
+	// the host leads, if that is larger. It lets a few leaders stay where an operator has put them.
 	leadSlack = 4
 )
 
-// spreadLeaders transfers leaderships to hosts that have few. A restarted host has none, and the
-// leader does most of a tenant's work. Two hosts are compared by the tenants that have a seat on
-// both, because both know the leaders of those.
+// spreadLeaders transfers tenant leaderships from this host to hosts that lead few tenants. A
+// restarted host leads none, and the leader does most of a tenant's work. Two hosts are compared
+// only by the tenants that have a member on both, because both hosts know those tenants' leaders.
 //
-// Nothing is transferred while seats wait for a start slot, because the counts are not known yet.
-// Nothing is transferred while Raft is overloaded, because each failed transfer pauses its tenant.
+// Nothing is transferred while tenant members are waiting to start, because the counts are not
+// known yet. Nothing is transferred while Raft is overloaded, because each failed transfer pauses
+// its tenant.
 func (k *supervisor) spreadLeaders(all []*localSeat) {
 	if len(k.startSlots) == cap(k.startSlots) || k.cfg.Overloaded() {
 		return
@@ -63,8 +64,9 @@ func (k *supervisor) spreadLeaders(all []*localSeat) {
 	}
 }
 
-// transferLeader transfers the tenant's leadership in the background, if the other seat is ready.
-// It returns false if this seat is busy.
+// transferLeader transfers the tenant's leadership to member `to` in the background, if that member
+// is ready. It returns false if the local tenant member is not serving or already has a background
+// task.
 func (l *localSeat) transferLeader(to uint64) bool {
 	return l.background(func(ctx context.Context, seat Seat) {
 		ctx, cancel := context.WithTimeout(ctx, stepTimeout)

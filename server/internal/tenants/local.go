@@ -27,8 +27,8 @@ const (
 	stepRetry = 50 * time.Millisecond
 )
 
-// localSeat represents a seat on this host, running or not, from the time that its record appears
-// until its data is deleted.
+// localSeat manages one tenant member (seat) on this host, whether or not it is running. It exists
+// from the time that the tenant's record lists the member until the member's data is deleted.
 type localSeat struct {
 	k           *supervisor
 	member      uint64
@@ -36,25 +36,27 @@ type localSeat struct {
 	record      atomic.Pointer[kvdpb.Tenant]
 	clientConns clientConns
 
-	// ctx ends when the host stops, or when the seat is retired because its record no longer has
-	// it.
+	// ctx ends when the host stops, or when the tenant's record no longer lists this member. In the
+	// second case, retired is set.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	retired atomic.Bool
-	// restoring is set while a snapshot is received or loaded for the seat.
+	// restoring is set while a snapshot is being received or loaded for this tenant member.
 	restoring atomic.Bool
 	upload    upload
-	// recordChanged is signaled when the record changes, and urgent when a client or a peer is
-	// waiting for the seat.
+	// recordChanged is signaled when the tenant's record changes. urgent is signaled when a client
+	// or a peer is waiting for this tenant member to start.
 	recordChanged, urgent chan struct{}
 	// writing is held while a snapshot is restored into the directory, or the directory is deleted.
 	writing *semaphore.Weighted
-	// working is held by the one task that uses the seat in the background.
+	// working is held by the background task that is using this tenant member. Only one such task
+	// runs at a time.
 	working *semaphore.Weighted
 
 	mu struct {
 		sync.Mutex
-		// run is nil unless the seat serves. failure is the reason, or nil while the seat starts.
+		// run is nil unless the tenant member is serving. failure says why it is not; it is nil
+		// while the member is starting.
 		run     *run
 		failure error
 		// changed is closed and replaced when run or failure changes.
@@ -62,7 +64,7 @@ type localSeat struct {
 	}
 }
 
-// run is a serving seat, with a context that is canceled when the seat stops.
+// run is a serving tenant member, with a context that is canceled when that member stops.
 type run struct {
 	Seat
 	ctx context.Context
@@ -88,8 +90,8 @@ func (l *localSeat) log() *zap.Logger {
 
 func (l *localSeat) prioritize() { notify.Wake(l.urgent) }
 
-// follow stores the newest record, and closes the connections that were admitted under another door
-// version. The supervisor calls it with its lock held.
+// follow stores the tenant's newest record. If the access settings (name, state, port or CA) have
+// changed, it closes the client connections. The supervisor calls it with its lock held.
 func (l *localSeat) follow(t *kvdpb.Tenant) {
 	if l.record.Swap(t) != t {
 		l.clientConns.admitUnder(t.DoorVersion)
@@ -102,14 +104,15 @@ func (l *localSeat) retire() {
 	l.cancel()
 }
 
-// state returns the state of the seat, and a channel that is closed when that state changes.
+// state returns the running tenant member or the reason why it is not running, and a channel that
+// is closed when either changes.
 func (l *localSeat) state() (r *run, changed <-chan struct{}, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.run, l.mu.changed, l.mu.failure
 }
 
-// serving returns the running seat, or nil if it is not serving.
+// serving returns the running tenant member, or nil if it is not serving.
 func (l *localSeat) serving() *run {
 	r, _, _ := l.state()
 	return r
@@ -123,8 +126,9 @@ func (l *localSeat) set(r *run, failure error) {
 	l.mu.changed = make(chan struct{})
 }
 
-// runUntilRetired runs the seat until the host stops or the seat is retired. It then deletes the
-// data of a retired seat, and reports whether it has done so.
+// runUntilRetired runs the tenant member, and restarts it after failures, until the host stops or
+// the tenant's record no longer lists the member. In the second case, it deletes the member's data
+// and returns true.
 func (l *localSeat) runUntilRetired() (gone bool) {
 	for l.awaitRecord() {
 		err := l.runOnce()
@@ -133,7 +137,7 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 		}
 		_, permanent := errors.AsType[PermanentError](err)
 		if permanent && clusterstate.SeatOf(l.record.Load(), l.member).State == kvdpb.Seat_LEAVING {
-			break // the seat was leaving anyway
+			break // the member was being removed anyway
 		}
 		l.set(nil, err)
 		if permanent {
@@ -155,8 +159,8 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 	return false
 }
 
-// awaitRecord waits until the record has everything that the seat needs to start. It returns false
-// if the seat's context ends first.
+// awaitRecord waits until the tenant's record has everything that this member needs to start. It
+// returns false if l.ctx ends first.
 func (l *localSeat) awaitRecord() bool {
 	for l.ctx.Err() == nil {
 		t := l.record.Load()
@@ -171,7 +175,7 @@ func (l *localSeat) awaitRecord() bool {
 	return false
 }
 
-// runOnce runs the seat and returns the reason why it stopped.
+// runOnce starts the tenant member, runs it until it stops, and returns the reason why it stopped.
 func (l *localSeat) runOnce() error {
 	ctx, fail := context.WithCancelCause(l.ctx)
 	defer fail(nil)
@@ -195,7 +199,8 @@ func (l *localSeat) runOnce() error {
 	return err
 }
 
-// open opens the seat when it gets a start slot, or earlier if the seat becomes urgent.
+// open opens the tenant member once the limit on concurrent starts allows it. If a client or a peer
+// is waiting for the member, it may use one of the slots for urgent starts instead.
 func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err error) {
 	var urgentSlots chan struct{}
 	for turn := false; !turn; {
@@ -218,9 +223,9 @@ func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err 
 	return l.k.runtime.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.clientConns.none})
 }
 
-// releaseStartSlot lets the next seat start once this one has caught up, or at once if its tenant
-// has no quorum. Opening is faster than an election, and hundreds of concurrent elections make each
-// other time out.
+// releaseStartSlot lets the next tenant member start once this one has caught up, or at once if
+// this tenant has no quorum. It waits because opening a member is faster than its election, and
+// hundreds of concurrent elections would make each other time out.
 func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
 	defer func() { <-l.k.startSlots }()
 	t, alive := l.record.Load(), 0
@@ -245,7 +250,8 @@ func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
 	}
 }
 
-// makeDir creates the seat's directory. It must exist before the seat writes to the Raft log.
+// makeDir creates the tenant member's directory. The directory must exist before the member writes
+// to the Raft log.
 func (l *localSeat) makeDir() error {
 	if _, err := os.Stat(l.dir); err == nil {
 		return nil
@@ -256,7 +262,8 @@ func (l *localSeat) makeDir() error {
 	return errors.Join(durable.SyncDir(l.k.cfg.Dir), durable.SyncDir(filepath.Dir(l.k.cfg.Dir)))
 }
 
-// serve applies record changes to the seat until the run ends.
+// serve marks the tenant member as serving, and applies changes of the tenant's record to it until
+// r.ctx ends.
 func (l *localSeat) serve(r *run) {
 	l.set(r, nil)
 	for r.ctx.Err() == nil {
@@ -272,13 +279,14 @@ func (l *localSeat) serve(r *run) {
 		}
 	}
 	l.set(nil, nil)
-	// A background task may still use the seat. Its context has ended, so the wait is short.
+	// Wait for any background task that still uses the tenant member. The task's context has ended,
+	// so the wait is short.
 	_ = l.working.Acquire(context.Background(), 1)
 	l.working.Release(1)
 }
 
-// background starts a task that uses the seat. It returns false if the seat does not serve or
-// already has a task.
+// background runs task in a goroutine, passing it the running tenant member. It returns false if
+// the member is not serving or already has a task.
 func (l *localSeat) background(task func(context.Context, Seat)) bool {
 	if !l.working.TryAcquire(1) {
 		return false
@@ -302,8 +310,8 @@ func (l *localSeat) tick() {
 	}
 }
 
-// reconcileMembers changes the tenant's members to match the seats in its record, for as long as
-// this seat is the tenant's sequencer.
+// reconcileMembers adds and removes members of the tenant until they match the tenant's record in
+// the host cluster. It does so only while the local member is the tenant's sequencer.
 func (l *localSeat) reconcileMembers(r *run) {
 	own := r.Placement()
 	due := func() bool {
@@ -335,7 +343,7 @@ func (l *localSeat) reconcileMembers(r *run) {
 	})
 }
 
-// changing reports whether a seat is joining or leaving.
+// changing reports whether any member of tenant t is joining or leaving.
 func changing(t *kvdpb.Tenant) bool {
 	for _, seat := range clusterstate.Seats(t) {
 		if seat.State != kvdpb.Seat_SEATED {
@@ -352,8 +360,8 @@ func seatCount(t *kvdpb.Tenant) (n int) {
 	return n
 }
 
-// requestReplacement marks a seat that can never run again as leaving, so that the scheduler
-// replaces it. A tenant's only seat is left unchanged.
+// requestReplacement marks a tenant member that can never run again as leaving, so that the
+// scheduler replaces it. If it is the tenant's only member, it is left unchanged.
 func (l *localSeat) requestReplacement(why error) {
 	t := l.record.Load()
 	l.log().Error("a tenant member cannot run; it will be rebuilt from the other members if they have quorum", zap.Error(why))

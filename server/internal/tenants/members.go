@@ -15,12 +15,14 @@ import (
 // stepTimeout limits one change of a tenant's members.
 const stepTimeout = 10 * time.Second
 
-// memberStep is one step toward matching a tenant's members and the seats in its record.
+// memberStep is one step toward making a tenant's actual members match the members (seats) that its
+// record in the host cluster lists.
 type memberStep uint8
 
 const (
 	stepNone memberStep = iota
-	// stepAdd and stepRemove change the tenant's members. The other steps change its record.
+	// stepAdd and stepRemove change the tenant's own member list. The other steps update the
+	// tenant's record in the host cluster.
 	stepAdd
 	stepRemove
 	stepNoteReplica
@@ -28,15 +30,17 @@ const (
 	stepGone
 )
 
-// nextStep decides from a tenant's record and the view of the tenant's sequencer. A leaving seat is
-// removed only after the joining seats have caught up.
+// nextStep returns the next membership step for tenant t and the member that it concerns. It
+// compares the tenant's record with v, the view of the tenant's sequencer. A leaving member is
+// removed only after the joining members have caught up.
 //
-// A joining seat has caught up when it votes, or when it has published its name and the zone rule
-// withholds its vote. The rule withholds the fourth vote in three zones, and grants it as soon as
-// the leaving seat is removed, so waiting for that vote would never end.
+// A joining member has caught up when it votes, or when it has published its name but the zone rule
+// denies it a vote. With three zones, that rule denies a fourth vote until the leaving member is
+// removed, so waiting for the vote would never end.
 //
-// refused is the member whose removal has just failed, or 0. The other seats then come first: a
-// running member cannot be removed while quorum depends on it because another leaving one is down.
+// refused is the member whose removal has just failed, or 0. The other members are then handled
+// first: the removal may have failed because another leaving member is down, so that quorum depends
+// on this one.
 func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) bool, refused uint64) (memberStep, uint64) {
 	var again uint64
 	joins := slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING })
@@ -67,7 +71,7 @@ func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) 
 	return stepNone, 0
 }
 
-// take carries out a step. It runs on the tenant's sequencer.
+// take carries out the membership step for member id. It runs on the tenant's sequencer.
 func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Node, t *kvdpb.Tenant, id uint64) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -79,7 +83,8 @@ func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Nod
 		_, err = own.RemoveMember(ctx, id)
 		return err
 	}
-	// A deposed sequencer may have missed the last membership change.
+	// Catch up first: this member may have lost the sequencer role and missed the last membership
+	// change.
 	if err := own.Barrier(ctx); err != nil {
 		return err
 	}

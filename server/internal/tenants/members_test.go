@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestTenantMemberMoveSteps steps through a move. The old seat is not removed before the new seat
-// votes.
-func TestTenantMemberMoveSteps(t *testing.T) {
+// TestTenantMoveRemovesOldMemberOnlyAfterNewOneVotes steps through the move of a tenant's member
+// from one host to another. The old member must not be removed before the new member is a voter.
+func TestTenantMoveRemovesOldMemberOnlyAfterNewOneVotes(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{{Host: 1, Replica: 1}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}}}
 	birth, err := clusterstate.TenantBirth(record, nil)
 	require.NoError(t, err)
@@ -41,10 +41,11 @@ func TestTenantMemberMoveSteps(t *testing.T) {
 	joins.State = kvdpb.Seat_SEATED
 	next(stepRemove, 103)
 	own.RemoveMember(&kvdpb.RemoveMember{Id: 103})
-	next(stepNone, 0) // the old seat still has a replica
+	next(stepNone, 0) // the old member still has a replica
 
-	// A seat that was abandoned before it became a member is marked as gone immediately. If a
-	// deposed sequencer has added it anyway, it is removed.
+	// If a planned member (a seat) is abandoned before it joins the tenant's cluster, it is marked
+	// as gone immediately. If a deposed sequencer has added it to the cluster anyway, it is
+	// removed.
 	late := &kvdpb.Seat{Host: 5, State: kvdpb.Seat_LEAVING}
 	record.Seats = append(record.Seats, late)
 	next(stepGone, 105)
@@ -53,9 +54,9 @@ func TestTenantMemberMoveSteps(t *testing.T) {
 	next(stepRemove, 105)
 }
 
-// A rejected removal must not block other removals, because one leaving seat may be needed until
-// another has been removed.
-func TestRejectedRemovalDoesNotBlockOtherRemovals(t *testing.T) {
+// If the removal of one of a tenant's members is rejected, the other removals must still be tried,
+// because one leaving member may be needed until another has been removed.
+func TestRejectedMemberRemovalDoesNotBlockOtherRemovals(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{
 		{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3, State: kvdpb.Seat_LEAVING},
 	}}
@@ -69,9 +70,10 @@ func TestRejectedRemovalDoesNotBlockOtherRemovals(t *testing.T) {
 	}
 }
 
-// With three zones, the new seat gets its vote only when the old seat is removed.
-func TestTenantMemberMoveInThreeZones(t *testing.T) {
-	for _, zone := range []string{"a", "b"} { // the zone of the old seat, or another one after a zone was lost
+// With three zones, a tenant's new member becomes a voter only when the member that it replaces is
+// removed.
+func TestTenantMoveInThreeZonesDoesNotWaitForNewVote(t *testing.T) {
+	for _, zone := range []string{"a", "b"} { // the old member's zone, or another zone after a zone was lost
 		record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Level: 4, Seats: []*kvdpb.Seat{
 			{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}, {Host: 4, Replica: 4, State: kvdpb.Seat_JOINING},
 		}}

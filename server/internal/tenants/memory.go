@@ -6,11 +6,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// nearlyFull is the SeatReport.MemoryShareUsed from which the status warns.
+// nearlyFull is the fraction of its memory budget (SeatReport.MemoryShareUsed) at which a tenant
+// gets a warning in the status.
 const nearlyFull = 0.8
 
-// memoryProblems reports the tenants whose new leases a host rejects for lack of memory as
-// problems, and those that are close to it as warnings.
+// memoryProblems returns a problem for each tenant that has used up its memory budget on some host,
+// so that its new leases are rejected. It returns a warning for each tenant that is close to that.
 func memoryProblems(all []described) (problems, warnings []*kvdpb.Problem) {
 	for _, d := range all {
 		var fullest *kvdpb.SeatStatus

@@ -6,7 +6,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// series is a metric that the host exports for each seat.
+// series is a metric that the host exports for each of its tenant members.
 type series struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType

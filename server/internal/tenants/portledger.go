@@ -19,9 +19,9 @@ import (
 // releases ignore it.
 const ledgerName = "tenant-ports.json"
 
-// PortLedger remembers the ports that this host has given to tenants. A tenant's record has only a
-// position in --tenant-ports, so another first port would shift the tenants onto each other's
-// ports.
+// PortLedger remembers on disk which ports this host has given to tenants. A tenant's record stores
+// only a position in the --tenant-ports range, so changing the start of that range would shift
+// tenants onto each other's ports. The ledger detects this.
 type PortLedger struct {
 	path  string
 	flags *config.Tenants
@@ -29,8 +29,8 @@ type PortLedger struct {
 	firstPorts map[int]int
 }
 
-// OpenPortLedger reads the ledger of a data directory. It fails if the flags would give a port to
-// another tenant than before.
+// OpenPortLedger reads the record of tenant ports in a data directory. It fails if the current
+// --tenant-ports would give a previously used port to a different tenant.
 func OpenPortLedger(dataDir string, flags *config.Tenants) (*PortLedger, error) {
 	l := &PortLedger{path: filepath.Join(dataDir, ledgerName), flags: flags}
 	text, err := os.ReadFile(l.path)

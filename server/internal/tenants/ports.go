@@ -29,14 +29,16 @@ type port struct {
 	failure error
 }
 
-// follow opens and closes ports to match the records. The supervisor calls it with its lock held.
+// follow opens and closes ports to match the tenants' records. The supervisor calls it with its
+// lock held.
 func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return
 	}
-	// Open the ports even if the disk is full. The next change of a tenant records them.
+	// Open the ports even if the ledger cannot be written, for example because the disk is full.
+	// The next change of any tenant tries to record them again.
 	if err := p.door.cfg.Ports.record(tenants); err != nil {
 		p.door.cfg.Logger.Warn("failed to record the tenants' ports", zap.Error(err))
 	}
@@ -81,7 +83,8 @@ func (p *ports) listenLocked(one *port) error {
 	one.failure = err
 	for _, l := range listeners {
 		c := clientport.Config{
-			// These receive no connections. They only enable protocol detection.
+			// These two listeners never receive a connection, because Divert takes them all.
+			// Setting them only enables protocol detection.
 			GRPC: clientport.NewConns(l.Addr()), HTTP: clientport.NewConns(l.Addr()),
 			Listener: cfg.LimitListener(l.Listener), Plain: l.Either, Logger: cfg.Logger,
 			Divert: func(string) clientport.Destination {

@@ -15,12 +15,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// changeTimeout limits one change of the records, including its retries.
+// changeTimeout limits one change of the tenant records, including its retries.
 const changeTimeout = 30 * time.Second
 
-// change applies the change that decide derives from the newest view, and calls decide again if
-// another change came first. A nil change means that there is nothing to do. This host has applied
-// the change when it returns. Errors are gRPC statuses.
+// change updates the tenant records with optimistic concurrency. decide derives the update from the
+// newest cluster state, and is called again if another update came first. If decide returns nil,
+// there is nothing to do. When change returns successfully, this host has applied the update.
+// Errors are gRPC statuses.
 func change(ctx context.Context, hostCluster *placement.Node, decide func(*clusterstate.View) (*kvdpb.ChangeTenants, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -38,8 +39,8 @@ func change(ctx context.Context, hostCluster *placement.Node, decide func(*clust
 	}
 }
 
-// propose tries one change, and then brings this host's view up to date. stale reports that the
-// change was not applied because it was derived from an older view.
+// propose proposes one change of the tenant records, and then brings this host's view up to date.
+// stale is true if the change was rejected because it was derived from an outdated view.
 func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTenants) (stale bool, err error) {
 	repeated, err := hostCluster.UpdateRepeated(ctx, clusterstate.Command(c))
 	rejected, isRejection := errors.AsType[*placement.RejectedError](err)
@@ -53,8 +54,9 @@ func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTe
 		return false, nil
 	}
 	if repeated {
-		// The rejection may be the result of this change's own earlier attempt. Deciding again
-		// could then apply it twice, or to another tenant of the same name.
+		// The proposal was sent more than once, so the rejection may only mean that an earlier
+		// attempt succeeded. Retrying could then apply the change twice, or apply it to another
+		// tenant of the same name.
 		switch fateOf(hostCluster.View(), c) {
 		case placement.Applied:
 			return false, nil
@@ -68,8 +70,9 @@ func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTe
 	return false, refused("%s", rejected.Reason)
 }
 
-// fateOf determines from an up-to-date view whether a change was applied. A change is atomic, and
-// each version of a record is written once, so one contradicting record proves that it was not.
+// fateOf determines from an up-to-date view whether change c was applied. A change is atomic, and
+// each version of a tenant record is written only once, so a single record that contradicts c
+// proves that c was not applied.
 func fateOf(v *clusterstate.View, c *kvdpb.ChangeTenants) placement.Fate {
 	fate := placement.Applied
 	for _, t := range c.Drop {
@@ -102,7 +105,8 @@ func drop(t *kvdpb.Tenant) *kvdpb.ChangeTenants {
 	return &kvdpb.ChangeTenants{Drop: []*kvdpb.Tenant{{Number: t.Number, Version: t.Version}}}
 }
 
-// changeSeat changes the record of one seat. fn reports whether it has changed anything.
+// changeSeat edits one member's entry in a tenant's record. fn reports whether it has changed
+// anything.
 func changeSeat(ctx context.Context, hostCluster *placement.Node, number uint32, member uint64, fn func(*kvdpb.Seat) bool) error {
 	return change(ctx, hostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		if clusterstate.SeatOf(v.Tenant(number), member) == nil {
@@ -116,7 +120,8 @@ func changeSeat(ctx context.Context, hostCluster *placement.Node, number uint32,
 	})
 }
 
-// plan returns the seating plan for a view, with the hosts' health as this host sees it.
+// plan returns the planner that assigns tenant members to hosts, based on v and on the hosts'
+// health as this host sees it.
 func (c *Config) plan(v *clusterstate.View) *seating.Plan {
 	absences := c.HostCluster.Absences()
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)

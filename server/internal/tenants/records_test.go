@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// After a lost response, a change is decided again only if the records prove that it was not
-// applied.
-func TestChangeOutcomeAfterLostResponse(t *testing.T) {
+// If the response to a tenant change is lost, the change is retried only if the tenant records
+// prove that it was not applied.
+func TestOutcomeOfTenantChangeIsInferredAfterLostResponse(t *testing.T) {
 	created := &kvdpb.Tenant{
 		Number: 1, Version: 1, ClusterId: 100, Name: "a", Founders: 1, Level: uint32(version.Level4),
 		Seats: []*kvdpb.Seat{{Host: 101, Replica: 1}},

@@ -16,7 +16,8 @@ import (
 )
 
 var (
-	// errUnknown does not reveal whether a tenant is unknown, deleted, or rejects the client.
+	// errUnknown deliberately does not reveal whether the tenant does not exist, was deleted, or
+	// rejects the client.
 	errUnknown   = status.New(codes.PermissionDenied, "kvd: there is no tenant of this name that lets this client in")
 	errOverLimit = status.New(codes.ResourceExhausted,
 		"kvd: too many connections: the tenant has reached its limit --connections on this member")
@@ -75,7 +76,7 @@ func (r *rejecter) serve(addr net.Addr) {
 	pages.Protocols.SetUnencryptedHTTP2(true)
 	r.calls, r.pages = clientport.NewConns(addr), clientport.NewConns(addr)
 	var serving sync.WaitGroup
-	// Both return only when stop is called.
+	// Both Serve calls return only when stop is called, so their errors are ignored.
 	serving.Go(func() { _ = calls.Serve(r.calls) })
 	serving.Go(func() { _ = pages.Serve(r.pages) })
 	r.stop = func() {

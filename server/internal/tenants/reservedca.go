@@ -17,19 +17,22 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A tenant's CA can chain to the members' CA or to another tenant's through an intermediate that
-// kvd has never seen, so checkCA cannot find the overlap. A client that uses the overlap must
-// present the whole chain, though. The record therefore reserves the keys of the tenant's CA, and
-// every other cluster rejects a chain that passes through such a key.
+// A tenant's CA can chain to the host cluster's CA, or to another tenant's, through an intermediate
+// that kvd has never seen. checkCA cannot detect such an overlap. However, a client that exploits
+// it must present the whole chain. The tenant's record therefore lists ("reserves") the public keys
+// of its CA, and every other cluster rejects a certificate chain that passes through one of those
+// keys.
 //
-// A CA that was set below level 5 reserves nothing: the host cluster's own clients may rely on it.
+// A CA that was set below compatibility level 5 reserves no keys, because the host cluster's own
+// clients may rely on it.
 
 func keyDigest(c *x509.Certificate) []byte {
 	sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
 	return sum[:]
 }
 
-// keysToReserve returns the reserved_ca_keys of a client CA that is being set.
+// keysToReserve returns the value of a tenant's reserved_ca_keys field for a new client CA: the
+// digests of the CA's public keys, which other clusters then reject as intermediates.
 func keysToReserve(v *clusterstate.View, ca []byte) (keys [][]byte) {
 	if v.Level() < version.Level5 {
 		return nil
@@ -95,8 +98,8 @@ func RejectTenantCAs(port *tls.Config, tenants func() []*kvdpb.Tenant) *tls.Conf
 	return c
 }
 
-// callerCAs returns the intermediates through which the host cluster has verified the caller.
-// Reserving one of them would lock the caller out.
+// callerCAs returns the intermediate CAs in the caller's verified certificate chains. Making one of
+// them a tenant's client CA would lock the caller out of the host cluster.
 func callerCAs(ctx context.Context) (all []*x509.Certificate) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {

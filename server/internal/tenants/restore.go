@@ -23,8 +23,9 @@ import (
 // it has failed.
 const restoreExpiry = 24 * time.Hour
 
-// Restore implements kvdpb.TenantAdminServer. The new tenant has a record from the start, so that
-// leftover files have an owner. It takes its name in the last step.
+// Restore implements kvdpb.TenantAdminServer. It creates the new tenant's record first, so that any
+// files left by a failed restore belong to a tenant and can be purged. The tenant goes into service
+// under its name only in the last step.
 func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse]) error {
 	ctx := stream.Context()
 	req, err := stream.Recv()
@@ -114,7 +115,8 @@ func (a *Admin) servingRecord(
 	return next, replaced, err
 }
 
-// abandon purges a tenant that is still being restored.
+// abandon cleans up after a failed restore: it purges the tenant if that is still in the RESTORING
+// state.
 func (a *Admin) abandon(ctx context.Context, number uint32) {
 	// The timeout is short because the host's shutdown waits for this.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hostTimeout)

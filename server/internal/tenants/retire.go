@@ -18,9 +18,9 @@ const (
 	placeholderExpiry = 10 * time.Minute
 )
 
-// RetirePorts implements kvdpb.TenantAdminServer. The cluster state remembers every port that a
-// tenant record has released. To retire ports, a placeholder record therefore takes and releases
-// each of them.
+// RetirePorts implements kvdpb.TenantAdminServer. It marks ports as used, so that they are never
+// assigned automatically. The cluster state remembers every port that a tenant has released, so
+// RetirePorts creates a placeholder tenant that takes and releases each port.
 func (a *Admin) RetirePorts(ctx context.Context, req *kvdpb.TenantRetirePortsRequest) (*kvdpb.TenantRetirePortsResponse, error) {
 	if slices.ContainsFunc(req.Positions, func(p uint32) bool { return p == 0 || p > math.MaxUint16 }) {
 		return nil, invalid("a position in --tenant-ports must be between 1 and %d", math.MaxUint16)
@@ -30,7 +30,8 @@ func (a *Admin) RetirePorts(ctx context.Context, req *kvdpb.TenantRetirePortsReq
 		return v.TenantPortWasUsed(position) || slices.ContainsFunc(v.Tenants(), func(t *kvdpb.Tenant) bool { return t.Port == position })
 	}
 	positions := slices.DeleteFunc(slices.Clone(req.Positions), func(p uint32) bool { return known(a.cfg.HostCluster.View(), p) })
-	// Below level 5, a cluster remembers no ports at all.
+	// Below compatibility level 5, the cluster does not remember released ports, so there is
+	// nothing to do.
 	if a.awaitLevel(ctx); len(positions) == 0 || a.cfg.HostCluster.View().Level() < version.Level5 {
 		return &kvdpb.TenantRetirePortsResponse{}, nil
 	}

@@ -22,8 +22,8 @@ import (
 // created tenant.
 const lookupTimeout = time.Second
 
-// Door finds the tenant of a client connection, authenticates the client and routes the connection
-// to a seat.
+// Door is the entry point for the tenants' client connections. It finds a connection's tenant,
+// authenticates the client, and routes the connection to a member of that tenant.
 type Door struct {
 	cfg        *Config
 	supervisor *supervisor
@@ -48,8 +48,8 @@ func newDoor(cfg *Config, k *supervisor) *Door {
 	return d
 }
 
-// Divert claims every connection for a name below the tenant domain, even if no tenant has that
-// name.
+// Divert returns the handler for a connection to a host name under --tenant-domain, even if no
+// tenant has that name. For any other host name it returns nil.
 func (d *Door) Divert(host string) clientport.Destination {
 	name, below := d.cfg.Flags.Tenants.Below(host)
 	if !below {
@@ -58,7 +58,8 @@ func (d *Door) Divert(host string) clientport.Destination {
 	return &connHandler{d, d.find(name)}
 }
 
-// find returns the tenant in service with a name, or nil.
+// find returns the serving tenant with the given name, or nil. If the name is unknown, it first
+// catches up with the host cluster.
 func (d *Door) find(name string) *kvdpb.Tenant {
 	if t := d.supervisor.named(name); t != nil {
 		return t
@@ -69,7 +70,8 @@ func (d *Door) find(name string) *kvdpb.Tenant {
 	return d.supervisor.named(name)
 }
 
-// begin starts a task that close waits for. It returns false after shut.
+// begin runs task in a goroutine that Door.close waits for. Once Door.shut has been called, it runs
+// nothing and returns false.
 func (d *Door) begin(task func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -101,11 +103,13 @@ type connHandler struct {
 	tenant *kvdpb.Tenant
 }
 
-// TLS implements clientport.Destination. A certificate from the tenant's CA is verified after the
-// handshake, so that the handshake reveals neither the CA nor whether the tenant exists.
+// TLS implements clientport.Destination. For a tenant with its own client CA, the client's
+// certificate is verified only after the handshake, so that the handshake reveals neither the CA
+// nor whether the tenant exists.
 func (e *connHandler) TLS(port *tls.Config) (*tls.Config, error) {
 	c := port.Clone()
-	// A resumed session would carry a certificate that another CA has verified.
+	// Disable session resumption: a resumed session could carry a client certificate that was
+	// verified against another cluster's CA.
 	c.SessionTicketsDisabled = true
 	if e.tenant == nil || len(e.tenant.ClientCa) > 0 {
 		c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate, c.VerifyConnection = tls.RequestClientCert, nil, nil, nil
@@ -137,8 +141,9 @@ func (e *connHandler) Take(conn net.Conn, grpc bool) {
 	}
 }
 
-// logRejection logs a certificate that a tenant does not accept as a failed login. The name in it
-// is only a claim. Connections without a certificate, such as probes, are not logins.
+// logRejection logs a rejected connection. If the client presented a certificate, it also writes a
+// failed login to the audit log, with the certificate's unverified common name. Connections without
+// a certificate, such as probes, do not count as logins.
 func (e *connHandler) logRejection(conn net.Conn, why error) {
 	log := e.door.cfg.Logger.With(zap.Stringer("remote-addr", conn.RemoteAddr()), zap.String("tenant", e.tenant.GetName()))
 	log.Debug("rejected a connection to a tenant", zap.Error(why))
@@ -149,7 +154,8 @@ func (e *connHandler) logRejection(conn net.Conn, why error) {
 	}
 }
 
-// authenticate verifies the client's certificate and describes the connection for the seat.
+// authenticate verifies the client's certificate, and returns the description of the connection
+// that is passed to the tenant member.
 func (e *connHandler) authenticate(conn net.Conn, grpc bool) (*kvdpb.SeatsCarryRequest, error) {
 	t, state := e.tenant, clientport.State(conn)
 	if t == nil {

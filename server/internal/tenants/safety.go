@@ -15,8 +15,9 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Groups implements safety.Tenants. It asks one seat of each tenant, and the next seat if that one
-// does not respond. A tenant without any report counts as one group with no running voter.
+// Groups implements safety.Tenants: it returns the Raft groups of all tenants. It asks one member
+// of each tenant, and the next member if the first does not respond. A tenant for which no member
+// responds counts as one Raft group with no running voter.
 func (t *Tenants) Groups(ctx context.Context, answering safety.Members) (all []safety.Group) {
 	v := t.survey.cfg.HostCluster.View()
 	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return t.State == kvdpb.Tenant_RESTORING })
@@ -94,12 +95,13 @@ func (s *seatsServer) Look(ctx context.Context, req *kvdpb.SeatsLookRequest) (*k
 func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvdpb.SeatsLookResponse {
 	resp := &kvdpb.SeatsLookResponse{}
 	var mu sync.Mutex
-	// The seats run concurrently, because each may have to wait for the same host.
+	// Query the tenant members concurrently, because each of them may have to wait for the same
+	// slow host.
 	var looking sync.WaitGroup
 	wanted := k.minSeats(k.cfg.HostCluster.View())
 	for _, l := range k.some(req.Numbers) {
 		r := l.serving()
-		if r == nil || r.Placement().View().Member(l.member) == nil { // a leaving seat has an incomplete view
+		if r == nil || r.Placement().View().Member(l.member) == nil { // a leaving member has an incomplete view
 			continue
 		}
 		looking.Go(func() {
@@ -107,8 +109,8 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 			mu.Lock()
 			defer mu.Unlock()
 			for _, g := range groups {
-				// The tenant's own count covers only its current members, but it may be about to
-				// get more.
+				// Report at least the size that every tenant gets. The tenant's own wanted count
+				// covers only its current members, but it may be about to get more.
 				one := &kvdpb.SeatsLookResponse_Group{Number: t.Number, Id: g.ID, Wanted: uint32(max(g.Wanted, wanted))}
 				for _, v := range g.Voters {
 					one.Voters = append(one.Voters, &kvdpb.SeatsLookResponse_Voter{
@@ -123,13 +125,14 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 	return resp
 }
 
-// minSeats is the number of seats that every tenant gets. Some get more.
+// minSeats returns the number of members that every tenant gets. Some tenants get more.
 func (k *supervisor) minSeats(v *clusterstate.View) int {
 	return min(k.cfg.plan(v).Wanted(), seating.Seats)
 }
 
-// Lacks implements safety.Tenants. It ignores tenants without quorum and failed seats, because
-// waiting does not help them.
+// Lacks implements safety.Tenants. It returns an error while tenant members that belong on this
+// host are still starting or catching up. It ignores tenants without quorum and members that have
+// failed, because waiting does not help them.
 func (t *Tenants) Lacks() error {
 	k := t.supervisor
 	v := k.cfg.HostCluster.View()
@@ -162,14 +165,14 @@ func (t *Tenants) Lacks() error {
 	return fmt.Errorf("%d tenants (for example, %s) have members that are still starting or catching up", len(names), names[0])
 }
 
-// rebalancing reports whether a tenant is moving a seat off a host that stays in the cluster. The
-// tenant keeps all its copies meanwhile.
+// rebalancing reports whether a tenant is moving one of its members off a host that stays in the
+// cluster. The tenant keeps all its replicas during such a move.
 func rebalancing(v *clusterstate.View, t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_LEAVING && v.Member(s.Host) != nil })
 }
 
-// awaits reports whether a seat that belongs on this host is not ready yet. With needsData, the
-// seat must also hold a replica of every shard of its tenant.
+// awaits reports whether this host's member of the given tenant is not ready yet. If needsData is
+// set, the member is ready only once it has received its replicas of the tenant's shards.
 func (k *supervisor) awaits(number uint32, needsData bool) bool {
 	l := k.seat(number)
 	if l == nil || l.report(true).Lacks != "" {
@@ -179,8 +182,9 @@ func (k *supervisor) awaits(number uint32, needsData bool) bool {
 	return needsData && r != nil && lacksShard(l.record.Load(), r.Placement().View(), l.member)
 }
 
-// lacksShard reports whether a seat is still to receive a shard. A fourth or fifth replica counts
-// only once it is being added, because the tenant may not get one.
+// lacksShard reports whether a tenant member has yet to receive a replica of some shard. A missing
+// fourth or fifth replica counts only while it is being added, because the tenant may never get
+// one.
 func lacksShard(t *kvdpb.Tenant, v *clusterstate.View, member uint64) bool {
 	for _, d := range v.Map.Live() {
 		staying := 0

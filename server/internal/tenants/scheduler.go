@@ -19,11 +19,13 @@ const (
 	idleIntervalPerTenant = time.Millisecond
 )
 
-// purgeGrace is how long a tenant must have been overdue, measured by the monotonic clock, before
-// it is purged. A wall clock that is wrong for less time destroys nothing.
+// purgeGrace is how long a tenant must have been past its purge time before it is purged. It is
+// measured with the monotonic clock, so a wall clock that is wrong for a shorter time destroys no
+// data.
 const purgeGrace = 6 * time.Hour
 
-// scheduler moves seats and purges tenants while this host is the sequencer of the host cluster.
+// scheduler moves tenant members between hosts and purges expired tenants. It is active only while
+// this host is the sequencer of the host cluster.
 type scheduler struct {
 	cfg    *Config
 	survey *survey
@@ -50,8 +52,9 @@ func (s *scheduler) run(ctx context.Context) {
 	}
 }
 
-// step runs one round and reports whether there was something to do. If a concurrent change makes
-// its proposal stale, the next round decides again.
+// step makes one scheduling decision (a purge, or moves of tenant members) and reports whether
+// there was anything to do. If a concurrent change makes its proposal stale, the next call decides
+// again.
 func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	purge := func(t *kvdpb.Tenant, message string) bool {
 		s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
@@ -77,7 +80,8 @@ func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	return len(next) > 0
 }
 
-// expired returns the tenants that have been overdue for purgeGrace without interruption.
+// expired returns the tenants that have been past their purge time for purgeGrace without
+// interruption.
 func (s *scheduler) expired(tenants []*kvdpb.Tenant, now time.Time, wallUnix int64) []*kvdpb.Tenant {
 	var overdue []*kvdpb.Tenant
 	var numbers []uint32
@@ -102,8 +106,9 @@ func majorityOfClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) 
 	return passed > hosts/2
 }
 
-// holdsRemovedHost reports whether an unfinished restore has a seat on a removed host. Such a seat
-// cannot move, and the host would keep its vote for as long as the record exists.
+// holdsRemovedHost reports whether tenant t is still being restored and has a member on a host that
+// was removed. That member cannot be moved, so the removed host would keep its vote for as long as
+// the tenant exists.
 func holdsRemovedHost(v *clusterstate.View, t *kvdpb.Tenant) bool {
 	return t.State == kvdpb.Tenant_RESTORING &&
 		slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return v.Member(s.Host) == nil })

@@ -33,7 +33,7 @@ func TestWrongClockDoesNotPurgeTenants(t *testing.T) {
 	require.True(t, majorityOfClocksPassed(append(clocks, clocks[0]), 3, 1000))
 }
 
-func TestRestoreReleasesRemovedHost(t *testing.T) {
+func TestUnfinishedRestoreOnRemovedHostIsDetected(t *testing.T) {
 	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 100, Founders: 3}, nil)
 	require.NoError(t, err)
 	hosts := clusterstate.NewState()
@@ -45,7 +45,7 @@ func TestRestoreReleasesRemovedHost(t *testing.T) {
 	require.False(t, holdsRemovedHost(hosts.View(nil, 1), &kvdpb.Tenant{Seats: restoring.Seats}), "a tenant in service moves instead")
 }
 
-func TestStalledOperations(t *testing.T) {
+func TestStalledTenantMoveOrRestoreIsReportedWithCause(t *testing.T) {
 	stays := &kvdpb.SeatStatus{HostName: "m1", Report: &kvdpb.SeatReport{Leader: 1}}
 	joins := &kvdpb.SeatStatus{HostName: "m4", State: kvdpb.Seat_JOINING}
 	s := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{Name: "a", Number: 7}, Seats: []*kvdpb.SeatStatus{stays, joins}}

@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// seedChunk limits one message of a snapshot between hosts.
+	// seedChunk is the maximum size of one message when a snapshot is streamed to another host.
 	seedChunk = 256 << 10
 	// seedSpaceFactor is the disk space that a restore needs, as a multiple of the snapshot's size.
 	seedSpaceFactor = 3
-	// seedName is the snapshot file in the seat's directory during a restore.
+	// seedName is the name of the snapshot file in a tenant member's directory during a restore.
 	seedName = "snapshot.db"
 )
 
@@ -37,8 +37,9 @@ func (s *seatsServer) Seed(stream grpc.ClientStreamingServer[kvdpb.SeatsSeedRequ
 	return stream.SendAndClose(&kvdpb.SeatsSeedResponse{Bytes: size})
 }
 
-// seed creates the stores of a local initial member from a snapshot, and returns their approximate
-// size. After a failure, the leftover files are deleted with the record.
+// seed receives a snapshot and creates from it the stores of this host's member of a tenant that is
+// being restored. It returns their approximate size. After a failure, the leftover files are
+// deleted when the tenant is purged.
 func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
 	fileBytes := int64(min(head.FileBytes, maxLimit))
 	if err := errors.Join(k.catchUp(ctx), k.runtime.CheckSpace(seedSpaceFactor*fileBytes)); err != nil {
@@ -65,8 +66,8 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	if err := receiveFile(path, l.upload.watch(file), int64(head.FileBytes)); err != nil {
 		return 0, err
 	}
-	// Take a slot only after the file has arrived. All hosts receive it in lockstep, so waiting
-	// earlier could deadlock two restores.
+	// Wait for a restore slot only after the file has arrived. All hosts receive the file in
+	// lockstep, so waiting earlier could deadlock two concurrent restores.
 	select {
 	case k.seedSlots <- struct{}{}:
 		defer func() { <-k.seedSlots }()

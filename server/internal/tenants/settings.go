@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxTenants limits the number of records.
+	// maxTenants limits the number of tenants, including deleted ones.
 	maxTenants = 20000
-	// maxLimit keeps sums of limits from overflowing.
+	// maxLimit is the highest value of a tenant limit. It keeps sums of limits from overflowing.
 	maxLimit = math.MaxInt64 >> 8
 )
 
@@ -45,7 +45,7 @@ func checkNameFree(v *clusterstate.View, name string) error {
 	return nil
 }
 
-// applySettings applies the settings of a request to a record.
+// applySettings applies the settings in a request to tenant record t.
 func (c *Config) applySettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.TenantSettings) (err error) {
 	if s == nil {
 		return nil

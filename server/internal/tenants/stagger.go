@@ -6,17 +6,18 @@ import (
 	"time"
 )
 
-// maxStagger is how long one caller of a stagger can delay the next.
+// maxStagger is the longest time for which one proposal holds up the next; see stagger.
 const maxStagger = time.Second
 
-// stagger spaces out proposals that would conflict. It is not a lock: a proposal that takes longer
-// than maxStagger no longer delays the others. The cluster state rejects conflicting proposals, so
-// correctness does not depend on it.
+// stagger lets proposals that would conflict run one after another. It is not a lock: a proposal
+// that takes longer than maxStagger stops holding up the others. The cluster state rejects
+// conflicting proposals, so correctness does not depend on it.
 type stagger chan struct{}
 
 func newStagger() stagger { return make(stagger, 1) }
 
-// wait returns when the previous caller has called done, or has had maxStagger to do so.
+// wait blocks until the previous caller has called its done function, or until maxStagger has
+// passed since that caller's wait returned.
 func (s stagger) wait(ctx context.Context) (done func(), err error) {
 	select {
 	case s <- struct{}{}:

@@ -12,7 +12,9 @@ import (
 	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
-// pendingStep is a tenant's move or restore at one step. Every step changes the record's version.
+// pendingStep identifies the current step of a tenant's unfinished member move or restore. Every
+// step increments the version of the tenant's record, so an unchanged pendingStep means no
+// progress.
 type pendingStep struct {
 	number  uint32
 	version uint64
@@ -77,7 +79,8 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 	return p
 }
 
-// upload notices a restore whose client has stopped sending, although its connection is still open.
+// upload detects a restore whose client has stopped sending the snapshot, although its connection
+// is still open.
 type upload struct {
 	// waitingSince is nil unless a read is in progress.
 	waitingSince atomic.Pointer[time.Time]

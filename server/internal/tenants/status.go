@@ -19,7 +19,8 @@ type severity uint8
 
 const (
 	healthy severity = iota
-	// degraded means that a seat is missing. The host cluster's status reports that host too.
+	// degraded means that one of the tenant's members is unavailable. The host cluster's status
+	// already reports a problem for that member's host.
 	degraded
 	failing
 	stopped
@@ -31,7 +32,7 @@ type described struct {
 	severity severity
 }
 
-// describe combines the reports of a tenant's seats.
+// describe builds a tenant's status from the reports of its members.
 func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers) described {
 	d := described{TenantStatus: &kvdpb.TenantStatus{Tenant: t, PortNumber: uint32(c.Flags.Tenants.Port(t.Port))}}
 	for member, seat := range clusterstate.Seats(t) {
@@ -62,7 +63,8 @@ func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers
 
 func showCommand(t *kvdpb.Tenant) string { return suggest.Host.Command("tenant show %s", t.Name) }
 
-// diagnose returns the worst problem of a tenant that should serve. advice is a command.
+// diagnose returns the severity and description of a serving tenant's worst problem. advice is the
+// kvctl command to run next.
 func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
 	inside := suggest.Cluster(t.Name).Command("status")
 	var weak []string
@@ -101,7 +103,7 @@ func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, 
 	return healthy, "", ""
 }
 
-// list describes the wanted tenants, unhealthy ones first.
+// list returns the status of the tenants for which wanted returns true, unhealthy tenants first.
 func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brief bool) (all []described, reports answers) {
 	v := s.cfg.HostCluster.View()
 	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return !wanted(t) })
@@ -126,8 +128,8 @@ func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brie
 // maxProblems is how many tenants the host cluster's status names for each kind of problem.
 const maxProblems = 5
 
-// Problems returns the tenants' problems that the host cluster's own status does not cover.
-// copies holds the hosts of the tenants whose data is being copied to a new seat.
+// Problems returns the tenants' problems that the host cluster's own status does not cover. copies
+// holds the hosts of the tenants whose data is being copied to a new tenant member.
 func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Problem, copies map[uint64]bool) {
 	cfg := t.survey.cfg
 	all, reports := t.survey.list(ctx, func(*kvdpb.Tenant) bool { return true }, true)
@@ -157,7 +159,8 @@ func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Pro
 	), warnings, copies
 }
 
-// Warnings returns the ways in which one tenant's credentials reach another cluster.
+// Warnings reports configurations in which one tenant's credentials also give access to another
+// cluster.
 func (t *Tenants) Warnings() []*kvdpb.Problem {
 	cfg := t.survey.cfg
 	v := cfg.HostCluster.View()

@@ -20,26 +20,30 @@ import (
 )
 
 const (
-	// tickInterval is the period of the timer that all seats share.
+	// tickInterval is the period of the one timer that all tenant members on this host share.
 	tickInterval = time.Second
-	// startsPerCore limits the seats that hold a start slot. They mostly wait for an election, for
-	// at most startSlotTimeout. opensPerCore limits the additional seats that are being opened
-	// because a client or a peer is waiting.
+	// startsPerCore limits how many tenant members start concurrently, per CPU core. A starting
+	// member mostly waits for an election, and counts toward the limit for at most
+	// startSlotTimeout. opensPerCore limits the additional members that are opened out of turn
+	// because a client or a peer is waiting for them.
 	startsPerCore    = 12
 	startSlotTimeout = 10 * time.Second
 	opensPerCore     = 2
-	// overloadFactor multiplies startSlotTimeout while Raft is overloaded, because further seats
-	// would keep those that have started from catching up.
+	// overloadFactor multiplies startSlotTimeout while Raft is overloaded, because starting more
+	// tenant members would keep the started ones from catching up.
 	overloadFactor = 6
-	// maxStops limits the seats that stop concurrently, which mostly wait.
+	// maxStops limits how many tenant members stop concurrently. It is high because stopping mostly
+	// consists of waiting.
 	maxStops = 256
 	// maxSeeds limits the snapshots that are loaded at once. Further restores wait.
 	maxSeeds = 4
-	// hostClusterTimeout limits how long the seats wait for the host cluster to serve.
+	// hostClusterTimeout limits how long tenant members delay their start while they wait for the
+	// host cluster to serve.
 	hostClusterTimeout = 10 * time.Second
 )
 
-// supervisor runs the seats that the records assign to this host.
+// supervisor starts and stops the tenant members (seats) that the tenant records assign to this
+// host.
 type supervisor struct {
 	cfg *Config
 	// runtime and ports depend on the supervisor. They are registered before it starts.
@@ -49,7 +53,7 @@ type supervisor struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
-	// graceful makes the seats hand over their work when ctx ends.
+	// graceful makes the tenant members hand their work over to other members when ctx ends.
 	graceful atomic.Bool
 
 	startSlots, urgentSlots, stopSlots, seedSlots chan struct{}
@@ -63,10 +67,11 @@ type supervisor struct {
 	mu struct {
 		sync.Mutex
 		started bool
-		// seats is keyed by tenant number. It includes the seats whose data is being deleted.
+		// seats holds this host's tenant members by tenant number, including those whose data is
+		// being deleted.
 		seats map[uint32]*localSeat
-		// followed holds the records that were last acted on. named holds the tenants in service,
-		// by name.
+		// followed holds the tenant records that follow last processed. named maps the names of the
+		// serving tenants to their records.
 		followed []*kvdpb.Tenant
 		named    map[string]*kvdpb.Tenant
 	}
@@ -83,10 +88,11 @@ func newSupervisor(cfg *Config) *supervisor {
 	return k
 }
 
-// dirName is the format of a seat's directory name. Member IDs are never reused, even by a restore.
+// dirName is the format of a tenant member's directory name: tenant number and member ID. Member
+// IDs are never reused, even by a restore.
 const dirName = "%d-%016x"
 
-// Stored returns the member IDs of the seats that have a directory in dir, by tenant number.
+// Stored returns the IDs of the tenant members that have a directory in dir, by tenant number.
 func Stored(dir string) (members map[uint32]uint64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -103,7 +109,7 @@ func Stored(dir string) (members map[uint32]uint64, err error) {
 	return members, nil
 }
 
-// DirName returns the name of a seat's directory.
+// DirName returns the name of a tenant member's directory.
 func DirName(number uint32, member uint64) string { return fmt.Sprintf(dirName, number, member) }
 
 func (k *supervisor) start() error {
@@ -128,8 +134,9 @@ func (k *supervisor) start() error {
 	return nil
 }
 
-// yieldToHostCluster holds all start slots until the host cluster serves, so that its elections do
-// not compete with thousands of others. An urgent seat needs no start slot.
+// yieldToHostCluster keeps tenant members from starting until the host cluster serves, so that the
+// host cluster's elections do not compete with thousands of tenant elections. It does so by taking
+// all start slots. A member that a client or peer is waiting for can still start.
 func (k *supervisor) yieldToHostCluster() {
 	for range cap(k.startSlots) {
 		k.startSlots <- struct{}{}
@@ -174,8 +181,8 @@ func (k *supervisor) tick() {
 	k.spreadLeaders(all)
 }
 
-// follow starts and retires seats to match the newest records. Unless again is set, it does nothing
-// if the records have not changed.
+// follow starts and removes this host's tenant members to match the newest tenant records. Unless
+// again is set, it does nothing if the records have not changed.
 func (k *supervisor) follow(again bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -204,7 +211,8 @@ func (k *supervisor) follow(again bool) {
 	k.pending.Observe(time.Now(), pendingSteps(v.Tenants()))
 }
 
-// catchUp acts on all record changes that were committed before the call.
+// catchUp waits until this host has applied, and acted on, all changes of tenant records that were
+// committed before the call.
 func (k *supervisor) catchUp(ctx context.Context) error {
 	err := k.cfg.HostCluster.Barrier(ctx)
 	k.follow(false)
@@ -223,12 +231,12 @@ func (k *supervisor) addLocked(t *kvdpb.Tenant, member uint64) *localSeat {
 		k.mu.Lock()
 		delete(k.mu.seats, t.Number)
 		k.mu.Unlock()
-		k.follow(true) // the tenant may have another seat here by now
+		k.follow(true) // the tenant may have been given a new member on this host by now
 	})
 	return l
 }
 
-// seat returns the local seat of a tenant, or nil.
+// seat returns this host's member of the given tenant, or nil.
 func (k *supervisor) seat(number uint32) *localSeat {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -238,14 +246,14 @@ func (k *supervisor) seat(number uint32) *localSeat {
 	return nil
 }
 
-// all returns the local seats in no particular order.
+// all returns this host's tenant members in no particular order.
 func (k *supervisor) all() []*localSeat {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.DeleteFunc(slices.Collect(maps.Values(k.mu.seats)), func(l *localSeat) bool { return l.retired.Load() })
 }
 
-// named returns the tenant in service with a name, or nil.
+// named returns the serving tenant with the given name, or nil.
 func (k *supervisor) named(name string) *kvdpb.Tenant {
 	k.mu.Lock()
 	defer k.mu.Unlock()

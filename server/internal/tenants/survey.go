@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// serveTimeout limits how long a report waits for a seat to serve. hostTimeout limits a request
-	// to another host.
+	// serveTimeout limits how long a status report waits for a tenant member to start serving.
+	// hostTimeout limits a request to another host.
 	serveTimeout = 2 * time.Second
 	hostTimeout  = 3 * time.Second
 	factsTimeout = time.Second
@@ -57,8 +57,9 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 	return resp
 }
 
-// portWarnings returns the errors of the ports on which this host only forwards the given tenants'
-// clients to other hosts.
+// portWarnings returns an error text for each of the given tenants whose dedicated port could not
+// be opened on this host. It covers only tenants that have no member here, whose clients this host
+// just forwards.
 func (k *supervisor) portWarnings(numbers []uint32) map[uint32]string {
 	warnings, v := map[uint32]string{}, k.cfg.HostCluster.View()
 	for _, number := range numbers {
@@ -73,7 +74,7 @@ func (k *supervisor) portWarnings(numbers []uint32) map[uint32]string {
 	return warnings
 }
 
-// some returns the local seats of the given tenants.
+// some returns this host's members of the given tenants.
 func (k *supervisor) some(numbers []uint32) (seats []*localSeat) {
 	for _, number := range numbers {
 		if l := k.seat(number); l != nil {
@@ -83,8 +84,8 @@ func (k *supervisor) some(numbers []uint32) (seats []*localSeat) {
 	return seats
 }
 
-// awaitSettled waits until the seat of a tenant in service has applied the record and caught up, or
-// has failed, or ctx ends.
+// awaitSettled waits until this member of a serving tenant has applied the tenant's record and
+// caught up. It also returns if the member has failed or ctx ends.
 func (l *localSeat) awaitSettled(ctx context.Context) {
 	for l.record.Load().State == kvdpb.Tenant_SERVING {
 		r, changed, failure := l.state()
@@ -126,7 +127,7 @@ func (l *localSeat) report(brief bool) *kvdpb.SeatReport {
 	return report
 }
 
-// survey collects reports from all hosts.
+// survey collects reports about the tenants from all hosts.
 type survey struct {
 	cfg        *Config
 	supervisor *supervisor
@@ -134,7 +135,7 @@ type survey struct {
 
 // answers holds what the hosts have reported.
 type answers struct {
-	// seats are keyed by member id.
+	// seats holds the tenant members' reports, by member ID.
 	seats map[uint64]*kvdpb.SeatReport
 	hosts []*kvdpb.HostFacts
 	// warnings holds one warning about a certificate or a port per tenant number.
@@ -177,8 +178,8 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 	return all
 }
 
-// facts queries only the hosts' own information, without their seats. It does not wait long for a
-// frozen host.
+// facts queries each host's tenant flags and wall clock, without reports on its tenant members. It
+// uses a short timeout, so that a frozen host does not delay it for long.
 func (s *survey) facts(ctx context.Context) []*kvdpb.HostFacts {
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
