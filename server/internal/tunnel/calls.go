@@ -17,8 +17,8 @@ import (
 // methodPrefix, followed by the receiver's member ID, is prepended to the full gRPC method name.
 const methodPrefix = "/seat-"
 
-// Registrar returns the registrar for the seat's peer services. Register them before calling
-// Listen.
+// Registrar returns the registrar for the tenant member's peer gRPC services. Register them before
+// calling Listen.
 func (t *Tunnel) Registrar() grpc.ServiceRegistrar { return t }
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -37,8 +37,8 @@ func (t *Tunnel) RegisterService(desc *grpc.ServiceDesc, service any) {
 	}
 }
 
-// Serve handles a gRPC call for which the mesh has no service, by dispatching it to the seat that
-// its method name addresses.
+// Serve handles a gRPC call for which the mesh has no service. It dispatches the call to the tenant
+// member whose ID is in the prefix of the method name.
 func (s *Set) Serve(stream grpc.ServerStream) error {
 	full, _ := grpc.MethodFromServerStream(stream)
 	unknown := status.Errorf(codes.Unimplemented, "unknown method %q", full)

@@ -1,21 +1,22 @@
 // Package tunnel carries the traffic between a tenant's members (seats) over the connections
-// between their hosts. The host cluster uses the mesh directly.
+// between their hosts. The host cluster uses the peer mesh directly.
 //
-// A frame is wrapped in a peerframe.TunnelEnvelope, after the member ids of the sender and the
-// receiver. A gRPC call has the receiver's id as a prefix of the service name, so a host that does
-// not know the seat finds no such service. Such a host would ignore metadata and pass the call to
-// the host cluster.
+// A frame is wrapped in a peerframe.TunnelEnvelope, which starts with the member IDs of the sender
+// and the receiver. A gRPC call has the receiver's ID as a prefix of the service name, so a host
+// that does not know the receiver finds no such service. The ID is not sent as metadata, because
+// such a host would ignore it and pass the call to the host cluster.
 //
 // # Guarantees
 //
-//   - A message reaches only the seat that it was sent to, not even a later seat of the same tenant
-//     on the same host.
-//   - As in the mesh, no frame is lost silently. A frame that finds no seat is returned if the
-//     sender's host is reachable, so the sender knows that it was not processed. When a seat stops,
-//     all other seats are told that the connection is down, which covers the frames that it had
-//     accepted. In both cases the seat counts as down until it sends again or the connection to its
-//     host breaks.
-//   - Hosts of older releases report the connection as down instead of returning frames. For their
-//     sake, that report also follows each returned frame. Newer hosts ignore it there.
-//   - After Close returns, the seat receives no frames and none of its calls are served.
+//   - A message reaches only the tenant member that it was sent to, not even a later member of the
+//     same tenant on the same host.
+//   - As in the mesh, no frame is lost silently. If the receiver is not running, the frame is
+//     returned, provided that the sender's host is reachable. The sender then knows that the frame
+//     was not processed. When a tenant member stops, the tenant's other members are told that the
+//     connection is down, which covers the frames that it had accepted. In both cases the member
+//     counts as down until it sends again or the connection to its host breaks.
+//   - Hosts of older releases report the connection as down instead of returning frames. For
+//     compatibility with them, each returned frame is followed by that report too. Newer hosts
+//     ignore the report after a returned frame.
+//   - After Close returns, the tenant member receives no frames and none of its calls are served.
 package tunnel

@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// headerBytes covers the frame kind and the member IDs of sender and receiver. The seat's own
-	// frame follows. A header alone reports that the sender is not running.
+	// headerBytes is the size of the tunnel header: the frame kind and the member IDs of sender and
+	// receiver. The tenant member's own frame follows it. A header without a frame is a notice that
+	// the sender is not running.
 	headerBytes = 1 + 8 + 8
-	// noReceiver marks a returned frame. The original sender and the start of its frame follow the
-	// header. A host of an older release finds no seat with this ID.
+	// noReceiver is the receiver ID that marks a frame as returned undelivered. The header is
+	// followed by the original sender's ID and the start of its frame. A host of an older release
+	// finds no tenant member with this ID.
 	noReceiver = 0
 	// returnedBytes is how much of a frame is returned, enough to identify the request.
 	returnedBytes = 512
@@ -28,8 +30,8 @@ const (
 	dialTimeout = time.Second
 )
 
-// Receiver holds a seat's callbacks. The tunnel calls them in the same way as the mesh calls its
-// own.
+// Receiver holds a tenant member's callbacks for incoming frames and connection events. The tunnel
+// calls them in the same way as the mesh calls its own callbacks.
 type Receiver struct {
 	Frame          func(from uint64, frame []byte)
 	Down, Accepted func(member uint64, ch peer.Channel)
@@ -40,12 +42,12 @@ type Receiver struct {
 // Set holds all tunnels of a host.
 type Set struct {
 	mesh *peer.Mesh
-	// missed is called when a frame arrives for a seat that is not running on this host.
+	// missed is called when a frame arrives for a tenant member that is not running on this host.
 	missed func(member uint64)
-	// open maps member IDs to the *Tunnel of each listening seat.
+	// open maps the ID of each listening tenant member to its *Tunnel.
 	open sync.Map
-	// opening serializes Listen with the notices that a seat is not running, so that a stale notice
-	// cannot follow the seat's first frame.
+	// opening serializes Listen with sending "not running" notices, so that an outdated notice
+	// cannot arrive after a tenant member's first frame.
 	opening sync.Mutex
 }
 
@@ -55,7 +57,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	s := &Set{mesh: mesh, missed: missed}
 	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
 		s.each(host, func(t *Tunnel, member uint64) {
-			t.forgetAbsence(member) // the frame that announced the seat's return may have been lost
+			t.forgetAbsence(member) // the frame that showed the member to be back may have been lost
 			t.to.Down(member, ch)
 		})
 	})
@@ -65,7 +67,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	return s
 }
 
-// each calls use for every tunnel whose tenant has a seat on host, with that seat's member ID.
+// each calls use for every tunnel whose tenant has a member on host, with that member's ID.
 func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
 	for self := range s.open.Range {
 		s.with(self.(uint64), func(t *Tunnel) {
@@ -113,14 +115,14 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	if s.with(to, take); !taken {
 		s.missed(to)
 		back := append(binary.BigEndian.AppendUint64(nil, from), inner[:min(len(inner), returnedBytes)]...)
-		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, noReceiver, back)) // on failure, the next notice suffices
+		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, noReceiver, back)) // on failure, the "not running" notice suffices
 		s.sendNotRunning(host, to, from)
 	}
 }
 
 // awaitOutgoingConn waits up to dialTimeout for the outgoing connection to host. Each direction has
-// its own connection, and right after a start only the incoming one may exist. Later frames wait
-// meanwhile and keep their order; no response to them could be sent either.
+// its own connection, and right after a start only the incoming one may exist. Blocking here delays
+// later frames from host but keeps their order, and their responses could not be sent yet either.
 func (s *Set) awaitOutgoingConn(host uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
@@ -137,7 +139,8 @@ func wrap(from, to uint64, frame []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(whole, from), to), frame...)
 }
 
-// Tunnel gives one seat the interface of the mesh. Its member IDs are those of the seat's tenant.
+// Tunnel gives one tenant member the same interface as the peer mesh. The member IDs in its methods
+// are those of the tenant, not those of the hosts.
 type Tunnel struct {
 	set    *Set
 	self   uint64
@@ -153,20 +156,21 @@ type Tunnel struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	// inUse is read-locked while a frame or call is delivered to the seat. Close takes the write
-	// lock and never releases it.
+	// inUse is read-locked while a frame or call is delivered to the tenant member. Close takes the
+	// write lock and never releases it.
 	inUse sync.RWMutex
 }
 
-// New returns the tunnel of a seat. It can send immediately, and receives after Listen. record
-// returns the tenant's newest record.
+// New returns the tunnel of tenant member self. The tunnel can send immediately, and receives after
+// Listen. record returns the tenant's newest record.
 func (s *Set) New(self uint64, record func() *kvdpb.Tenant) *Tunnel {
 	t := &Tunnel{set: s, self: self, record: record, methods: map[string]func(grpc.ServerStream) error{}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }
 
-// Listen starts delivering frames and calls to the seat. Register the seat's services first.
+// Listen starts delivering frames and gRPC calls to the tenant member. Register the member's
+// services first.
 func (t *Tunnel) Listen(to Receiver) {
 	t.set.opening.Lock()
 	defer t.set.opening.Unlock()
@@ -174,8 +178,8 @@ func (t *Tunnel) Listen(to Receiver) {
 	t.set.open.Store(t.self, t)
 }
 
-// receive delivers a frame to the seat. It returns false if the tenant's record does not place the
-// sender on host.
+// receive delivers a frame to the tenant member. It returns false if, according to the tenant's
+// record, the sender does not run on host.
 func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
 	if clusterstate.SeatOf(t.record(), from).GetHost() != host {
 		return false
@@ -235,7 +239,8 @@ func (t *Tunnel) WaitConnected(ctx context.Context, to uint64, ch peer.Channel) 
 	return t.set.mesh.WaitConnected(ctx, host, ch)
 }
 
-// Connected is like peer.Mesh.Connected, but also fails if the seat is known not to be running.
+// Connected is like peer.Mesh.Connected, but also fails if tenant member `to` is known not to be
+// running.
 func (t *Tunnel) Connected(to uint64, ch peer.Channel) (since time.Time, err error) {
 	host, err := t.host(to)
 	if _, absent := t.absent.Load(to); absent || err != nil {
@@ -244,15 +249,15 @@ func (t *Tunnel) Connected(to uint64, ch peer.Channel) (since time.Time, err err
 	return t.set.mesh.Connected(host, ch)
 }
 
-// Alive reports whether the member's host is connected and the seat is not known to be down.
+// Alive reports whether a tenant member's host is connected and the member is not known to be down.
 func (t *Tunnel) Alive(member uint64) bool {
 	host, err := t.host(member)
 	_, absent := t.absent.Load(member)
 	return err == nil && !absent && t.set.mesh.Alive(host)
 }
 
-// Peers returns the connection state and round-trip time of the other seats. It omits the hosts'
-// traffic counters.
+// Peers returns the connection state and round-trip time of the tenant's other members. It omits
+// the hosts' traffic counters.
 func (t *Tunnel) Peers() (all []peer.Status) {
 	hosts := t.set.mesh.Peers()
 	for member, seat := range clusterstate.Seats(t.record()) {
@@ -264,7 +269,7 @@ func (t *Tunnel) Peers() (all []peer.Status) {
 	return all
 }
 
-// Close closes the tunnel and notifies the other seats. The mesh stays open.
+// Close closes the tunnel and notifies the tenant's other members. The mesh stays open.
 func (t *Tunnel) Close() {
 	t.set.open.CompareAndDelete(t.self, t)
 	t.cancel()

@@ -20,8 +20,8 @@ func record() *kvdpb.Tenant {
 	return &kvdpb.Tenant{ClusterId: 100, Seats: []*kvdpb.Seat{{Host: 1}, {Host: 2}}}
 }
 
-// twoHosts returns two hosts, of which the second has just started and not yet dialed the first. If
-// deaf is not nil, the hosts drop the frames that it selects.
+// twoHosts returns the tunnel sets of two hosts. The second host has just started and has not yet
+// dialed the first. If deaf is not nil, both hosts drop the frames for which it returns true.
 func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	var ports [2]net.Listener
 	var sets [2]*Set
@@ -52,7 +52,8 @@ func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	return sets[0], sets[1]
 }
 
-// seatOn opens a tunnel. The returned function describes the next event that the seat receives.
+// seatOn opens a tunnel for the given tenant member. The returned function waits for the next event
+// that the member receives, and describes the event as text.
 func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 	heard, way := make(chan string, 16), set.New(member, record)
 	way.Listen(Receiver{
@@ -72,7 +73,7 @@ func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 	}
 }
 
-func TestFramesAreReturnedUntilTenantMemberRuns(t *testing.T) {
+func TestFramesToStoppedTenantMemberAreReturnedToSender(t *testing.T) {
 	a, b := twoHosts(t, nil)
 	first, hears := seatOn(t, a, 101)
 	long := strings.Repeat("x", 2*returnedBytes)
@@ -96,7 +97,7 @@ func TestFramesAreReturnedUntilTenantMemberRuns(t *testing.T) {
 }
 
 // Hosts of older releases neither return undeliverable frames nor understand returned frames.
-func TestTenantMemberIsReportedDownIfFrameIsNotReturned(t *testing.T) {
+func TestStoppedTenantMemberIsReportedDownToOlderReleases(t *testing.T) {
 	a, _ := twoHosts(t, func(frame []byte) bool { return [8]byte(frame[9:]) == [8]byte{} })
 	first, hears := seatOn(t, a, 101)
 	require.NoError(t, first.Send(102, peer.ChannelRequest, []byte("one")))
