@@ -22,7 +22,8 @@ type Config struct {
 	// Member is this member's id.
 	Member uint64
 	View   func() *clusterstate.View
-	// Sequencer returns the sequencer's member, which divides the limits, or 0 if there is none.
+	// Sequencer returns the ID of the member that runs the sequencer, or 0 if there is none. That
+	// member divides the rate limits among all members.
 	Sequencer func() uint64
 	// Conn returns a connection to another member.
 	Conn func(member uint64) grpc.ClientConnInterface
@@ -38,10 +39,12 @@ type Limits struct {
 		sync.Mutex
 		division limit.Division
 	}
-	// told is the last view that was passed to the limiter. telling is held during that call.
+	// told is the last cluster state view whose limits were passed to the limiter. The mutex
+	// telling guards it and serializes those updates.
 	told    *clusterstate.View
 	telling sync.Mutex
-	// imposed is nil unless the cluster is a tenant that its hosts limit.
+	// imposed is the rate limit that the host cluster sets for this tenant. It is nil if there is
+	// none, or if the cluster is not a tenant.
 	imposed atomic.Pointer[kvdpb.Limit]
 }
 
@@ -61,8 +64,9 @@ func (l *Limits) Changed(v *clusterstate.View) {
 	}
 }
 
-// Impose sets a rate limit that the cluster cannot change. It overrides a cluster limit of the same
-// name. nil removes the imposed limit.
+// Impose sets a rate limit from outside the cluster, as the host cluster does for a tenant. The
+// cluster cannot change it, and it overrides a cluster limit of the same name. nil removes the
+// imposed limit.
 func (l *Limits) Impose(one *kvdpb.Limit) {
 	l.telling.Lock()
 	defer l.telling.Unlock()
@@ -101,8 +105,9 @@ func (l *Limits) Run(ctx context.Context) {
 	}
 }
 
-// round requests shares once. It reports whether no further request is needed until limits are
-// used.
+// round reports this member's demand to the sequencer's member once, and applies the shares of the
+// rate limits that it gets back. It returns true if no further request is needed until clients use
+// a limit again.
 func (l *Limits) round(ctx context.Context) (rests bool) {
 	needs, rests := l.limiter.Measure(time.Now())
 	if ctx.Err() != nil {
