@@ -14,8 +14,8 @@ type Collector struct {
 	sources Sources
 	// tenant hides the metrics of resources that all clusters on a host share.
 	tenant bool
-	// committed and applied are the highest sums exported so far. A sum drops when a shard leaves
-	// this member, but a counter must never decrease.
+	// committed and applied are the highest sums of Raft indexes that have been exported so far. A
+	// sum drops when a shard leaves this member, but a counter must never decrease.
 	committed, applied atomic.Uint64
 }
 

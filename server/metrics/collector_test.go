@@ -48,7 +48,7 @@ func fakeSources(raft *multiraft.Stats) Sources {
 	}
 }
 
-func TestMetricNamesAndValues(t *testing.T) {
+func TestCollectorExportsExpectedMetricNamesAndValues(t *testing.T) {
 	c := New(fakeSources(&multiraft.Stats{Pending: 8}))
 	want := `
 # HELP etcd_mvcc_put_total Total number of puts applied by this member.

@@ -14,7 +14,7 @@ type LeaseStats struct {
 	TTLs histogram.Snapshot
 }
 
-// The bounds are etcd's: 1 second to 3 months.
+// The buckets of the lease TTL histogram are the same as etcd's: from 1 second to 3 months.
 const (
 	lowestTTL  = time.Second
 	ttlBuckets = 24

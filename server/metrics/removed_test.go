@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-func TestRemovedMemberIsNotAnInactivePeer(t *testing.T) {
+func TestRemovedMemberIsOmittedFromPeerMetrics(t *testing.T) {
 	sources := fakeSources(&multiraft.Stats{})
 	const down, removed = 0xdef, 0x123
 	sources.Peers = func() []peer.Status { return []peer.Status{{Member: removed}, {Member: down}} }
