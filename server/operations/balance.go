@@ -81,7 +81,8 @@ func (b *Balancer) Run(ctx context.Context) {
 			}
 			continue
 		}
-		// A new sequencer starts without history.
+		// This member is not the sequencer. Drop the load history, so that the balancer starts
+		// afresh if this member becomes the sequencer.
 		b.mu.Lock()
 		b.mu.core, b.mu.last = balance.New(), map[uint64]timedReport{}
 		b.mu.Unlock()
@@ -101,7 +102,8 @@ func (b *Balancer) awaitServing(ctx context.Context) {
 	}
 }
 
-// pass observes the cluster, decides, executes the decisions and describes them.
+// pass runs the balancer once: it collects the load reports, makes decisions and executes them. It
+// returns a description of each decision.
 func (b *Balancer) pass(ctx context.Context) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -229,7 +231,8 @@ func ratesOf(before, now timedReport, s *kvdpb.ShardLoad) requestRates {
 	return requestRates{}
 }
 
-// follows reports whether rates can be computed from two reports.
+// follows reports whether rates can be computed from two load reports: they must come from the same
+// process and be at least a second apart.
 func follows(before, now timedReport) bool {
 	return before.report != nil && before.report.Incarnation == now.report.Incarnation && now.at.Sub(before.at) >= time.Second
 }

@@ -13,7 +13,7 @@ import (
 
 // Rates need two reports that are at least a second apart, with no restart of the member in
 // between.
-func TestRatesFromTwoLoadReports(t *testing.T) {
+func TestRequestRatesAreComputedFromTwoLoadReports(t *testing.T) {
 	start := time.Now()
 	report := func(at time.Duration, incarnation uint64, cpu, writes int64) timedReport {
 		return timedReport{at: start.Add(at), report: &kvdpb.LoadReport{Incarnation: incarnation, Cpus: 4, CpuMicros: cpu,
@@ -37,7 +37,7 @@ func TestRatesFromTwoLoadReports(t *testing.T) {
 	}
 }
 
-func TestDecisionsAreCarriedOut(t *testing.T) {
+func TestBalancerExecutesTransferAndMergeDecisions(t *testing.T) {
 	c, o := newCluster(t, 3, "m")
 	b, ctx := o.Balancer(), context.Background()
 	seen := b.observe(ctx)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRecentDecisionsAreKept(t *testing.T) {
+func TestBalancerKeepsOnlyItsMostRecentDecisions(t *testing.T) {
 	o := &Operations{balancer: &Balancer{}}
 	require.Empty(t, o.Decisions())
 	for i := range maxDecisions + 5 {

@@ -35,8 +35,8 @@ type cluster struct {
 		// owners maps each shard to its owner.
 		owners map[uint64]uint64
 	}
-	// carryOut simulates the owners' reaction after a command is applied. before runs before each
-	// command.
+	// carryOut is called after each command is applied, and simulates how the shard owners react.
+	// The before hook is called before each command.
 	carryOut func(*kvdpb.PlacementCommand)
 	before   func(*kvdpb.PlacementCommand)
 	// afterLostResponse makes the next UpdateRepeated send its command twice, and runs in between.

@@ -6,9 +6,9 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// idleAfter is how long a cluster must be idle before polling slows down to once per idleAfter. It
-// is longer than the time that load must persist before the balancer acts, so it delays only
-// decisions that are slow anyway.
+// idleAfter is how long a cluster must be idle before the balancer polls the members only once per
+// idleAfter. The balancer acts on load only after it has persisted for a while, which is less than
+// idleAfter, so the slower polling delays only decisions that are slow anyway.
 const idleAfter = time.Minute
 
 // idleBackoff keeps the balancer from polling the members of an idle cluster every few seconds.

@@ -48,8 +48,8 @@ func (o *Operations) RemoveLimit(ctx context.Context, name string) error {
 	return err
 }
 
-// changeLimit replaces a limit with the result of next, and calls next again if another change came
-// first.
+// changeLimit replaces the named rate limit with the result of next. If a concurrent change comes
+// first, it calls next again with the new value.
 func (o *Operations) changeLimit(ctx context.Context, name string, next func(before *kvdpb.Limit) (*kvdpb.Limit, error)) (after *kvdpb.Limit, err error) {
 	for {
 		if err := o.placement.Barrier(ctx); err != nil {
@@ -59,8 +59,8 @@ func (o *Operations) changeLimit(ctx context.Context, name string, next func(bef
 		if after, err = next(before); err != nil {
 			return nil, err
 		}
-		// A repeated command that was already applied is not rejected as stale. A stale result
-		// therefore says nothing about an earlier attempt.
+		// Resending a ChangeLimit command that was already applied is not rejected as stale. So if
+		// a resent command is stale, it is unknown whether an earlier attempt was applied.
 		unknown := func(*clusterstate.View) placement.Fate { return placement.Unknown }
 		if stale, err := o.compareAndSet(ctx, clusterstate.Command(&kvdpb.ChangeLimit{Before: before, After: after}), unknown); !stale {
 			return after, err

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestPartialLimitUpdates(t *testing.T) {
+func TestRateLimitUpdateChangesOnlyTheGivenFields(t *testing.T) {
 	c, o := newCluster(t, 3)
 	set := func(req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error) { return o.SetLimit(t.Context(), req) }
 	team := &kvdpb.LimitSetRequest{Name: "team", Prefix: []byte("/team/"), Writes: proto.Uint64(5)}
@@ -51,7 +51,7 @@ func TestPartialLimitUpdates(t *testing.T) {
 	require.Empty(t, c.View().Limits())
 }
 
-func TestResentChangeDoesNotOverwriteALaterOne(t *testing.T) {
+func TestResentSettingChangeDoesNotOverwriteALaterOne(t *testing.T) {
 	c, o := newCluster(t, 3)
 	c.do(&kvdpb.RaiseLevel{Level: uint32(version.Level3), Members: c.View().Everybody()})
 	limit := func(writes uint64) error {

@@ -50,7 +50,8 @@ func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb
 		if err == nil {
 			continue
 		}
-		// The scheduler may immediately undo the moves to balance the members.
+		// Retry a conflict if this call has already moved a replica, because the scheduler may
+		// immediately have started to undo that move to balance the members.
 		if c := status.Code(err); !moved || (c != codes.FailedPrecondition && c != codes.Aborted) {
 			return nil, err
 		}

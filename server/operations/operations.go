@@ -24,8 +24,8 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// Operations executes the operator's requests to move shards and change settings. Its [Balancer]
-// does so automatically.
+// Operations executes an operator's requests to split, merge and move shards and to change
+// settings. Its [Balancer] starts shard operations automatically.
 type Operations struct {
 	cfg       Config
 	placement placementNode
@@ -68,7 +68,7 @@ type Config struct {
 	Mesh *peer.Mesh
 	// Alive reports whether a member is connected.
 	Alive func(member uint64) bool
-	// AskReplica asks another member what its replica of a shard reports.
+	// AskReplica requests the status of a shard's replica from another member.
 	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Room returns an error that names a member without capacity for another shard.
 	Room func(ctx context.Context, members []uint64) error
@@ -167,11 +167,13 @@ func (o *Operations) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*
 	return res, o.placement.Barrier(ctx)
 }
 
-// compareAndSet applies a command that is valid only for the state that it was derived from. stale
-// reports that another change came first, so the caller may derive the command again.
+// compareAndSet applies a command that is valid only for the cluster state that it was derived
+// from. stale is true if another change came first; the caller may then derive the command again.
 //
-// After a lost response, the command may be stale because of its own earlier attempt. Deriving it
-// again would then overwrite the changes that followed, so fate decides from an up-to-date view.
+// If a response was lost and the command was resent, it may be rejected as stale only because its
+// own earlier attempt succeeded. Deriving it again would then overwrite later changes. In that
+// case, compareAndSet calls fate with an up-to-date view to find out whether the command was
+// applied.
 func (o *Operations) compareAndSet(
 	ctx context.Context, cmd *kvdpb.PlacementCommand, fate func(*clusterstate.View) placement.Fate,
 ) (stale bool, err error) {
@@ -248,7 +250,7 @@ func (o *Operations) owns(ctx context.Context, id, member uint64) bool {
 	return err == nil && st.OwnerMember == member && shard.Phase(st.Phase).Serves()
 }
 
-// status asks a member, which may be this one, what its replica reports.
+// status returns the status of a shard's replica on member, which may be the local member.
 func (o *Operations) status(ctx context.Context, id, member uint64) (*kvdpb.ReplicaStatus, error) {
 	if member != o.cfg.Member {
 		return o.cfg.AskReplica(ctx, member, id)
@@ -414,7 +416,8 @@ func (o *Operations) ChangeSetting(ctx context.Context, name, value string, rese
 		}
 		change := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{
 			SetClusterSettings: &kvdpb.SetClusterSettings{Settings: next, Version: v.SettingsVersion}}}
-		// A sequencer of an older release does not know all settings, and would propose them.
+		// Validate the change here too, because a sequencer of an older release does not know all
+		// settings and would propose them unchecked.
 		if err := clusterstate.CheckProposal(v, change); err != nil {
 			return shown, status.Errorf(codes.FailedPrecondition, "kvd: %v", err)
 		}

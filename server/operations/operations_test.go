@@ -32,7 +32,7 @@ func brief(t *testing.T) context.Context {
 
 func idle(*kvdpb.PlacementCommand) {}
 
-func TestMove(t *testing.T) {
+func TestReplicaMoveIsValidatedCompletesAndCanBeCanceled(t *testing.T) {
 	c, o := newCluster(t, 6)
 	ctx := context.Background()
 	c.do(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{
@@ -82,7 +82,7 @@ func TestMove(t *testing.T) {
 	require.ErrorContains(t, err, "was aborted")
 }
 
-func TestTransfer(t *testing.T) {
+func TestOwnerTransferIsValidatedCompletesAndCanBeCanceled(t *testing.T) {
 	c, o := newCluster(t, 4)
 	ctx := context.Background()
 	refused(t, c, codes.FailedPrecondition, "m4 has no voting replica", func() error { return o.Transfer(ctx, 2, 4) })
@@ -110,7 +110,7 @@ func TestTransfer(t *testing.T) {
 	refused(t, c, codes.FailedPrecondition, "rebuild it first", func() error { return o.Transfer(ctx, 2, 3) })
 }
 
-func TestRebuild(t *testing.T) {
+func TestReplicaRebuildIsValidatedCompletesAndCanBeCanceled(t *testing.T) {
 	c, o := newCluster(t, 4)
 	ctx := context.Background()
 	rebuild := func(member uint64) func() error {
@@ -150,7 +150,7 @@ func TestRebuild(t *testing.T) {
 	refused(t, c, codes.FailedPrecondition, "several replicas", rebuild(0))
 }
 
-func TestMerge(t *testing.T) {
+func TestShardMergeMovesReplicasToSameMembersFirst(t *testing.T) {
 	c, o := newCluster(t, 4, "m")
 	ctx := context.Background()
 	merge := func(left, right uint64) func() error {
@@ -181,7 +181,7 @@ func TestMerge(t *testing.T) {
 	require.Len(t, c.Map().Live(), 1)
 }
 
-func TestMergeIsAborted(t *testing.T) {
+func TestShardMergeCanBeAbortedUntilKeysAreHandedOver(t *testing.T) {
 	c, o := newCluster(t, 3, "m")
 	ctx := context.Background()
 	c.carryOut = func(cmd *kvdpb.PlacementCommand) {
@@ -216,7 +216,7 @@ func TestMergeIsAborted(t *testing.T) {
 	})
 }
 
-func TestChangeSetting(t *testing.T) {
+func TestChangeSettingValidatesAndKeepsConcurrentChanges(t *testing.T) {
 	c, o := newCluster(t, 3)
 	ctx := context.Background()
 	change := func(name, value string) func() error {
@@ -241,7 +241,7 @@ func TestChangeSetting(t *testing.T) {
 	require.Equal(t, []uint32{5, 9}, []uint32{now.GetReplicas(), now.GetMaxChanges()})
 }
 
-func TestRebalanceWithoutASequencer(t *testing.T) {
+func TestRebalanceFailsWithoutASequencer(t *testing.T) {
 	_, o := newCluster(t, 3)
 	_, err := o.Rebalance(brief(t))
 	require.Equal(t, codes.Aborted, status.Code(err))

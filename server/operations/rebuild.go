@@ -23,7 +23,8 @@ func (o *Operations) Rebuild(ctx context.Context, id, member uint64, wait bool) 
 	if err := o.usable(old.Member); err != nil {
 		return 0, 0, err
 	}
-	// Placement knows which replicas are intact, and this member which are connected.
+	// Check connectivity here: the placement group knows which replicas are intact, but only this
+	// member knows which are connected.
 	if len(d.Replicas) > 1 && !clusterstate.SoundMajority(d, old.Replica, o.cfg.Alive) {
 		return 0, 0, status.Errorf(codes.FailedPrecondition, "kvd: no majority of the other replicas of shard %d is connected", id)
 	}

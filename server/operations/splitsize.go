@@ -2,13 +2,13 @@ package operations
 
 import "github.com/kvd-io/kvd/proto/kvdpb"
 
-// maxSplitGrowth limits the default split size, as a multiple of its initial value. Moves and
-// repairs copy whole shards.
+// maxSplitGrowth limits how far the default shard split size grows, as a multiple of its initial
+// value. Shards must stay small enough for moves and repairs, which copy whole shards.
 const maxSplitGrowth = 8
 
-// grownSplitBytes returns the default split size of a cluster: the initial size times the number of
-// shards that an average member holds. Each shard adds CPU time to writes and transactions, and a
-// few per member are enough for balancing.
+// grownSplitBytes returns the default size at which shards are split: the initial size times the
+// number of shards that an average member holds. The size grows because each additional shard adds
+// CPU time to writes and transactions, and a few shards per member are enough for balancing.
 //
 // It counts shards instead of bytes, because a member that fails to report its sizes must not cause
 // splits.

@@ -27,7 +27,7 @@ func TestSplitSizeGrowsWithShardsPerMember(t *testing.T) {
 	}
 }
 
-func TestThirtyGigabytesNeedFewShards(t *testing.T) {
+func TestDefaultSplitSizeYieldsEightShardsFor30GB(t *testing.T) {
 	const step = 64 << 20
 	sizes := []int64{0}
 	for stored := int64(0); stored < 30e9; stored += step {
