@@ -19,7 +19,7 @@ const (
 	// checkInterval is how often the sequencer's member looks for members whose pods will not be
 	// recreated.
 	checkInterval = 30 * time.Second
-	// removeTimeout limits the removal of one such member.
+	// removeTimeout limits the removal of one member whose pod will not be recreated.
 	removeTimeout = time.Minute
 	// leaveRetry is how long a member waits before it tries again to leave or stop.
 	leaveRetry = time.Second
@@ -142,12 +142,13 @@ func podOf(m *kvdpb.Member) string {
 	return ""
 }
 
-// Retire keeps serving for Linger. Then, if the StatefulSet will not recreate the pod, it removes
-// this member from the cluster and deletes its volumes. Otherwise it returns once the member is
-// safe to stop. If ctx ends first, the member stays in the cluster and keeps its volumes.
+// Retire prepares this member for the termination of its pod. It first keeps serving for
+// Config.Linger. Then, if the StatefulSet will not recreate the pod, it removes this member from
+// the cluster and deletes its volumes. Otherwise it returns once the member is safe to stop. If ctx
+// ends first, the member stays in the cluster and keeps its volumes.
 //
-// Linger comes first, because a removed member cannot serve the clients that a service still sends
-// to it.
+// The wait comes first because a removed member cannot serve the clients that a Kubernetes Service
+// still sends to it.
 func (k *Keeper) Retire(ctx context.Context) {
 	if pause.For(ctx, k.cfg.Linger) {
 		k.depart(ctx)
@@ -172,8 +173,8 @@ func (k *Keeper) depart(ctx context.Context) {
 		return
 	}
 	if !k.cfg.Joins {
-		// With an empty volume, it could bootstrap a new cluster while the members with the data
-		// are down.
+		// Keep the volumes of an initial member. With an empty volume, it could bootstrap a new
+		// cluster while the members with the data are down.
 		k.cfg.Logger.Info("the member has left the cluster; its volumes are kept because it was an initial member, " +
 			"and are emptied when it rejoins")
 		return
@@ -205,8 +206,8 @@ func (k *Keeper) leave(ctx context.Context) bool {
 	}
 }
 
-// awaitOthers returns when this member is safe to stop. A disruption budget counts ready pods, but
-// a member may have lost a disk or fallen behind since it became ready.
+// awaitOthers returns when this member is safe to stop. A PodDisruptionBudget is not enough: it
+// counts ready pods, but a member may have lost a disk or fallen behind since it became ready.
 func (k *Keeper) awaitOthers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxRetireWait)
 	defer cancel()

@@ -108,8 +108,8 @@ func (s *statefulSet) runs() bool {
 	return s != nil && s.Metadata.DeletionTimestamp == nil && (s.Spec.Replicas == nil || *s.Spec.Replicas > 0)
 }
 
-// dismisses reports whether the StatefulSet was scaled down below the pod. Zero replicas only
-// pause the cluster, so they dismiss no pod.
+// dismisses reports whether the StatefulSet was scaled down so far that it will not recreate pod.
+// Scaling to zero replicas only pauses the cluster, so it returns false in that case.
 func (s *Set) dismisses(set *statefulSet, pod string) bool {
 	ordinal, ok := s.ordinal(pod)
 	if !ok || !set.runs() || set.Spec.Replicas == nil {
@@ -145,7 +145,7 @@ func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) erro
 }
 
 func (s *Set) request(ctx context.Context, method string, path ...string) (body []byte, status int, err error) {
-	// The token is renewed while the pod runs.
+	// Read the token for every request, because Kubernetes renews it while the pod runs.
 	token, err := os.ReadFile(s.tokenFile)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read the token of the service account: %w", err)
