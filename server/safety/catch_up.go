@@ -20,7 +20,8 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	resp := &kvdpb.ReachedResponse{Ready: s.Ready() == nil}
-	// Check them in turn. They catch up concurrently, and all share one deadline.
+	// Waiting for the groups one at a time is enough: the replicas catch up concurrently, and all
+	// waits share one deadline.
 	for i, id := range req.Groups {
 		switch s.reaches(ctx, id, req.Indexes[i]) {
 		case Absent:
@@ -32,8 +33,8 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 	return resp, nil
 }
 
-// reaches waits until the local replica of a group has applied index or ctx is done, and returns
-// the replica's standing.
+// reaches waits until the local replica of a Raft group has applied index or ctx is done. It
+// returns whether the replica is then Current, Behind or Absent.
 func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 	if group == placement.Shard {
 		return s.placementReaches(ctx, index)
@@ -51,8 +52,8 @@ func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 	return Current
 }
 
-// placementReaches is reaches for the placement group. Its index can advance without a
-// notification, so a barrier is used instead of waiting for the index.
+// placementReaches is like reaches, but for the placement group. That group's applied index can
+// advance without a notification, so it uses a barrier instead of waiting for the index.
 func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 	if s.cfg.Placement.View().Index >= index || s.cfg.Placement.Barrier(ctx) == nil {
 		return Current

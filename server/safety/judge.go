@@ -2,7 +2,8 @@ package safety
 
 import "slices"
 
-// Standing describes how far a voter counts toward quorum.
+// Standing describes whether a voting replica can contribute to a quorum: it is Absent, Behind or
+// Current.
 type Standing uint8
 
 const (
@@ -21,8 +22,8 @@ type Voter struct {
 	Standing Standing
 	// Moving is set while the replica is being added or removed, so it may or may not have a vote.
 	Moving bool
-	// relayed is set if the voter counts as Behind only because its link to another voter is
-	// broken.
+	// relayed is set if the voter was downgraded to Behind only because its direct link to another
+	// voter is broken.
 	relayed bool
 }
 
@@ -40,8 +41,9 @@ type Group struct {
 // spares reports whether the group, at its intended size, can tolerate the failure of a voter.
 func (g *Group) spares() bool { return g.Wanted > 2 }
 
-// holds reports whether, without the given members, a majority of the voters has at least the given
-// standing. The result must hold whether or not the moving replicas vote.
+// holds reports whether the group keeps a quorum without the given members, counting only voters
+// whose Standing is at least `least`. The result must be true whether or not the replicas that are
+// being added or removed have a vote.
 func (g *Group) holds(least Standing, without Members) bool {
 	voters, count, moving := 0, 0, 0
 	for _, v := range g.Voters {
@@ -127,7 +129,8 @@ func JudgeRemoval(groups []Group, member uint64, leaving Members) (needed []*Gro
 	return needed
 }
 
-// needs reports whether a group keeps a member from being removed.
+// needs reports whether the group needs member's replica for quorum, so that the member must not be
+// removed now.
 func (g *Group) needs(member uint64, leaving Members) bool {
 	v := g.voter(member)
 	if v == nil {

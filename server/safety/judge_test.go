@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// bruteForceHolds is a brute-force reference for holds. It requires a quorum for every combination
-// of moving replicas that may vote.
+// bruteForceHolds is a reference implementation of the quorum check (holds). A replica that is
+// being moved may or may not be a voter, so it tries every combination and requires a quorum in
+// each.
 func bruteForceHolds(g *Group, least Standing, without Members) bool {
 	var moving []int
 	for i, v := range g.Voters {
@@ -90,7 +91,8 @@ func TestQuorumCheckMatchesBruteForce(t *testing.T) {
 	}
 }
 
-// group returns a group whose members 1, 2, 3, ... have the given standings.
+// group returns a Raft group whose voters, on members 1, 2, 3, ..., are in the given states
+// (current, behind or absent).
 func group(wanted int, standings ...Standing) Group {
 	g := Group{ID: 7, Wanted: wanted}
 	for i, s := range standings {
@@ -99,7 +101,7 @@ func group(wanted int, standings ...Standing) Group {
 	return g
 }
 
-func TestWhichMembersAreSafeToStop(t *testing.T) {
+func TestMembersAreSafeToStopOnlyIfQuorumRemains(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		group      Group
@@ -124,8 +126,9 @@ func TestWhichMembersAreSafeToStop(t *testing.T) {
 	}
 }
 
-// A member that is told to stop waits for others only if that helps.
-func TestShutdownWaitsOnlyIfItHelps(t *testing.T) {
+// A member that is told to stop waits for the other replicas of a Raft group only if their recovery
+// would let the group keep its quorum without this member.
+func TestShutdownWaitsOnlyIfOtherReplicasCanRecover(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		group Group
@@ -144,7 +147,7 @@ func TestShutdownWaitsOnlyIfItHelps(t *testing.T) {
 	}
 }
 
-func TestJudgeRemoval(t *testing.T) {
+func TestMemberRemovalIsAllowedOnlyIfQuorumRemains(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		group   Group
@@ -168,9 +171,9 @@ func TestJudgeRemoval(t *testing.T) {
 	}
 }
 
-// TestRemovalsKeepAMajority removes members for as long as JudgeRemoval allows it. Removed members
-// that are not needed fail meanwhile. No group may lose quorum.
-func TestRemovalsKeepAMajority(t *testing.T) {
+// TestAllowedMemberRemovalsNeverLoseQuorum removes members for as long as JudgeRemoval allows it,
+// and then assumes that all removed members fail. No Raft group may lose its quorum.
+func TestAllowedMemberRemovalsNeverLoseQuorum(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 5000 {
 		members := 3 + r.IntN(4)

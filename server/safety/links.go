@@ -38,8 +38,9 @@ func (p *Picture) discountOutOfInodes() {
 	}
 }
 
-// discountBrokenLinks keeps both ends of a broken link from counting towards one quorum, because
-// the member that is about to stop may be their only relay.
+// discountBrokenLinks counts only one end of each broken link toward a group's quorum. The two ends
+// reach each other only through a relay, and the member that is about to stop may be their only
+// relay.
 func (p *Picture) discountBrokenLinks() {
 	for _, l := range p.brokenLinks() {
 		for i := range p.Groups {

@@ -100,12 +100,12 @@ func New(cfg Config) *Safety {
 // Register registers the gRPC service that other members query.
 func (s *Safety) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterSafetyServer(r, s) }
 
-// Picture is a snapshot of the voters of all groups.
+// Picture is a snapshot of the voters of all Raft groups, and of how up to date each voter is.
 type Picture struct {
 	View   *clusterstate.View
 	Groups []Group
-	// answers has the members that responded. connected also includes those that are connected but
-	// did not respond.
+	// answers holds the reports of the members that responded. connected is the set of connected
+	// members, including those that did not respond.
 	answers   map[uint64]*answer
 	connected Members
 	fitness   map[uint64]*kvdpb.FitnessResponse
@@ -117,7 +117,8 @@ type answer struct {
 	ready     bool
 }
 
-// Look determines the standing of all groups' voters, from the newest cluster state.
+// Look queries all members and returns how up to date each voter of each Raft group is. It uses the
+// newest cluster state.
 func (s *Safety) Look(ctx context.Context) *Picture {
 	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(barrierTimeout, s.cfg.Election))
 	defer cancel()
@@ -128,8 +129,8 @@ func (s *Safety) Look(ctx context.Context) *Picture {
 	return s.LookAt(ctx, infos)
 }
 
-// LookAt is Look for a caller that has just listed the shards. It does not wait for the newest
-// state.
+// LookAt is like Look, but takes a list of shards that the caller has just fetched. It does not
+// wait for the newest cluster state.
 func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture {
 	v := s.cfg.Placement.View()
 	p := &Picture{View: v, answers: map[uint64]*answer{}, connected: Members{}}
@@ -214,7 +215,7 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 	for _, r := range d.Replicas {
 		v := Voter{Member: r.Member, Standing: p.standing(d.Shard, r.Member), Moving: r.Joining || r.Leaving}
 		if v.Standing == Current && !owned(i.Status) {
-			v.Standing = Behind // the group's commit index is unknown
+			v.Standing = Behind // without an owner, the group's commit index is unknown
 		}
 		switch {
 		case r.Joining && v.Standing != Current:

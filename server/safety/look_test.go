@@ -80,7 +80,7 @@ func TestPendingPromotionCountsAsVoter(t *testing.T) {
 
 // Look distinguishes members that are down, unresponsive, lagging, corrupt or on an older release.
 // None of them delays the result for long.
-func TestLookClassifiesMemberStates(t *testing.T) {
+func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reached := func(r *kvdpb.ReachedResponse) testconn.Func {
 			return func(_ context.Context, req any) (proto.Message, error) {
@@ -127,8 +127,9 @@ func TestLookClassifiesMemberStates(t *testing.T) {
 	})
 }
 
-// Without an owner, it is unknown which entries a shard has committed.
-func TestShardWithoutOwnerCountsAsStalled(t *testing.T) {
+// If a shard has no owner, it is unknown which log entries the shard has committed, so no replica
+// counts as caught up.
+func TestMemberIsNotSafeToStopIfItsShardHasNoOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
 		s := newTestSafety(map[uint64]testconn.Func{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})

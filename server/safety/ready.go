@@ -22,7 +22,7 @@ const (
 	// A member that is not ready checks again after readyPollFirst, backing off to readyPollMax.
 	readyPollFirst = 25 * time.Millisecond
 	readyPollMax   = 500 * time.Millisecond
-	// logInterval is how often it logs what it is waiting for.
+	// logInterval is how often a member that is not ready logs what it is waiting for.
 	logInterval = 30 * time.Second
 )
 
@@ -34,7 +34,8 @@ var errLooking = errors.New("the member has just started and is checking whether
 type readiness struct {
 	// why is nil once the member is ready.
 	why atomic.Pointer[error]
-	// asLearner is set while the member's last check was made as a learner, which gets no replicas.
+	// asLearner is set if the member was a learner at its last readiness check. A learner gets no
+	// shard replicas, so the check must be repeated after its promotion.
 	asLearner atomic.Bool
 }
 
@@ -102,8 +103,9 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 
 // missingReplicas lists the shards that keep a member from being ready.
 type missingReplicas struct {
-	// behind are the shards whose local replica lags, missing those that should get one, and
-	// headless those without an owner to compare with.
+	// Each field lists shard IDs. behind: the local replica lags. missing: this member has yet to
+	// get a replica. headless: the shard has no owner to compare with. unsound: the local replica
+	// is damaged or has not started.
 	behind, missing, headless, unsound []uint64
 }
 
@@ -148,8 +150,9 @@ func (s *Safety) lacks(ctx context.Context) error {
 	return s.cfg.Tenants.Lacks()
 }
 
-// awaitedReplicas is the replica count that readiness waits for. A sequencer of an earlier release
-// never adds a fourth replica by default, so a higher default counts only while replicas change.
+// awaitedReplicas returns how many replicas each shard must have before this member is ready. If
+// the replicas setting is not set, a default above three counts only while replicas are being
+// changed, because a sequencer of an earlier release never adds a fourth replica.
 func awaitedReplicas(v *clusterstate.View) int {
 	if v.Settings.Replicas != nil {
 		return Wanted(v)

@@ -132,8 +132,9 @@ func (p *Picture) group(id uint64) *Group {
 	return nil
 }
 
-// mayRecover reports whether a group may become able to spare the members without an operator: a
-// replica is being added, is returning or is catching up.
+// mayRecover reports whether group g may become able to do without the members in gone, with no
+// action by an operator. That is the case if another replica is being added, may come back, or is
+// catching up.
 func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 	staying := 0
 	for _, v := range g.Voters {

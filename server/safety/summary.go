@@ -88,11 +88,13 @@ type Shortage struct {
 	// including the placement group and the tenants' groups.
 	Shards []uint64
 	Count  int
-	// What describes the shortage. Member is a member that must stay, as a shell argument.
+	// What describes the problem. Member names one member that must keep running, in a form that is
+	// safe as a shell argument.
 	What, Member string
 }
 
-// Shortage returns nil if any single member is safe to stop.
+// Shortage describes the Raft groups that should tolerate a failure but currently do not. It
+// returns nil if any single member is safe to stop.
 func (p *Picture) Shortage() *Shortage {
 	fragile := Fragile(p.Groups)
 	if len(fragile) == 0 {

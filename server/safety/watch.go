@@ -7,12 +7,13 @@ import (
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
-// watchEvery is how often the sequencer's member counts the fragile groups. The alert waits for
-// minutes anyway.
+// watchEvery is how often the sequencer's member counts the Raft groups that cannot tolerate a
+// failure. It need not be shorter, because the alert on that count fires only after minutes.
 const watchEvery = 20 * time.Second
 
-// Watch counts the fragile groups while this member is the sequencer, until ctx ends, so that a
-// metrics scrape need not query the whole cluster.
+// Watch periodically counts the Raft groups that cannot tolerate a failure, so that a metrics
+// scrape need not query the whole cluster. It counts only while this member is the sequencer, and
+// runs until ctx ends.
 func (s *Safety) Watch(ctx context.Context) {
 	for range tick.After(ctx, watchEvery) {
 		n := 0
@@ -23,5 +24,6 @@ func (s *Safety) Watch(ctx context.Context) {
 	}
 }
 
-// Fragile returns the number of fragile groups that Watch last counted.
+// Fragile returns the number of Raft groups that cannot tolerate a failure, as last counted by
+// Watch.
 func (s *Safety) Fragile() int { return int(s.fragile.Load()) }
