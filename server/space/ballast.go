@@ -20,14 +20,15 @@ import (
 )
 
 const (
-	// The ballast is the smaller of maxBallast and 1/ballastShare of the disk. That is less than
-	// the default reserve, and enough to flush the memtables that [MemtableShare] allows at a
-	// start.
+	// The ballast's size is the smaller of maxBallast and 1/ballastShare of the disk. That is less
+	// than the default disk reserve, but enough to flush, at startup, the memtables that
+	// [MemtableShare] allows.
 	maxBallast   = 128 << 20
 	ballastShare = 32
 	// ballastSteps is the number of steps in which the ballast is released.
 	ballastSteps = 4
-	// maxEnough and enoughShare define the free space at which a write is retried.
+	// A write that found the disk full is retried once the smaller of maxEnough and 1/enoughShare
+	// of the disk is free.
 	maxEnough   = 4 << 20
 	enoughShare = 256
 	// spacePollInterval is how often a write that must not fail checks for free space. noSpacePause
@@ -52,8 +53,8 @@ const (
 type Ballast struct {
 	dir string
 	log *zap.Logger
-	// on is the ballast whose file covers this directory's disk. It is this one unless directories
-	// share a disk.
+	// on points to the Ballast whose file reserves space on this directory's disk. That is this
+	// Ballast itself, unless two directories share a disk.
 	on atomic.Pointer[Ballast]
 
 	// mu is held while the file is changed. held is the file's allocated size in bytes.
@@ -61,8 +62,8 @@ type Ballast struct {
 	held atomic.Int64
 	// waiting counts the writes that wait for free space.
 	waiting atomic.Int64
-	// quota means that there is less space than the operating system reports, and doubted that this
-	// is suspected.
+	// quota is set once a file system quota is known to allow less space than the operating system
+	// reports as free. doubted is set while such a quota is suspected but has not been tested.
 	quota, doubted atomic.Bool
 	// size is the ballast's full size, or 0 if that has not been determined yet.
 	size int64
@@ -84,7 +85,8 @@ func NewBallast(dir string, log *zap.Logger) *Ballast {
 	b.held.Store(allocated(b.file()))
 	b.doubted.Store(true)
 	if st, err := os.Stat(b.file()); err == nil && st.Size() > b.held.Load() {
-		// See rememberQuota.
+		// A sparse ballast file means that the previous run hit a file system quota; see
+		// rememberQuota.
 		b.size = st.Size()
 		b.quota.Store(true)
 	}
@@ -92,8 +94,9 @@ func NewBallast(dir string, log *zap.Logger) *Ballast {
 	return b
 }
 
-// Start maintains the ballast file in the background. If this ballast is empty and one in before is
-// on the same disk, it shares that ballast instead.
+// Start maintains the ballast file in the background. before lists the ballasts of other
+// directories. If one of them is on the same disk and b has no file yet, b shares that ballast
+// instead of creating its own.
 func (b *Ballast) Start(before ...*Ballast) {
 	for _, o := range before {
 		if b.held.Load() == 0 && sameDisk(b.dir, o.dir) {
@@ -159,8 +162,9 @@ func (b *Ballast) disk() (Disk, bool) {
 	return disks[0], true
 }
 
-// Full frees space for a write that found the disk full. An urgent write waits until there is
-// space. Any other pauses briefly if no ballast is left.
+// Full is called when a write has failed because the disk is full. It releases ballast until there
+// is enough space. If no ballast is left, it blocks an urgent write until there is space, and
+// pauses any other write briefly.
 func (b *Ballast) Full(urgent bool) {
 	b.on.Load().doubted.Store(true)
 	b.await(urgent)
@@ -198,7 +202,8 @@ func (b *Ballast) await(urgent bool) {
 // Waits reports whether writes are blocked until an operator frees space.
 func (b *Ballast) Waits() bool { return b.waiting.Load() > 0 }
 
-// Ready returns once small files can be written.
+// Ready blocks until the disk has enough space to write small files, and releases ballast if
+// necessary.
 func (b *Ballast) Ready() { b.await(true) }
 
 func (b *Ballast) rest(d time.Duration) {
@@ -220,7 +225,8 @@ func (b *Ballast) enough() bool {
 	return disk.Free >= need && b.on.Load().proves(need)
 }
 
-// proves reports whether need bytes can be allocated, if a quota is suspected.
+// proves reports whether need bytes can really be allocated. It tests this only if a file system
+// quota is suspected, and otherwise returns true.
 func (b *Ballast) proves(need int64) bool {
 	if !b.doubted.Load() {
 		return true
@@ -235,8 +241,9 @@ func (b *Ballast) proves(need int64) bool {
 	return true
 }
 
-// try briefly allocates bytes in an unlinked file, because under a quota some file systems can
-// delete a file but not truncate it. It returns only out-of-space errors.
+// try tests for free space by briefly allocating bytes in a temporary file. The file is unlinked
+// first, because under a quota some file systems can delete a file but not truncate it. try returns
+// only out-of-space errors.
 func (b *Ballast) try(bytes int64) error {
 	name := b.file() + ".tmp"
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY, 0o600)
@@ -295,8 +302,8 @@ func (b *Ballast) cut(size int64) (left int64, err error) {
 	return size, nil
 }
 
-// rememberQuota marks the quota for the next run by making the file sparse at its full size. That
-// uses no space, and a failure is harmless.
+// rememberQuota tells the next process that a file system quota was hit, by extending the ballast
+// file to its full size as a sparse file. That uses no space, and a failure is harmless.
 func (b *Ballast) rememberQuota() {
 	if f, err := os.OpenFile(b.file(), os.O_CREATE|os.O_WRONLY, 0o600); err == nil {
 		_ = f.Truncate(b.size)
@@ -304,7 +311,7 @@ func (b *Ballast) rememberQuota() {
 	}
 }
 
-// take restores the ballast if there is plenty of free space.
+// take grows the ballast file back to its full size if there is plenty of free space.
 func (b *Ballast) take() {
 	disk, ok := b.disk()
 	if !ok || scarce.OutOfInodes(b.dir) {
@@ -330,7 +337,8 @@ func (b *Ballast) take() {
 			return
 		}
 	case b.size == 0:
-		// A quota may already limit the space, so halve the ballast until it fits twice.
+		// This is the first allocation, and a file system quota may already limit the space. Halve
+		// the ballast until twice its size fits.
 		for least := want / enoughShare; want > least && b.try(missing+want) != nil; missing = want - held {
 			want /= 2
 		}
@@ -356,8 +364,9 @@ func (b *Ballast) take() {
 		zap.String("file", b.file()), zap.Int64("bytes", want))
 }
 
-// MemtableShare limits the memory that must later be flushed to a directory's disk, so that it fits
-// into the ballast of a small disk.
+// MemtableShare caps a memtable budget of the given bytes at 1/64 of the disk that holds dir, but
+// not below 1 MiB. On a small disk, the memtables can then still be flushed into the space that the
+// ballast reserves.
 func MemtableShare(dir string, bytes int64) int64 {
 	const share, least = 2 * ballastShare, 1 << 20
 	disks, err := Room(dir)

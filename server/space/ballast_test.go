@@ -129,7 +129,7 @@ func TestDirectoriesOfOneDiskShareTheBallast(t *testing.T) {
 	require.Positive(t, b.Free())
 }
 
-func TestBallastOfAnEarlierRun(t *testing.T) {
+func TestBallastFromPreviousRunAllowsStartOnFullDisk(t *testing.T) {
 	dir := smallDisk(t, 64)
 	before := NewBallast(dir, zap.NewNop())
 	before.take()
@@ -145,7 +145,7 @@ func TestBallastOfAnEarlierRun(t *testing.T) {
 	b.Full(true)
 }
 
-func TestBallastOnExt4(t *testing.T) {
+func TestReleasingBallastFreesSpaceOnExt4(t *testing.T) {
 	dir := t.TempDir()
 	image, mount := filepath.Join(dir, "image"), filepath.Join(dir, "disk")
 	require.NoError(t, os.WriteFile(image, nil, 0o600))
@@ -176,7 +176,7 @@ func TestBallastAndMemtableSizesDependOnDiskSize(t *testing.T) {
 }
 
 // The file system reports free space, but writes exceed a disk quota.
-func TestBallastUnderFileSystemQuota(t *testing.T) {
+func TestExceededFileSystemQuotaCountsAsFullDisk(t *testing.T) {
 	dir := smallDisk(t, 64)
 	left := int64(40 << 20)
 	limited := func() *Ballast {

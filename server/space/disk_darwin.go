@@ -14,7 +14,7 @@ func diskOf(st *unix.Statfs_t) Disk {
 	return Disk{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}
 }
 
-// preallocate is not implemented here, so the ballast is written out.
+// preallocate is not implemented on macOS, so the ballast file is filled by writing to it.
 func preallocate(*os.File, int64) error { return errors.ErrUnsupported }
 
 // syncDisk makes the changes to a directory durable. Go syncs with F_FULLFSYNC, which also flushes

@@ -25,22 +25,23 @@ func Room(dirs ...string) ([]Disk, error) {
 	return disks, nil
 }
 
-// sameDisk reports whether two directories lie on one file system.
+// sameDisk reports whether two directories are on the same file system.
 func sameDisk(a, b string) bool {
 	var x, y unix.Stat_t
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
-// allocated is what a file takes of its disk; 0 if there is none.
+// allocated returns the disk space that a file occupies, in bytes, or 0 if the file does not exist.
 func allocated(file string) int64 {
 	var st unix.Stat_t
 	if unix.Stat(file, &st) != nil {
 		return 0
 	}
-	return min(st.Size, st.Blocks*512) // whatever the size of the disk's blocks
+	return min(st.Size, st.Blocks*512) // Blocks is in 512-byte units on every file system
 }
 
-// allocate grows a file from held to size bytes of really allocated blocks.
+// allocate grows a file from held to size bytes, and makes sure that the file system really
+// allocates the blocks.
 func allocate(f *os.File, held, size int64) error {
 	err := preallocate(f, size)
 	if err == nil {

@@ -65,7 +65,8 @@ type Config struct {
 	Logger  *zap.Logger
 }
 
-// Guard watches the space of one member. It is safe for concurrent use.
+// Guard enforces one member's storage quota and disk reserve: it rejects writes and raises the
+// NOSPACE alarm. It is safe for concurrent use.
 type Guard struct {
 	cfg Config
 	log *zap.Logger
@@ -75,7 +76,8 @@ type Guard struct {
 	full atomic.Bool
 	// headroom counts down the bytes that the store may grow before its size is measured again.
 	headroom atomic.Int64
-	// capacity is what Quota returns if no quota is set.
+	// capacity is the current store size plus the free disk space above the reserve. Quota returns
+	// it if no quota is set.
 	capacity atomic.Int64
 
 	mu struct {
@@ -84,7 +86,7 @@ type Guard struct {
 		// check found the alarm gone, and disarmed is when a client of this member disarmed it.
 		wasActive         bool
 		cleared, disarmed time.Time
-		// smallest is the lowest size since cleared.
+		// smallest is the smallest store size that was measured since the alarm was cleared.
 		smallest int64
 	}
 	ctx    context.Context
@@ -113,8 +115,8 @@ func (g *Guard) SetQuota(bytes int64) {
 // Start runs the periodic checks in the background until Close.
 func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
 
-// Watch is a blocking Start, for a caller that watches only while the store changes or an alarm is
-// active.
+// Watch runs the periodic checks until ctx ends. It is a blocking alternative to Start, for a
+// caller that needs the checks only while the store changes or an alarm is active.
 func (g *Guard) Watch(ctx context.Context) {
 	for range tick.Every(ctx, interval) {
 		g.check()
@@ -138,7 +140,8 @@ func (g *Guard) Grow(ctx context.Context, bytes int) error {
 	return g.enforceQuota(ctx, int64(bytes))
 }
 
-// Change admits a request that changes data or history, or fails with etcd's ErrCorrupt.
+// Change returns etcd's ErrCorrupt while a CORRUPT alarm is active. Call it before a request that
+// changes data or history.
 func (g *Guard) Change() error {
 	if g.standing(kvdpb.Alarm_CORRUPT) {
 		return rpctypes.ErrGRPCCorrupt
@@ -189,7 +192,8 @@ func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 	return nil
 }
 
-// observeAlarmLocked reports whether a NOSPACE alarm is active. It starts or extends clearGrace.
+// observeAlarmLocked reports whether a NOSPACE alarm is active. If the alarm has just been cleared,
+// it starts the clearGrace period, and it restarts that period while the store is shrinking.
 func (g *Guard) observeAlarmLocked() (stands bool) {
 	stands = g.standing(kvdpb.Alarm_NO_SPACE)
 	if gone := g.mu.wasActive && !stands; gone || time.Since(g.mu.cleared) < clearGrace {

@@ -10,8 +10,9 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// The operator compacts and disarms through another member, while this one still has the garbage.
-func TestQuotaAlarmDisarmedThroughAnotherMember(t *testing.T) {
+// The operator compacts and disarms the quota alarm through another member, while this member has
+// not yet deleted the compacted data. This member must not raise the alarm again.
+func TestQuotaAlarmIsNotRaisedAgainWhileStoreShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500, size: 200}
 		g := w.guard(100, 0)

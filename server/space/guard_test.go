@@ -189,7 +189,7 @@ func TestQuotaCoversWritesThroughOtherMembers(t *testing.T) {
 	})
 }
 
-func TestDiskAlarmClearsItself(t *testing.T) {
+func TestDiskAlarmClearsWhenSpaceIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 200}
 		g := w.guard(0, 100)
@@ -218,7 +218,7 @@ func TestDiskAlarmClearsItself(t *testing.T) {
 	})
 }
 
-func TestDiskAlarmFromPreviousRun(t *testing.T) {
+func TestDiskAlarmFromPreviousRunClearsIfDiskHasSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500, alarms: []*kvdpb.Alarm{
 			{Member: 7, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_DISK},
@@ -233,7 +233,7 @@ func TestDiskAlarmFromPreviousRun(t *testing.T) {
 	})
 }
 
-func TestDiskReserveSize(t *testing.T) {
+func TestDiskReserveDefaultsToFivePercentUpTo1GiB(t *testing.T) {
 	require.EqualValues(t, 50, New(Config{}).reserve(Disk{Total: 1000}))
 	require.EqualValues(t, maxReserve, New(Config{}).reserve(Disk{Total: 1 << 40}))
 	require.EqualValues(t, 7, New(Config{Reserve: 7}).reserve(Disk{Total: 1000}))
@@ -246,7 +246,7 @@ func TestDiskReserveSize(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestGarbageRaisesNoAlarm(t *testing.T) {
+func TestCompactedDataIsFreedBeforeQuotaAlarmIsRaised(t *testing.T) {
 	w := &world{free: 500, size: 60, garbage: 60}
 	g := w.guard(100, 0)
 	g.cfg.FreeGarbage = g.cfg.Reclaim
