@@ -60,8 +60,8 @@ func New(cfg Config) *Service {
 }
 
 const (
-	// updateTimeout limits one change of the placement group, and roundTimeout limits one attempt
-	// of a round.
+	// updateTimeout limits one update of the placement group. roundTimeout limits one attempt to
+	// write a batch of the source's history.
 	updateTimeout = 10 * time.Second
 	roundTimeout  = 10 * time.Second
 	// maxKeysPerPage is the maximum number of keys in one response of Keys.
@@ -128,8 +128,8 @@ func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.
 
 // Copy implements kvdpb.StandbyAdminServer.
 func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
-	// No write of an earlier session may be applied between the standby's current state and the
-	// copy.
+	// First wait for the writes of earlier replication sessions, so that none of them is applied
+	// after the copy has begun.
 	if _, err := s.drainSessions(ctx, req.Session); err != nil {
 		return nil, err
 	}
@@ -203,8 +203,9 @@ func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvd
 	return resp, nil
 }
 
-// checkSession rejects a session that is not the current one, as applied by this member. A session
-// that this member does not know yet may have just begun through another member.
+// checkSession returns an error unless session is the standby's current replication session. If
+// this member does not know the session yet, it catches up first, because the session may have just
+// begun through another member.
 func (s *Service) checkSession(ctx context.Context, session uint64) error {
 	if session > s.cfg.Placement.View().Standby().GetSession() {
 		if _, err := s.Status(ctx, nil); err != nil {
@@ -236,13 +237,16 @@ func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvd
 		return nil, err
 	}
 	b := s.cfg.Placement.View().Standby()
-	// With Again, a session that another client began meanwhile, perhaps to abort, stays in force.
+	// Start a new session, so that the caller's session can write no more. Because Again is set, a
+	// session that another client has begun in the meantime, perhaps to abort the migration, stays
+	// in force.
 	fenced, err := s.Follow(ctx, &kvdpb.StandbyFollow{Source: b.GetSource(), Name: b.GetName(), Feeder: b.GetFeeder(), Again: true})
 	if err != nil {
 		return nil, err
 	}
-	// Another session has begun if the caller gave up on this request and reopened the source. If
-	// the caller has not given up, it retries.
+	// The new session must directly follow the caller's. Otherwise another session has begun in
+	// between, as happens if the caller gave up on this request and reopened the source. A caller
+	// that has not given up retries after this error.
 	session := fenced.GetStandby().GetSession()
 	if session != req.Session+1 {
 		return nil, status.Errorf(codes.Unavailable, "kvd: cannot open the standby: another session has begun since session %d", req.Session)

@@ -37,7 +37,7 @@ func beginSession(t *testing.T, s *Service, feeder uint64) uint64 {
 	return now.Standby.Session
 }
 
-func TestLaggingMemberAcceptsNewSession(t *testing.T) {
+func TestLaggingMemberAcceptsNewReplicationSession(t *testing.T) {
 	f := newFake(t)
 	_, lagging := newLaggingMember(f)
 	for range 2 {
@@ -46,7 +46,7 @@ func TestLaggingMemberAcceptsNewSession(t *testing.T) {
 	}
 }
 
-func TestFollowReturnsTheCallersSession(t *testing.T) {
+func TestFollowReturnsCallersSessionEvenIfNewerOneBegan(t *testing.T) {
 	f := newFake(t)
 	m, s := newLaggingMember(f)
 	var other uint64
@@ -55,8 +55,9 @@ func TestFollowReturnsTheCallersSession(t *testing.T) {
 	require.Less(t, own, other)
 }
 
-// A cutover that gives up begins a new session, and then reopens the source.
-func TestDelayedOpenFailsAfterTheCallerHasGivenUp(t *testing.T) {
+// When a cutover gives up, it begins a new replication session and then reopens the source cluster.
+// A delayed Open request from the old session must then fail.
+func TestDelayedCutoverFailsIfNewerSessionHasBegun(t *testing.T) {
 	f := newFake(t)
 	session := beginSession(t, f.service(), 1)
 	_, lagging := newLaggingMember(f)

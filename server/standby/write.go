@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	// roundBytes is the size at which a round is written even if more messages are waiting. A large
-	// revision may exceed it. waitingParts limits the messages that are buffered for the next
-	// round.
+	// Incoming messages are collected into batches, called rounds. roundBytes is the size at which
+	// a round is written even if more messages are waiting; a large revision may exceed it.
+	// waitingParts limits the messages that are buffered for the next round.
 	roundBytes   = 1 << 20
 	waitingParts = 64
-	// maxHeldBytes limits the buffered events of incomplete revisions. Only deletions can be that
-	// large.
+	// maxHeldBytes limits the buffered events of revisions that have not been received completely.
+	// Only a deletion of many keys can make a revision that large.
 	maxHeldBytes = 1 << 30
 	// maxConcurrentLeases limits how many leases are written concurrently.
 	maxConcurrentLeases = 64
@@ -37,8 +37,8 @@ const (
 	retryMax   = 500 * time.Millisecond
 )
 
-// Write implements kvdpb.StandbyAdminServer. It receives the messages of the next round while it
-// writes the current round.
+// Write implements kvdpb.StandbyAdminServer. It writes the source's history to the standby in
+// batches (rounds), and receives the messages of the next batch while it writes the current one.
 func (s *Service) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdpb.StandbyStatus]) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
@@ -100,7 +100,7 @@ type feed struct {
 	// events holds the events after revision reached, in order. size is their total size in bytes.
 	events []*kvdpb.HistoryEvent
 	size   int
-	// granted and gone hold the leases to grant and to revoke in the next round.
+	// granted and gone hold the leases to grant and to revoke with the next batch.
 	granted, gone []*kvdpb.StandbyLease
 }
 
@@ -120,7 +120,7 @@ func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, erro
 	return &feed{s: s, session: m.Session, reached: now.Reached, upto: m.After}, nil
 }
 
-// take adds a message's contents to the next round.
+// take validates a message and adds its events and leases to the next batch.
 func (r *feed) take(m *kvdpb.StandbyWrite) error {
 	if m.Session != r.session {
 		return status.Error(codes.InvalidArgument, "kvd: one call belongs to one session")
@@ -153,8 +153,8 @@ func (r *feed) take(m *kvdpb.StandbyWrite) error {
 	return nil
 }
 
-// compact repeats a compaction of the source. The source's compaction revision is sent
-// periodically, so a skipped or failed compaction is retried later.
+// compact applies the source cluster's compaction to the standby. The migration tool sends the
+// source's compaction revision periodically, so a skipped or failed compaction is retried later.
 func (r *feed) compact(ctx context.Context, revision int64) {
 	if revision == 0 || revision > r.reached {
 		return
@@ -210,8 +210,8 @@ func (r *feed) round(ctx context.Context) error {
 	return r.leases(ctx, gone)
 }
 
-// advance records the standby's new revision. Unlike change, it does not read the status afterward,
-// which would delay every round.
+// advance records the standby's new revision in the placement group. Unlike Service.change, it does
+// not read the status afterward, which would delay every batch.
 func (s *Service) advance(ctx context.Context, session uint64, from, to int64) error {
 	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session,
 		Step: &kvdpb.StandbyCommand_Advance{Advance: &kvdpb.StandbyAdvance{From: from, To: to}}}))

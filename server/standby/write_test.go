@@ -126,9 +126,9 @@ func at(revisions ...int64) (events []*kvdpb.HistoryEvent) {
 	return events
 }
 
-// A round grants leases, writes events, advances the revision and revokes leases, in that order.
-// Temporary failures are retried.
-func TestRoundStepsRunInOrder(t *testing.T) {
+// For each batch of changes, the standby grants leases, writes events, advances the revision and
+// revokes leases, in that order. Temporary failures are retried.
+func TestStandbyAppliesLeasesEventsAndRevisionInOrder(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	now, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
@@ -155,7 +155,7 @@ func TestRoundStepsRunInOrder(t *testing.T) {
 	require.Equal(t, []string{"write", "advance"}, f.steps)
 }
 
-func TestWriteRejectsInvalidMessages(t *testing.T) {
+func TestStandbyWriteRejectsInvalidMessages(t *testing.T) {
 	require.Equal(t, codes.FailedPrecondition, status.Code(newFake(t).service().Write(&call{ctx: t.Context(), parts: []*kvdpb.StandbyWrite{{Session: 1}}})))
 	begin := func() (*fake, *Service) {
 		f := newFake(t)
@@ -193,7 +193,7 @@ func TestWriteRejectsInvalidMessages(t *testing.T) {
 }
 
 // Open invalidates the previous session, even if opening the standby then fails.
-func TestOpenInvalidatesPreviousSessionFirst(t *testing.T) {
+func TestCutoverInvalidatesPreviousSessionEvenIfItFails(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
@@ -219,7 +219,7 @@ func TestStandbyRequiresCompatibilityLevel(t *testing.T) {
 	require.True(t, f.state.View(before, 1).SameNews(before))
 }
 
-func TestProgressReportsAreValidated(t *testing.T) {
+func TestStandbyProgressReportsAreValidated(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5, Name: strings.Repeat("x", maxText+1)})
