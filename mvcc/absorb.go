@@ -33,14 +33,16 @@ import (
 //   - The key counters treat the span as empty while it is staged, and no bucket crosses its bounds
 //     (the fence in counters). The first count after absorbing scans the span.
 
-// staged describes a store's staged history: the versions of span from revision begin on. newest is
-// the largest revision staged so far.
+// staged describes the history that a store has received from a neighboring shard for a merge, but
+// has not absorbed yet: the versions of span from revision begin on. newest is the largest revision
+// staged so far.
 type staged struct {
 	span          keyspace.Span
 	begin, newest int64
 }
 
-// stageStep is the staging operation that a batch performs.
+// stageStep is what a batch does with the neighbor's history that is staged for a merge: begin
+// staging it, continue, discard it or absorb it.
 type stageStep uint8
 
 const (
@@ -50,16 +52,17 @@ const (
 	stageAbsorbed
 )
 
-// staging is a batch's staging operation, and the staged history that it applies to.
+// staging is a batch's operation on the history that is staged for a merge, together with a
+// description of that history.
 type staging struct {
 	staged
 	step stageStep
 }
 
-// Stage starts to stage another store's history of span, from revision begin on. This store must
-// have no keys in span. Rows from an earlier attempt are discarded. The caller adds the history
-// with StageVersion, in this batch and later ones, and must not call Put or DropSpan in those
-// batches.
+// Stage prepares a merge: it starts to stage (write, but not yet expose) another store's history of
+// span, from revision begin on. This store must have no keys in span. Rows from an earlier attempt
+// are discarded. The caller adds the history with StageVersion, in this batch and later ones, and
+// must not call Put or DropSpan in those batches.
 func (b *Batch) Stage(span keyspace.Span, begin int64) {
 	if b.err != nil {
 		return
@@ -85,18 +88,19 @@ func (b *Batch) Stage(span keyspace.Span, begin int64) {
 	}
 	b.staging = &staging{staged: staged{span: span.Clone(), begin: begin}, step: stageBegins}
 	if before != nil {
-		// The earlier attempt's index entries remain. Keep its revision range, so that they are
-		// eventually removed.
+		// The revision index entries of the earlier staging attempt remain. Keep that attempt's
+		// revision range, so that the entries are eventually removed.
 		b.staging.begin, b.staging.newest = min(begin, before.begin), before.newest
 	}
-	// Count this as a drop, which invalidates earlier key counts.
+	// Increment the count of dropped spans, as DropSpan does. This invalidates the key counts of
+	// earlier snapshots.
 	b.meta.drops++
 }
 
-// StageVersion adds a version to the staged history. newest is true if the key has no later version
-// so far. detach is the lease that the version detaches the key from, or 0. A version may be staged
-// again if all newer versions of its key are staged again after it. If one revision changes a key
-// several times, the last change must be staged last. The bytes are copied.
+// StageVersion adds a version to the history that is staged for a merge. newest is true if the key
+// has no later version so far. detach is the lease that the version detaches the key from, or 0. A
+// version may be staged again if all newer versions of its key are staged again after it. If one
+// revision changes a key several times, the last change must be staged last. The bytes are copied.
 func (b *Batch) StageVersion(v *Version, newest bool, detach int64) {
 	if b.err != nil {
 		return
@@ -151,7 +155,7 @@ func (b *Batch) checkStaged(v *Version) error {
 	return nil
 }
 
-// Unstage discards the staged history, if there is any.
+// Unstage discards the history that [Batch.Stage] has staged for a merge, if there is any.
 func (b *Batch) Unstage() {
 	if b.err != nil || b.g.staged.Load() == nil && b.staging == nil {
 		return
@@ -186,7 +190,8 @@ func (b *Batch) Absorb(span keyspace.Span, compact, last int64) {
 	b.meta.drops++
 }
 
-// continueStaging sets the batch's operation on history that an earlier batch has staged.
+// continueStaging makes step this batch's operation on the history that an earlier batch has staged
+// for a merge. It fails if nothing is staged. what names the caller in errors.
 func (b *Batch) continueStaging(step stageStep, what string) error {
 	if err := b.checkFirstChange(what); err != nil {
 		return err
@@ -215,9 +220,9 @@ func (b *Batch) deleteRows(span keyspace.Span) error {
 	return errors.Join(b.dropHeaders(span), b.dropLeased(span))
 }
 
-// stage adds the staging records to a batch that is about to be committed. For every step except
-// stageContinues, the caller holds the collection lock, and sweeps is the new list of pending
-// sweeps.
+// stage writes the records that describe the staging operation to a batch that is about to be
+// committed. For every step except stageContinues, the caller holds generation.collecting, and
+// sweeps is the new list of dropped spans whose revision index entries must still be removed.
 func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	g := b.g
 	switch s.step {
@@ -245,8 +250,9 @@ func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	return sweeps, diskError("write what is staged", err)
 }
 
-// publish updates the in-memory state for a staging batch. As with drops and key counts, this
-// happens just before the data is committed.
+// publish updates the store's in-memory state for a batch that changes the staged history. It is
+// called just before the data is committed, like the in-memory updates for dropped spans and key
+// counts.
 func (s *staging) publish(b *Batch, sweeps []sweep) {
 	g := b.g
 	switch s.step {
@@ -320,7 +326,8 @@ func takeSpan(b []byte, ok bool) (span keyspace.Span, rest []byte, _ bool) {
 	return span, b, keyspace.All().ContainsSpan(span) && !span.Empty()
 }
 
-// withoutSpan returns the sweeps with span cut out of their key ranges.
+// withoutSpan returns the sweeps (pending cleanups of the revision index) in list, with span
+// removed from their key ranges.
 func withoutSpan(list []sweep, span keyspace.Span) []sweep {
 	var rest []sweep
 	for _, w := range list {

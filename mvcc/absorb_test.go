@@ -25,22 +25,23 @@ type passes struct {
 	through int64
 }
 
-// part runs a pass that is interrupted after the given number of versions.
+// part copies the right store's history to the left store, but is interrupted after the given
+// number of versions.
 func (p *passes) part(t require.TestingT, versions int) {
 	through := p.through
 	p.begun = p.send(t, versions) && p.begun
 	p.through = through
 }
 
-// pass runs a complete pass.
+// pass copies all of the right store's history that the left store has not staged yet.
 func (p *passes) pass(t require.TestingT) {
 	through := p.right.LastRevision()
 	p.send(t, math.MaxInt)
 	p.begun, p.through = true, through
 }
 
-// send stages up to the given number of versions. It returns true if it continued from an earlier
-// pass, and false if it restarted staging.
+// send stages up to the given number of the right store's versions in the left store. It returns
+// true if it continued an earlier copy, and false if it started over.
 func (p *passes) send(t require.TestingT, versions int) (wentOn bool) {
 	ctx := context.Background()
 	sn := p.right.NewSnapshot()
@@ -114,8 +115,8 @@ func (p *passes) send(t require.TestingT, versions int) (wentOn bool) {
 	return wentOn
 }
 
-// absorb makes the staged history part of the left store. The right store must not have changed
-// since the last pass.
+// absorb completes the merge: it makes the staged history part of the left store. The right store
+// must not have changed since its history was last copied.
 func (p *passes) absorb(t require.TestingT) {
 	b := p.left.NewBatch()
 	b.Absorb(p.span, p.right.CompactRevision(), p.right.LastRevision())
@@ -174,7 +175,8 @@ func (m *machine) Merge(t *rapid.T) {
 	m.Flush(t)
 }
 
-// apart runs random operations on the store and on the child that holds span.
+// apart runs random operations while the key space is split: on the main store, and on the child
+// store that holds span.
 func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 	for range rapid.IntRange(0, 8).Draw(t, "steps") {
 		s := rapid.SampledFrom([]*Store{m.store, child}).Draw(t, "store")
@@ -199,7 +201,8 @@ func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 				require.Equal(t, int64(len(m.twin.list(rest, 0))), n, "%v", rest)
 			}
 		case 4:
-			// Staged history must survive a restart and a replica stream.
+			// History that is staged for a merge must survive a restart, and a copy with
+			// WriteSnapshot and ReadSnapshot.
 			if len(m.held) > 0 {
 				continue
 			}
@@ -227,7 +230,8 @@ func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 	}
 }
 
-// stream replaces a store's state with a replica stream of itself.
+// stream writes a store's state with WriteSnapshot, and restores it into the same store with
+// ReadSnapshot.
 func stream(t require.TestingT, s *Store) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -237,7 +241,7 @@ func stream(t require.TestingT, s *Store) {
 	require.NoError(t, s.ReadSnapshot(&buf, nil))
 }
 
-func TestSplitAndMergeMatchUnsplitTwin(t *testing.T) {
+func TestSplitThenMergedStoreMatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine(t)
 		defer m.close()
@@ -251,7 +255,7 @@ func TestSplitAndMergeMatchUnsplitTwin(t *testing.T) {
 	})
 }
 
-func TestAbsorbPreservesLeaseIndex(t *testing.T) {
+func TestMergePreservesLeaseIndex(t *testing.T) {
 	e := newTestEngine(t)
 	left, right := openStore(t, e, "left"), openStore(t, e, "right")
 	defer func() { require.NoError(t, left.Close()); require.NoError(t, right.Close()) }()
@@ -280,7 +284,7 @@ func TestAbsorbPreservesLeaseIndex(t *testing.T) {
 	require.Equal(t, []string{"o"}, keys(8))
 }
 
-func TestInvalidStagingCallsAreRejected(t *testing.T) {
+func TestBatchRejectsInvalidMergeStagingCalls(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
 	defer func() { require.NoError(t, s.Close()) }()

@@ -15,7 +15,7 @@ import (
 const idleCheckInterval = 250 * time.Millisecond
 
 // background runs an engine's maintenance, one step of one store at a time. It garbage-collects
-// history, refines and saves the live-key counters, and flushes early when the memtables of all
+// history, updates and saves the counters of live keys, and flushes early when the memtables of all
 // stores exceed their budget. Two more goroutines reclaim disk space and look for lost files.
 type background struct {
 	engine   *Engine
@@ -63,8 +63,9 @@ func (k *background) run() {
 	}
 }
 
-// work runs one step for a store. It runs further steps while garbage collection has a part of the
-// revision index in memory. more reports whether work remains, and ok is false on shutdown.
+// work runs one maintenance step for a store. It runs further steps until garbage collection has
+// processed the group of keys that it holds in memory. more reports whether work remains, and ok is
+// false on shutdown.
 func (k *background) work(s *Store) (more, ok bool) {
 	for again := true; again && s.needsWork(); again = s.hasGCGroup() {
 		began := time.Now()
@@ -121,7 +122,8 @@ func (k *background) step(s *Store) bool {
 	return false
 }
 
-// needsWork reports whether a step might find work. It is cheap.
+// needsWork is a cheap check of whether the store may have background work: garbage collection,
+// cleanup of the revision index, or counting keys and saving the counts.
 func (s *Store) needsWork() bool {
 	g := s.current.Load()
 	if g == nil || s.failure() != nil || s.Damage() != nil {

@@ -23,14 +23,17 @@ type Batch struct {
 	changes []liveChange
 	drops   []sweep
 	buf     []byte
-	// writer identifies the author of the following puts. By sets it.
+	// writer is the encoded author (usually a client) of the changes that are added next.
+	// [Batch.By] sets it.
 	writer []byte
-	// puts, deletes and bytes count what is written.
+	// puts and deletes count the batch's changes, and bytes is the size of the keys and values that
+	// it puts.
 	puts, deletes, bytes uint64
 	// importing is set for an Import, which checks the revision order itself and may split a
 	// revision across batches.
 	importing bool
-	// staging is the batch's staging operation, or nil (absorb.go).
+	// staging is the batch's operation on the history that is staged for a merge, or nil
+	// (absorb.go).
 	staging *staging
 }
 
@@ -154,8 +157,9 @@ func (b *Batch) Commit() error {
 	defer g.newestCache.committing.Unlock()
 	g.newestCache.take(b)
 	g.turn.Add(1)
-	// Update the counters and sweeps before the data. A reader can ignore updates that are newer
-	// than its snapshot, but could not make up for missing ones.
+	// Update the key counters and the list of sweeps before committing the data. A reader can
+	// ignore updates that are newer than its snapshot, but could not compensate for updates that
+	// are missing.
 	for _, w := range b.drops {
 		g.counters.drop(w.span, w.upto, w.drop)
 	}

@@ -15,7 +15,8 @@ func (b *Batch) Put(rev, sub int64, e *Effect) {
 	b.PutRevision(rev, []Effect{*e}, []int64{sub})
 }
 
-// PutRevision is Put for all effects of a revision. subs numbers them; nil means from 0 upward.
+// PutRevision is like Put, but writes all effects of one revision. subs holds their sub-revisions.
+// If subs is nil, the effects are numbered from 0.
 //
 // It writes one kind of row at a time, in the order in which the store sorts the kinds. The rows of
 // a range delete are then already sorted, and Pebble adds sorted rows much faster.

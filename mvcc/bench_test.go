@@ -164,8 +164,9 @@ func BenchmarkEvents(b *testing.B) {
 	}
 }
 
-// BenchmarkSeed creates the seed of a child that takes half of its parent's keys. The keys were
-// written in random order, so the revision index alternates between both halves.
+// BenchmarkSeed measures a split: it creates the store of a child shard that takes half of its
+// parent's keys. The keys were written in random order, so the revision index alternates between
+// both halves.
 func BenchmarkSeed(b *testing.B) {
 	for _, n := range []int{10_000, 1_000_000} {
 		e, err := NewEngine(EngineOptions{NoBackground: true})

@@ -28,8 +28,8 @@ type buildFS struct {
 	valuesDamaged func(name string, err error)
 	// count is len(builds). It can be read without the lock.
 	count atomic.Int64
-	// mu is held for reading by each operation that names a file, so that no directory is
-	// renamed meanwhile.
+	// mu is read-locked by each operation that takes a file name, so that no directory is renamed
+	// during the operation.
 	mu sync.RWMutex
 	// builds holds the directories under construction, keyed by final name.
 	builds map[string]*build
@@ -42,7 +42,7 @@ type build struct {
 	// lazy is true while syncs are deferred.
 	lazy atomic.Bool
 	mu   sync.Mutex
-	// paths holds the files and directories that complete must sync.
+	// paths holds the files and directories that [buildFS.complete] must sync.
 	paths map[string]struct{}
 }
 
@@ -50,8 +50,8 @@ func newBuildFS(fs vfs.FS) *buildFS {
 	return &buildFS{FS: fs, builds: map[string]*build{}}
 }
 
-// begin creates an empty directory whose syncs are deferred until complete is called. The caller
-// must call end, even if begin fails.
+// begin creates an empty directory whose syncs are deferred until [buildFS.complete] is called. The
+// caller must call [buildFS.end], even if begin fails.
 func (b *buildFS) begin(dir string) error {
 	in := &build{partial: dir + partialSuffix, paths: map[string]struct{}{}}
 	in.paths[in.partial] = struct{}{}
@@ -73,7 +73,8 @@ func (b *buildFS) end(dir string) {
 	if in := b.builds[dir]; in != nil {
 		delete(b.builds, dir)
 		b.count.Add(-1)
-		// If this fails, the next begin removes the leftovers.
+		// If the removal fails, the next call of begin for this directory removes the leftover
+		// files.
 		_ = b.FS.RemoveAll(in.partial)
 	}
 }
@@ -265,8 +266,8 @@ func (b *buildFS) Remove(name string) error {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	name, in := b.find(name)
-	// Forget the path before removing it, so that a concurrent complete does not fail on a missing
-	// file.
+	// Take the path off the list of files to sync before removing it, so that a concurrent call of
+	// [buildFS.complete] does not fail on a missing file.
 	in.gone(name)
 	return b.FS.Remove(name)
 }

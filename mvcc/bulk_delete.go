@@ -11,30 +11,32 @@ import (
 // BulkDelete makes an Effect stand for the deletion of many keys: all live keys from Effect.Key up
 // to End. It keeps the key names of a large delete out of the raft log. Each replica turns it into
 // one tombstone per key with Snapshot.Expand, so the keys must not change between planning and
-// applying. It exists since level 5.
+// applying. It requires cluster compatibility level 5.
 type BulkDelete struct {
 	// End is exclusive.
 	End []byte
-	// Count is the number of keys. They take that many consecutive sub-revisions, in key order.
+	// Count is the number of deleted keys. Each key uses one sub-revision, consecutively and in key
+	// order.
 	Count int64
 	// Lease, unless 0, restricts the deletion to the keys that are attached to that lease.
 	Lease int64
 }
 
 const (
-	// MaxBulkDeleteBytes limits what one revision deletes in one store, counted as in
-	// BulkDeleteSize. A batch holds each key up to four times, and Pebble rejects a batch of 4
-	// GiB.
+	// MaxBulkDeleteBytes limits the total size of the keys that one revision deletes in one store,
+	// as measured by BulkDeleteSize. A batch holds each key up to four times, and Pebble rejects a
+	// batch of 4 GiB.
 	MaxBulkDeleteBytes = 768 << 20
-	// bulkKeyOverhead covers the rest of a tombstone's rows, the writer included.
+	// bulkKeyOverhead is the number of bytes that is added to the length of each deleted key. It
+	// covers the rest of the tombstone's rows, including the record of who deleted the key.
 	bulkKeyOverhead = 64
 )
 
 // ErrBulkDeleteTooLarge means that a deletion exceeds MaxBulkDeleteBytes.
 var ErrBulkDeleteTooLarge = errors.New("mvcc: too many keys to delete in one revision")
 
-// Changes returns the number of keys that the effect changes, and so of sub-revisions that it
-// takes.
+// Changes returns the number of keys that the effect changes. The effect uses one sub-revision for
+// each key.
 func (e *Effect) Changes() int64 {
 	if e.Bulk != nil {
 		return e.Bulk.Count
@@ -69,9 +71,9 @@ func (sn *Snapshot) LiveKeys(ctx context.Context, span keyspace.Span, lease int6
 	})
 }
 
-// PlanBulkDelete returns the effect that deletes what LiveKeys visits. Its Count may be 0. The size
-// of the keys is subtracted from budget, and the plan fails with ErrBulkDeleteTooLarge when that
-// runs out.
+// PlanBulkDelete returns one effect that deletes all live keys of span, or, if lease is not 0, only
+// the keys attached to that lease. The effect's Count may be 0. PlanBulkDelete subtracts the size
+// of the keys from budget, and fails with ErrBulkDeleteTooLarge if the budget is exceeded.
 func (sn *Snapshot) PlanBulkDelete(ctx context.Context, span keyspace.Span, lease int64, budget *int64) (Effect, error) {
 	bulk := &BulkDelete{End: span.End, Lease: lease}
 	err := sn.LiveKeys(ctx, span, lease, func(key []byte, _ int64) bool {
@@ -85,12 +87,13 @@ func (sn *Snapshot) PlanBulkDelete(ctx context.Context, span keyspace.Span, leas
 	return Effect{Key: span.Start, Tombstone: true, Bulk: bulk}, err
 }
 
-// BulkDeleteSize returns what the deletion of key counts toward MaxBulkDeleteBytes.
+// BulkDeleteSize returns the number of bytes that the deletion of key counts toward
+// MaxBulkDeleteBytes.
 func BulkDeleteSize(key []byte) int64 { return int64(len(key)) + bulkKeyOverhead }
 
 // Expand appends to dst the tombstones that a bulk delete stands for, at most Count of them. exact
-// reports whether the store has exactly Count such keys, which is false only on a replica that
-// differs from the one that made the plan.
+// reports whether the store has exactly Count matching keys. It is false only if this replica has
+// diverged from the replica that planned the delete.
 func (sn *Snapshot) Expand(dst []Effect, e *Effect) (_ []Effect, exact bool, err error) {
 	var slab kvSlab
 	left := e.Bulk.Count
@@ -133,9 +136,11 @@ func (sn *Snapshot) Condense(ctx context.Context, effects []Effect, subs []int64
 	return out, outSubs, nil
 }
 
-// runOfDeletions counts the leading effects that delete consecutive keys of LiveKeys.
+// runOfDeletions returns how many of the first effects could be replaced by one bulk delete: they
+// delete consecutive live keys, in the order in which [Snapshot.LiveKeys] visits them.
 func (sn *Snapshot) runOfDeletions(ctx context.Context, effects []Effect, subs []int64, lease int64) (n int, err error) {
-	// A deletion without Gap and Ended is the first change of its key in the revision.
+	// plain reports whether effect i is a deletion that is the first change of its key in the
+	// revision (Gap and Ended are unset), and whose sub-revision is consecutive.
 	plain := func(i int) bool {
 		return i < len(effects) && effects[i].Tombstone && !effects[i].Gap && effects[i].Ended == nil && subs[i] == subs[0]+int64(i)
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// leasedStore holds k00 to k39. Odd keys have lease 7, and k10 is deleted.
+// leasedStore returns a snapshot of a store with the keys k00 to k39. Odd keys have lease 7, and
+// k10 is deleted.
 func leasedStore(t *testing.T) *Snapshot {
 	s := openStore(t, newTestEngine(t), t.TempDir())
 	var puts []*Effect
@@ -25,7 +26,7 @@ func leasedStore(t *testing.T) *Snapshot {
 	return sn
 }
 
-func TestPlanAndExpandBulkDelete(t *testing.T) {
+func TestBulkDeleteExpandsToOneTombstonePerLiveKey(t *testing.T) {
 	sn, span := leasedStore(t), keyspace.Span{Start: key("k09"), End: key("k13")}
 	for lease, want := range map[int64][]Effect{
 		0: {{Key: key("k09"), Tombstone: true, Detach: 7}, {Key: key("k11"), Tombstone: true, Detach: 7}, *del("k12")},
@@ -42,7 +43,8 @@ func TestPlanAndExpandBulkDelete(t *testing.T) {
 		_, err = sn.PlanBulkDelete(t.Context(), span, lease, new(size-1))
 		require.ErrorIs(t, err, ErrBulkDeleteTooLarge)
 
-		// A replica with more keys than the owner stays within the sub-revisions of the plan.
+		// If a diverged replica has more keys than the plan counted, Expand must return only the
+		// planned number of tombstones.
 		e.Bulk.Count--
 		got, exact, err = sn.Expand(nil, &e)
 		require.NoError(t, err)
@@ -51,7 +53,7 @@ func TestPlanAndExpandBulkDelete(t *testing.T) {
 	}
 }
 
-func TestCondenseIsTheInverseOfExpand(t *testing.T) {
+func TestDeletesCondensedIntoBulkDeletesExpandToSameKeys(t *testing.T) {
 	sn := leasedStore(t)
 	for name, c := range map[string]struct {
 		deletes func(i int64) bool

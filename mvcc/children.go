@@ -12,8 +12,9 @@ const (
 	// returns fewer children than requested, or less exact counts.
 	childrenRows  = 256 << 10
 	childrenBytes = 64 << 20
-	// A child is read completely if it fits in childBytes and in a row budget between the two row
-	// limits. The budget shrinks as more children are requested.
+	// A child (a key prefix that is listed like a directory) is read completely if it fits in
+	// childBytes and in its row budget. That budget is between minChildRows and maxChildRows, and
+	// shrinks as more children are requested.
 	maxChildRows = 512
 	minChildRows = 32
 	childBytes   = 256 << 10
@@ -24,7 +25,8 @@ const (
 
 // ChildQuery selects the children of a prefix.
 type ChildQuery struct {
-	// Span is the range to list. All of its keys begin with Prefix. Both are encoded.
+	// Span is the range to list. All of its keys begin with Prefix. Span and Prefix use the key
+	// encoding of package keyspace.
 	Span   keyspace.Span
 	Prefix []byte
 	// Separator is the path separator, such as "/". It must not be empty.
@@ -38,7 +40,8 @@ type ChildQuery struct {
 // Child is one entry of a listing: a single key, or all keys with a common prefix, like a
 // directory.
 type Child struct {
-	// Name is encoded. It is a whole key, or ends with the separator.
+	// Name is either a whole key or a prefix that ends with the separator. It uses the key encoding
+	// of package keyspace.
 	Name []byte
 	// Head and ValueBytes describe the key that equals Name. Head.Exists is false if there is no
 	// such key.
@@ -206,8 +209,9 @@ func (l *childLister) count(ctx context.Context, span keyspace.Span) (n int64, e
 	return n, exact, err
 }
 
-// estimateBytes estimates the total size of a span's n keys. each is the average size of the first
-// keys. Those may not be typical, so it also samples the given number of places.
+// estimateBytes estimates the total size of a span's n keys and their values. The parameter each is
+// the average size of the first keys. Those keys may not be typical, so the function also takes
+// samples across the span. places is the number of samples.
 func (l *childLister) estimateBytes(ctx context.Context, span keyspace.Span, n int64, each float64, places int) (int64, error) {
 	keys, size := 1.0, each
 	for _, p := range l.sn.g.counters.surveyParts(span, max(places, 1)) {
@@ -239,7 +243,8 @@ func (l *childLister) estimateBytes(ctx context.Context, span keyspace.Span, n i
 }
 
 // countWithin is like Count, but stops after reading about the given number of rows. If exact is
-// false, n is a lower bound. The counts that it finds are saved in the counters.
+// false, n is a lower bound. It saves the counts of newly scanned ranges in the store's key
+// counters.
 func (sn *Snapshot) countWithin(ctx context.Context, span keyspace.Span, rev int64, rows int) (n int64, exact bool, read int, err error) {
 	at := sn.meta.last
 	if rev > 0 && rev < at {

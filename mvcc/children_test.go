@@ -32,7 +32,7 @@ func children(t testing.TB, s *Store, prefix, separator string, rev int64, limit
 	return all
 }
 
-func TestChildrenMatchAFullScan(t *testing.T) {
+func TestDirectoryListingOfPrefixMatchesFullScan(t *testing.T) {
 	e := newTestEngine(t)
 	r := testRand(7)
 	s := openStore(t, e, "s")
@@ -81,8 +81,9 @@ func TestChildrenMatchAFullScan(t *testing.T) {
 	}
 }
 
-// Children skips most keys of a large child, whether or not the counters cover them.
-func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
+// Children does not read most of the keys under a large prefix, whether or not their count is
+// cached.
+func TestDirectoryListingCountsLargePrefixesWithoutFullScan(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
 	const each = 20_000
@@ -100,7 +101,8 @@ func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
 		gone[i] = del(fmt.Sprintf("more/%06d", i))
 	}
 	apply(t, s, rev, gone...)
-	// Bulk loads create large buckets, which are split in the background.
+	// Bulk loads create oversized buckets in the key counters. Split them, as the background loop
+	// would.
 	for more := true; more; {
 		var err error
 		more, err = s.refineCounters(t.Context())
@@ -118,7 +120,8 @@ func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
 		}
 	}
 	check(children(t, s, "", "/", 0, 10))
-	// At a revision older than the change log, the count is only a lower bound.
+	// At a revision older than the key counters' log of recent changes, the count is only a lower
+	// bound.
 	all := children(t, s, "", "/", 3, 10)
 	require.Len(t, all, 2)
 	require.False(t, all[0].KeysExact)
@@ -132,8 +135,9 @@ func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
 	require.Less(t, len(all), 4)
 }
 
-// The size estimate of a large child must not depend only on its first keys.
-func TestChildrenEstimatesSizeOfLargeChild(t *testing.T) {
+// The size that Children estimates for a large prefix must not depend only on the first keys under
+// the prefix.
+func TestDirectoryListingEstimatesSizeOfLargePrefix(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	size := 0
 	for dir, value := range []int{5000, 100, 300, 20} {
@@ -156,7 +160,7 @@ func TestChildrenEstimatesSizeOfLargeChild(t *testing.T) {
 	require.InEpsilon(t, size, all[0].Bytes, 0.25)
 }
 
-func TestChildName(t *testing.T) {
+func TestChildNameReturnsFirstPathSegment(t *testing.T) {
 	for _, c := range []struct{ rest, separator, name string }{
 		{"a/b", "/", "a/"}, {"a", "/", "a"}, {"/a/b", "/", "/a/"}, {"/a", "/", "/a"}, {"//a", "/", "//"}, {"/", "/", "/"}, {"", "/", ""},
 		{"a::b::c", "::", "a::"}, {"a:b", "::", "a:b"},

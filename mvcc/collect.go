@@ -47,11 +47,13 @@ func (s *Store) Collect(ctx context.Context, l CollectLimits) (done bool, err er
 	g.collecting.Lock()
 	defer g.collecting.Unlock()
 	if sn.meta.drops != g.published.Load().drops {
-		// The snapshot is stale. Collecting from it would skip history that was absorbed since.
+		// The snapshot is stale: a span was dropped, staged or absorbed after it was taken. Garbage
+		// collection from this snapshot would skip the history that a merge has added since.
 		return false, nil
 	}
 	if g.staged.Load() != nil {
-		// Collection pauses until the staged history is absorbed or discarded (absorb.go).
+		// Garbage collection pauses until the history that is staged for a merge is absorbed or
+		// discarded (absorb.go).
 		g.gcGroup = gcGroup{}
 		return true, nil
 	}
@@ -61,7 +63,7 @@ func (s *Store) Collect(ctx context.Context, l CollectLimits) (done bool, err er
 	return sn.collectHistory(ctx, l)
 }
 
-// collector gathers the deletes of one step.
+// collector accumulates the row deletions of one garbage collection step in a Pebble batch.
 type collector struct {
 	sn      *Snapshot
 	batch   *pebble.Batch
@@ -75,14 +77,15 @@ func (c *collector) delete(row []byte) error {
 	return c.batch.Delete(row, nil)
 }
 
-// collectHistory processes the revision index from the collected revision up to the compaction
+// collectHistory runs one step of garbage collection. It processes the revision index from
+// generation.collected (the revision up to which collection is complete) to the compaction
 // revision. Every key that changed in that interval has an index entry, so no other key needs a
 // visit.
 //
 // Invariant: below the collected revision C, only the newest version of each key remains.
 // Tombstones and index entries at C itself also remain, because a watch from C needs them. History
-// between C and the touched revision may be partly collected, because keys are processed in key
-// order (collect_keys.go). Processing it again is harmless.
+// between C and generation.touched may be partly collected, because keys are processed in key order
+// (collect_keys.go). Processing that history again is harmless.
 func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done bool, err error) {
 	g, target := sn.g, sn.meta.compact
 	h := &g.gcGroup
@@ -100,8 +103,8 @@ func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done b
 	}()
 	if h.empty() || h.places != nil {
 		if h.next == nil || h.empty() && h.target != target {
-			// Restart at the collected revision: a pass with a lower target kept the tombstones at
-			// that target.
+			// Restart at the revision up to which garbage collection is complete, not after it. The
+			// previous pass had a lower target revision, and kept the tombstones at that revision.
 			h.begin(appendIndexStart(nil, g.collected.Load()), target)
 		}
 		if ready, err := h.gather(ctx, sn, gatherFactor*l.Rows); err != nil || !ready {
@@ -147,8 +150,8 @@ func (c *collector) finish(reached, touched, target int64) error {
 			return diskError("delete old revision index", err)
 		}
 	}
-	// Advance touched before committing the deletes, so that no reader assumes that a deleted
-	// version exists.
+	// Advance g.touched (the revision up to which versions may be missing) before committing the
+	// deletes, so that no reader assumes that a deleted version still exists.
 	g.touched.Store(touched)
 	if err := c.commit(); err != nil {
 		return err

@@ -19,17 +19,20 @@ import (
 // Keys that are close together are reached by stepping, without seeks.
 
 const (
-	// defaultGCGroupKeys and gcGroupBytes limit the number and total size of the keys in one group.
+	// defaultGCGroupKeys and gcGroupBytes limit the number and total size of the keys that are
+	// garbage collected together (a [gcGroup]).
 	defaultGCGroupKeys, gcGroupBytes = 32 << 10, 4 << 20
-	// initialStepBudget is a finder's initial budget of iterator steps. Each key found adds
-	// bulkWaste steps. Once the budget is spent, the finder seeks to the remaining keys.
+	// initialStepBudget is the number of iterator steps that a [finder] may use at first to reach
+	// keys without seeking. Each key found adds bulkWaste steps. Once the budget is spent, the
+	// finder seeks to the remaining keys.
 	initialStepBudget = 64
-	// gatherFactor is the number of index entries that cost as much to read as one key costs to
-	// collect.
+	// gatherFactor is the relative cost of garbage collecting one key: it takes as long as reading
+	// this many revision index entries.
 	gatherFactor = 4
 )
 
-// change is the newest change of a key.
+// change is the newest change of a key among the revision index entries that garbage collection has
+// read.
 type change struct {
 	key       string
 	rev       int64
@@ -204,10 +207,11 @@ func (c *collector) deleteOlderVersions(f *finder, newest *change, target int64,
 	return err == nil, err
 }
 
-// finder finds keys in ascending order.
+// finder positions an iterator at the keys that garbage collection visits. The keys must be
+// requested in ascending order.
 type finder struct {
-	// near advances by stepping until the budget in left is spent. After that, far seeks to each
-	// key.
+	// near reaches the next key by stepping over rows, and left is the number of steps that it may
+	// still take. Once left is 0, the far iterator seeks to each key instead.
 	near, far *pebble.Iterator
 	left      int
 	row       []byte

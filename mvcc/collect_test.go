@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// versionRows counts the rows of versions.
+// versionRows returns the number of key versions that are stored in the database, including
+// tombstones.
 func versionRows(t *testing.T, s *Store) (n int) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -23,7 +24,7 @@ func versionRows(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-func TestGarbageCollectionInSteps(t *testing.T) {
+func TestIncrementalGarbageCollectionLeavesOneVersionPerLiveKey(t *testing.T) {
 	const keys = 4096
 	for _, c := range []struct {
 		name string

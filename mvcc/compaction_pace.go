@@ -26,24 +26,28 @@ import (
 // or if it is small, because layers also use memory and slow down splits.
 
 const (
-	// maxLayers is the number of layers at which a compaction always starts.
+	// maxLayers is the number of level 0 sublevels (layers) at which a Pebble compaction always
+	// starts.
 	maxLayers = 12
-	// minLayers is the number of layers at which Pebble first requests a compaction.
+	// minLayers is the number of level 0 sublevels (layers) at which Pebble first requests a
+	// compaction.
 	minLayers = l0CompactAt / 2
-	// quietTime is the time without a flush after which no more layers are expected.
+	// quietTime is how long a store must go without a flush before it is considered idle. No more
+	// level 0 sublevels are then expected, so its compaction is no longer delayed.
 	quietTime = 5 * time.Second
-	// layerBytes defines a small compaction: one that reads at most this much per layer is not
-	// delayed.
+	// layerBytes defines a small compaction, which is never delayed: it reads at most this many
+	// bytes per level 0 sublevel (layer).
 	layerBytes = 1 << 20
 
 	// perTable is the fixed cost of compacting a table, as an equivalent number of bytes.
 	perTable = 256 << 10
 
-	// Read cost is measured in iterator steps. These are the costs, per layer, of a point lookup
-	// and of starting a scan.
+	// Read cost is measured in iterator steps. lookupSteps is the cost of a point lookup, and
+	// scanSteps is the cost of starting a scan, each per level 0 sublevel.
 	lookupSteps = 10
 	scanSteps   = 30
-	// stepBytes is how many bytes are compacted in the time of a step.
+	// stepBytes is the number of bytes that Pebble compacts in the time that one iterator step
+	// takes.
 	stepBytes = 7
 )
 
@@ -51,10 +55,10 @@ const (
 type compactionPacer struct {
 	// metrics returns the database's metrics. It is nil if compactions are not paced.
 	metrics func() *pebble.Metrics
-	// steps is the read cost since the database last had nothing to compact. A compaction is due
-	// when steps reaches enough.
+	// steps is the cost of the reads, in iterator steps, since the database last had nothing to
+	// compact. A compaction is due when steps reaches the threshold in the field enough.
 	steps, enough atomic.Int64
-	// flushed is when the last memtable was flushed, as a monotime reading.
+	// flushed is the time of the last memtable flush, on the monotonic clock of package monotime.
 	flushed atomic.Int64
 }
 

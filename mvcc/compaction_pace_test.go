@@ -30,7 +30,8 @@ func (l *layeredDB) Metrics() *pebble.Metrics {
 	return m
 }
 
-// flush adds a layer. Like Pebble, it requests a compaction only if none is waiting.
+// flush simulates a memtable flush, which adds a sublevel to level 0. Like Pebble, it requests a
+// compaction only if none is waiting.
 func (l *layeredDB) flush() {
 	l.mu.Lock()
 	l.layers++
@@ -46,9 +47,9 @@ func (l *layeredDB) flush() {
 	synctest.Wait()
 }
 
-// A level 0 compaction is delayed until one of the triggers fires. Compactions then continue until
-// none is left.
-func TestCompactionIsDelayedUntilTriggered(t *testing.T) {
+// A level 0 compaction is delayed until there are many sublevels, many reads or no more flushes,
+// unless it is small. Compactions then continue until none is left.
+func TestL0CompactionWaitsForManySublevelsReadsOrIdleness(t *testing.T) {
 	const large = 70 << 20
 	for name, tt := range map[string]struct {
 		bytes  int64

@@ -11,13 +11,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Comparer orders the rows of a store: prefix ascending, then revision
-// descending, a bare prefix before all of its versions. Its name is on disk.
+// Comparer orders the rows of a store by prefix, ascending, and then by revision, descending. A
+// prefix without a revision sorts before all of its versions. The comparer's name is stored on
+// disk.
 //
-// The last byte of a row key is either the terminator (a bare prefix) or the
-// length of the suffix that follows the terminator. Any other bytes count as a
-// prefix as a whole: no input makes a function of the comparer panic, and the
-// order is total over all byte strings.
+// The last byte of a row key is either the terminator (if there is no revision) or the length of
+// the suffix that follows the terminator. Any other byte string is treated as a prefix without a
+// suffix. No input therefore makes a function of the comparer panic, and the order is total over
+// all byte strings.
 var Comparer = &pebble.Comparer{
 	Name:                 "kvd.mvcc.v1",
 	Split:                Split,
@@ -105,7 +106,8 @@ func separator(dst, a, b []byte) []byte {
 	if bytes.Equal(dst[n:], aKey) {
 		return append(dst[:n], a...)
 	}
-	// A larger key: its bare prefix sorts after every version of a's.
+	// The separator is larger than a's key, so even without a revision it sorts after every version
+	// of that key.
 	return append(dst, terminator)
 }
 

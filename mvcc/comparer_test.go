@@ -76,9 +76,9 @@ func FuzzComparer(f *testing.F) {
 	})
 }
 
-// TestSeeksInTables compares seeks in blocks of the key schema with a sorted
-// slice.
-func TestSeeksInTables(t *testing.T) {
+// TestSeeksInTablesMatchSortedSlice checks that seeks in sstables, which use the columnar key
+// schema, find the same rows as a search in a sorted slice.
+func TestSeeksInTablesMatchSortedSlice(t *testing.T) {
 	rng := testRand(1)
 	s := openStore(t, newTestEngine(t), "db")
 	g := s.current.Load()

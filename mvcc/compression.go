@@ -23,11 +23,13 @@ const (
 	// compressAllRate is the member's write rate of large values, in bytes per second, up to which
 	// all values are compressed. Compression at this rate takes 2% of a core.
 	compressAllRate = 4 << 20
-	// burstAllowance is the size of the leaky bucket, expressed as a duration at compressAllRate.
+	// burstAllowance is how large a burst of writes may be before the write rate counts as high. It
+	// is the size of writeRate's leaky bucket, expressed as a duration at compressAllRate.
 	burstAllowance = 2 * time.Second
 
-	// A sample is one block made of the first samplePiece bytes of several values. At a high write
-	// rate, a sample is taken every sampleGap bytes.
+	// To estimate how well values compress, the store compresses a sample: one block made of the
+	// first samplePiece bytes of several values. At a high write rate, a sample is taken every
+	// sampleGap bytes.
 	sampleGap   = 1 << 20
 	samplePiece = blockBytes / 4
 )
@@ -43,13 +45,14 @@ var valuesOnly = func() *sstable.CompressionProfile {
 // writeRate detects whether a member's stores together receive large values faster than
 // compressAllRate. It is a leaky bucket.
 type writeRate struct {
-	// done is the time at which the bucket will have drained, as a monotime reading.
+	// done is the time at which the leaky bucket will be empty, on the monotonic clock of package
+	// monotime.
 	done atomic.Int64
 }
 
-// add records bytes of large values, and reports whether the rate is exceeded. That state ends at
-// most burstAllowance after the writes do. Concurrent calls may lose an update, which is acceptable
-// for an estimate.
+// add records that the given number of bytes of large values were written, and reports whether the
+// write rate exceeds compressAllRate. The rate stops counting as exceeded at most burstAllowance
+// after the writes stop. Concurrent calls may lose an update, which is acceptable for an estimate.
 func (r *writeRate) add(now time.Time, bytes int) bool {
 	done := max(r.done.Load(), monotime.Of(now)) + int64(bytes)*int64(time.Second)/compressAllRate
 	r.done.Store(min(done, monotime.Of(now.Add(2*burstAllowance))))

@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// smallPiece is the number of keys below which a range is rescanned for each count instead of
-// getting its own bucket.
+// smallPiece is the number of keys below which a range is scanned again for each count. A larger
+// range gets its own bucket in the key counters, which caches its count.
 const smallPiece = 64
 
 // countStep is the number of uncounted keys that are scanned in one step. The result of each step
@@ -43,7 +43,8 @@ func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (i
 	return n, nil
 }
 
-// countSpan sums the counters and scans the parts of span that they do not cover.
+// countSpan counts the live keys of span at revision at. It adds up the cached counts, and scans
+// the parts of span that they do not cover.
 func (sn *Snapshot) countSpan(ctx context.Context, span keyspace.Span, at int64) (int64, error) {
 	n, rest, ok := sn.g.counters.tally(span, at, sn.meta.drops)
 	if !ok {
@@ -87,8 +88,9 @@ func (sn *Snapshot) countRows(ctx context.Context, span keyspace.Span, rev int64
 	return n, err
 }
 
-// countPiece counts one piece of a span by scanning it. Unless the piece is small, it saves the
-// result in the counters, so that the next count of the same span needs no scan.
+// countPiece counts the live keys of p, a subrange that the key counters do not cover, by scanning
+// it. Unless the subrange is small, it saves the result in the counters, so that the next count of
+// the same span needs no scan.
 func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, error) {
 	if !p.known {
 		cuts, end, n, err := sn.readCuts(ctx, p.span, nil, countStep, at)
@@ -105,12 +107,14 @@ func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, e
 		rest, err := sn.countSpan(ctx, keyspace.Span{Start: end, End: p.span.End}, at)
 		return n + rest, err
 	}
-	// The span covers only a part of a bucket whose total is known.
+	// The counters know the total of the whole bucket (key range), but p.span covers only a part of
+	// that bucket.
 	if sn.isSmall(ctx, p.span, at) {
 		return sn.countRows(ctx, p.span, at)
 	}
 	if p.n > 4*bucketMax {
-		// A bulk load left an oversized bucket. Only one reader at a time scans and splits it.
+		// A bulk load left a counter bucket with far too many keys. Only one reader at a time scans
+		// and splits such a bucket.
 		if !sn.g.counters.cutting.TryLock() {
 			return sn.countRows(ctx, p.span, at)
 		}
@@ -142,9 +146,10 @@ func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) b
 	return err == nil && n < smallPiece
 }
 
-// readCuts scans span and divides it into cuts of up to bucketKeys live keys. The first cut starts
-// at span.Start, and each key in at also starts a cut. If limit is positive, the scan stops at the
-// end of a cut once it has seen that many keys. The cuts cover [span.Start, end) and hold n keys.
+// readCuts scans span and divides it into consecutive subranges ([cut]) of up to bucketKeys live
+// keys each. The first subrange starts at span.Start, and each key in the list at also starts a new
+// one. If limit is positive, the scan stops at the end of a subrange once it has seen that many
+// keys. The subranges cover [span.Start, end) and hold n keys.
 func (sn *Snapshot) readCuts(ctx context.Context, span keyspace.Span, at [][]byte, limit, rev int64) (cuts []cut, end []byte, n int64, err error) {
 	cuts, end = append(cuts, cut{start: span.Start}), span.End
 	for len(at) > 0 && bytes.Compare(at[0], span.Start) <= 0 {
@@ -181,8 +186,8 @@ func (sn *Snapshot) readCuts(ctx context.Context, span keyspace.Span, at [][]byt
 // refineKeys is how many keys one step of refineCounters reads.
 const refineKeys = 8 * bucketMax
 
-// refineCounters scans part of an uncounted or oversized bucket and splits it. It reports whether
-// there was such a bucket.
+// refineCounters finds a bucket of the key counters that is uncounted or too large, scans a part of
+// it, and splits it. It reports whether there was such a bucket.
 func (s *Store) refineCounters(ctx context.Context) (more bool, err error) {
 	sn := s.NewSnapshot()
 	defer sn.Close()

@@ -13,7 +13,8 @@ const (
 	// is split.
 	bucketKeys = 512
 	bucketMax  = 2 * bucketKeys
-	// changeLogMax and changeLogBytes bound the log of changes.
+	// changeLogMax and changeLogBytes limit the number of entries and the key bytes in the
+	// counters' in-memory log of recently created and deleted keys.
 	changeLogMax   = 4096
 	changeLogBytes = 256 << 10
 )
@@ -25,13 +26,14 @@ type liveChange struct {
 	delta int64
 }
 
-// bucket counts the live keys from its start to the start of the next one.
+// bucket holds the number of live keys in one key range, from its start key to the start key of the
+// next bucket.
 type bucket struct {
 	start []byte // never changed
 	n     int64
 	known bool
-	// id changes whenever the bucket is split, merged or replaced, but not when apply adjusts n.
-	// install uses it to detect a stale scan.
+	// id changes whenever the bucket is split, merged or replaced, but not when [counters.apply]
+	// adjusts n. [counters.install] uses it to detect that a scan's result is stale.
 	id uint64
 }
 
@@ -52,7 +54,8 @@ type bucket struct {
 // for every created key, and could not count at a slightly older revision, as every paginated list
 // does.
 type counters struct {
-	// cutting is held by the one reader that splits an oversized bucket.
+	// cutting is held by a reader while it splits an oversized bucket, so that only one reader does
+	// so at a time.
 	cutting sync.Mutex
 
 	mu struct {
@@ -63,16 +66,18 @@ type counters struct {
 		floor    int64
 		drops    uint64
 		lastID   uint64
-		// fence is the span being staged, if any. No bucket crosses its bounds, so scanning a
-		// bucket outside the span never finds staged rows, which the counters do not track.
+		// fence is the span that is being staged for a merge, if any. No bucket crosses the span's
+		// bounds, so scanning a bucket outside the span never finds staged rows, which the counters
+		// do not track.
 		fence keyspace.Span
 		// needsRefinement is set if refineCounters may have work: an uncounted or oversized bucket.
 		needsRefinement bool
 	}
 }
 
-// newCounters returns the counters for a store in state m. A store without revisions is known to be
-// empty. Otherwise the counts are unknown until resume loads them or a scan finds them.
+// newCounters returns the key counters for a store whose metadata record is m. A store without
+// revisions is known to be empty. Otherwise the counts are unknown until the saved counts are
+// loaded or a scan counts the keys.
 func newCounters(m meta) *counters {
 	c := &counters{}
 	empty := m.last == 0
@@ -106,7 +111,8 @@ func (c *counters) apply(changes []liveChange) {
 	}
 }
 
-// truncateLocked forgets the older part of the log.
+// truncateLocked discards the older half of the log of key changes, or the whole log if it is far
+// over its limit.
 func (c *counters) truncateLocked() {
 	keep := len(c.mu.log) / 2
 	if c.mu.logBytes > 2*changeLogBytes || len(c.mu.log) > 2*changeLogMax {
@@ -147,9 +153,10 @@ func (c *counters) newerLocked(rev int64) []liveChange {
 	return c.mu.log[i:]
 }
 
-// piece is a part of a range that must be scanned to be counted.
+// piece is a subrange of a counted span that the cached counts do not cover, and that must
+// therefore be scanned.
 type piece struct {
-	// span is the range to scan, and whole is the bucket that contains it.
+	// span is the range to scan, and whole is the range of the bucket that contains span.
 	span, whole keyspace.Span
 	id          uint64
 	// known is true if n, the count of the whole bucket, is valid.
@@ -158,8 +165,9 @@ type piece struct {
 }
 
 // tally sums the known buckets that are entirely inside span, as of revision rev, and returns the
-// pieces that must be scanned. drops is the snapshot's drop count. ok is false if the change log
-// does not reach back to rev, or if the drop counts differ.
+// remaining subranges, which the caller must scan. drops is the snapshot's count of dropped spans
+// (meta.drops). ok is false if the change log does not reach back to rev, or if drops differs from
+// the counters' own value.
 func (c *counters) tally(span keyspace.Span, rev int64, drops uint64) (n int64, rest []piece, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,9 +209,10 @@ type cut struct {
 	n     int64
 }
 
-// install replaces span, a part of p's bucket, with one bucket per cut. The cuts partition span,
-// and were counted in a snapshot with the given revision and drop count. install does nothing if
-// the bucket was replaced in the meantime, or if the change log does not reach back to rev.
+// install saves the result of a scan in the counters. It replaces span, a part of p's bucket, with
+// one bucket for each subrange in cuts. The subranges partition span, and were counted in a
+// snapshot with the given revision and count of dropped spans. install does nothing if the bucket
+// was replaced in the meantime, or if the change log does not reach back to rev.
 func (c *counters) install(p piece, span keyspace.Span, cuts []cut, rev int64, drops uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -286,19 +295,20 @@ func (c *counters) mergeLocked() {
 	c.mu.buckets = merged
 }
 
-// drop records that span was emptied after revision rev. drops is the store's new drop count.
+// drop records that all keys of span were removed after revision rev. drops is the store's new
+// count of dropped spans (meta.drops).
 func (c *counters) drop(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, true, rev, drops)
 }
 
-// absorb records that a staged span became part of the store at revision rev. Its count is unknown
-// until it is scanned.
+// absorb records that a merge made the staged span part of the store at revision rev. The span's
+// key count is unknown until the span is scanned.
 func (c *counters) absorb(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, false, rev, drops)
 }
 
-// stage records that staging of span began at revision rev. The span counts as empty while it is
-// staged.
+// stage records that the store began to stage the history of span for a merge, at revision rev. The
+// span counts as empty while it is staged.
 func (c *counters) stage(span keyspace.Span, rev int64, drops uint64) {
 	c.mu.Lock()
 	c.mu.fence = span.Clone()
@@ -306,14 +316,15 @@ func (c *counters) stage(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, true, rev, drops)
 }
 
-// unstage records that staging has ended.
+// unstage records that no span is staged for a merge any more.
 func (c *counters) unstage() {
 	c.mu.Lock()
 	c.mu.fence = keyspace.Span{}
 	c.mu.Unlock()
 }
 
-// fencedLocked reports whether key is the start or the end of the staged span.
+// fencedLocked reports whether key is the start or the end of the span that is staged for a merge.
+// Buckets must not be merged across such a key.
 func (c *counters) fencedLocked(key []byte) bool {
 	return !c.mu.fence.Empty() && (bytes.Equal(key, c.mu.fence.Start) || bytes.Equal(key, c.mu.fence.End))
 }

@@ -13,9 +13,9 @@ import (
 
 func numberKey(i int) []byte { return key(fmt.Sprintf("%05d", i)) }
 
-// TestKeyCountsMatchTwinModel creates and deletes runs of keys. It counts spans at the newest and
-// at recent revisions, and compares the results with a slice.
-func TestKeyCountsMatchTwinModel(t *testing.T) {
+// TestKeyCountsMatchReferenceModel creates and deletes runs of keys. It counts spans at the newest
+// and at recent revisions, and compares the results with a slice that records which keys exist.
+func TestKeyCountsMatchReferenceModel(t *testing.T) {
 	const keys = 8000
 	rapid.Check(t, func(t *rapid.T) {
 		e, err := NewEngine(EngineOptions{CacheBytes: 8 << 20, MemtableBudget: 64 << 20, FS: newMem(), NoBackground: true})
@@ -95,9 +95,9 @@ func TestKeyCountsMatchTwinModel(t *testing.T) {
 	})
 }
 
-// TestCountDuringWrites checks that during concurrent writes, a count matches a scan of the same
-// snapshot.
-func TestCountDuringWrites(t *testing.T) {
+// TestCountMatchesScanDuringWrites checks that during concurrent writes, a count matches a scan of
+// the same snapshot.
+func TestCountMatchesScanDuringWrites(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -147,8 +147,9 @@ func TestCountDuringWrites(t *testing.T) {
 	require.LessOrEqual(t, scans, counts/2, "the counters were of no use")
 }
 
-// Once the buckets are split, a count scans at most the two buckets at the edges of its span.
-func TestCountScansOnlyEdgeBuckets(t *testing.T) {
+// Once the key counters have divided the keys into buckets, a count scans at most the two buckets
+// at the edges of its span.
+func TestCountScansOnlyEdgesOfRangeOnceCountsAreCached(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	b := s.NewBatch()
 	for i := range 20000 {
@@ -176,7 +177,7 @@ func TestCountScansOnlyEdgeBuckets(t *testing.T) {
 
 // In an idle shard, the compaction revision can exceed the last revision. The newest state must
 // still be countable.
-func TestCountBelowTheCompactionRevision(t *testing.T) {
+func TestCountWorksWhenCompactionRevisionExceedsLastWrite(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
 	apply(t, s, 2, put("a", "1", 1), put("b", "1", 1))

@@ -81,9 +81,10 @@ func fillSmall(t testing.TB, s *Store, from, n int) {
 	}
 }
 
-// TestSeedSurvivesACrash crashes at every step of creating a seed. The seed must be complete or
-// absent, and creating it again must give the same result.
-func TestSeedSurvivesACrash(t *testing.T) {
+// TestChildStoreCreationIsAtomicAcrossCrash crashes at every step of Seed, which creates a child
+// shard's store. The store must be complete or absent, and creating it again must give the same
+// result.
+func TestChildStoreCreationIsAtomicAcrossCrash(t *testing.T) {
 	keep := keyspace.Span{Start: key("b"), End: key("d")}
 	local := map[string][]byte{"descriptor": []byte("child")}
 	seed := func(e *Engine, parent *Store) {
@@ -112,7 +113,7 @@ func TestSeedSurvivesACrash(t *testing.T) {
 		require.NoError(t, parent.Flush())
 		return parent
 	}
-	// After Seed returns, the seed survives a crash, however much unsynced data is lost.
+	// After Seed returns, the child's store survives a crash, however much unsynced data is lost.
 	mem := vfs.NewCrashableMem()
 	before := newTestEngineOn(t, mem)
 	seed(before, prepare(before))
@@ -143,8 +144,8 @@ func TestSeedSurvivesACrash(t *testing.T) {
 	})
 }
 
-// TestReadSnapshotSurvivesACrash crashes at every step of replacing the state. The store must have
-// either the complete old state or the complete new state.
+// TestReadSnapshotSurvivesACrash crashes at every step of ReadSnapshot. The store must have either
+// the complete old state or the complete new state.
 func TestReadSnapshotSurvivesACrash(t *testing.T) {
 	var stream []byte
 	large := bytes.Repeat([]byte("v"), separatedBytes)

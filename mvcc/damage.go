@@ -35,7 +35,8 @@ func (s *Store) harm(err error) {
 	e.log.Error("a store is damaged", zap.String("dir", s.dir), zap.Error(err))
 	switch {
 	case s.seed.Load():
-		// The caller that is building the seed receives the error.
+		// The store is being built by Seed for a split. Seed's caller receives the error, so no
+		// callback is needed.
 	case e.opts.OnDamage != nil:
 		e.opts.OnDamage(s.dir, err)
 	case e.opts.OnFailure != nil:
@@ -50,10 +51,11 @@ func (s *Store) backgroundError(err error) {
 	case errors.Is(err, ErrCorrupt):
 		s.harm(err)
 	case errors.Is(err, syscall.ENOSPC):
-		// Pebble has discarded its partial output and will retry. Package scarce makes it wait for
-		// disk space.
+		// The disk is full. Pebble has discarded its partial output and will retry. The
+		// internal/scarce package makes the retry wait for disk space.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
-		// A sweep has excised rows within the bounds of a running flush. Pebble flushes again.
+		// A cleanup of the revision index (sweep_index.go) has excised rows within the bounds of a
+		// running flush, which canceled the flush. Pebble flushes again.
 	case errors.Is(err, os.ErrNotExist):
 		s.fail(fmt.Errorf("%w: %w", ErrCorrupt, err))
 	default:
@@ -139,8 +141,8 @@ func checkFiles(fs vfs.FS, dir string, names []string) error {
 	return nil
 }
 
-// checkGeneration returns ErrCorrupt if the current generation's directory has been lost, so that
-// it is not recreated empty.
+// checkGeneration returns ErrCorrupt if the directory of the store's current Pebble database
+// (generation) has been lost, so that the database is not recreated empty.
 func (s *Store) checkGeneration(name string, marked bool) error {
 	names, err := s.engine.fs.List(s.dir)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // A stream with a newer format version is not corrupt. The member needs an upgrade.
-func TestNewerStreamVersionIsNotCorruption(t *testing.T) {
+func TestNewerSnapshotStreamVersionIsNotReportedAsCorruption(t *testing.T) {
 	for header, newer := range map[string]bool{
 		"kvd-mvcc-stream-2\n": true, "kvd-mvcc-stream-0\n": false, "kvd-mvcc-strudel-2\n": false, "kvd-mvcc-stream-x\n": false,
 	} {

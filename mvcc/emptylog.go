@@ -9,7 +9,8 @@ import (
 // logCategory is Pebble's disk write category for the write-ahead log.
 const logCategory = "pebble-wal"
 
-// trailerBytes is more than the record with which Pebble ends a log, and less than any batch.
+// trailerBytes is the largest write that emptyLog accepts. It is larger than the trailer record
+// that Pebble writes when it closes a log, and smaller than any batch.
 const trailerBytes = 20
 
 // emptyLog stands in for the write-ahead log file, which Pebble creates and keeps open even with

@@ -48,8 +48,8 @@ func appendVersionKey(dst, key []byte, rev int64) []byte {
 	return append(dst, suffixLen)
 }
 
-// appendPrefix appends the bare prefix of a key: it sorts before all versions
-// of key and after all versions of smaller keys, so it serves as a bound.
+// appendPrefix appends a key's row prefix, without a revision. The prefix sorts before all versions
+// of key and after all versions of smaller keys, so it serves as an iterator bound.
 func appendPrefix(dst, key []byte) []byte {
 	return append(append(dst, key...), terminator)
 }
@@ -127,7 +127,8 @@ func decodeIndexKey(row []byte) (rev, sub int64, ok bool) {
 	return int64(r), int64(s), true
 }
 
-// indexValue flags.
+// indexTombstone is the flag that marks a deletion in the first byte of a revision index entry's
+// value.
 const indexTombstone = 1
 
 // decodeIndexValue splits the value of a revision index entry; key aliases v.

@@ -255,8 +255,8 @@ func TestCompactionSlotGoesToMostUrgentDatabase(t *testing.T) {
 	require.Zero(t, c.mu.running)
 }
 
-// TestHeapUsagePerStore limits the heap memory per open store.
-func TestHeapUsagePerStore(t *testing.T) {
+// TestHeapUsagePerOpenStoreStaysBelowLimit limits the heap memory per open store.
+func TestHeapUsagePerOpenStoreStaysBelowLimit(t *testing.T) {
 	e := newTestEngine(t)
 	heap := func() int64 {
 		// A sync.Pool releases its objects only in the second GC cycle.

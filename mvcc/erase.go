@@ -16,13 +16,15 @@ import (
 // first, so a busy store could postpone a file with a single deleted value forever.
 const eraseBlobsTimeout = 10 * time.Minute
 
-// deletionTimeout bounds the wait for the reads that use replaced files.
+// deletionTimeout limits how long Erase waits for reads to release the files that it has replaced,
+// so that Pebble can delete them.
 const deletionTimeout = time.Minute
 
-// Erase is Reclaim without its thresholds. If it succeeds, the store's files hold no value of
-// compacted history or of a dropped span, and no deleted local record. It waits for the reads that
-// still use the old files. Erase fails, and can be repeated later, while the store is pinned, has a
-// staged span or lacks disk space.
+// Erase physically removes discarded data from disk. It is like Reclaim, but removes even the
+// smallest amount of garbage. If it succeeds, the store's files hold no value of compacted history
+// or of a dropped span, and no deleted local record. It waits for the reads that still use the old
+// files. Erase fails, and can be repeated later, while a [Pin] is open, a span is staged for a
+// merge, or disk space is lacking.
 func (s *Store) Erase(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -68,7 +70,8 @@ func (g *generation) erase(ctx context.Context) error {
 	return g.awaitDeletion(ctx)
 }
 
-// eraseBlobs replaces the blob files that hold garbage now. It does not wait for later garbage.
+// eraseBlobs rewrites the blob files that contain garbage at the time of the call. It does not wait
+// for files that gain garbage later.
 func (g *generation) eraseBlobs(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, eraseBlobsTimeout)
 	defer cancel()
@@ -85,7 +88,8 @@ func (g *generation) eraseBlobs(ctx context.Context) error {
 		}
 		return err == nil
 	}
-	// Allow rewrites again: they were futile because of excised tables, which are gone by now.
+	// Allow blob file rewrites again. Earlier rewrites may have been suspended because excised
+	// tables kept them from freeing space, but those tables have been rewritten by now.
 	g.store.rewrites.futileAt.Store(nil)
 	if err := g.rewriteBlobs(ctx, 0, replaced); err != nil || replaced() {
 		return err
@@ -115,9 +119,9 @@ func (g *generation) blobsWithGarbage() (map[uint64]bool, error) {
 	return files, held.Close()
 }
 
-// awaitDeletion waits until the files that are replaced now have been deleted. Pebble keeps them
-// for the reads and compactions that began earlier. It does not wait for files that are replaced
-// later, because a busy store always has some.
+// awaitDeletion waits until Pebble has deleted the files that are obsolete at the time of the call.
+// Pebble keeps such files for the reads and compactions that began earlier. awaitDeletion does not
+// wait for files that become obsolete later, because a busy store always has some.
 func (g *generation) awaitDeletion(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, deletionTimeout)
 	defer cancel()

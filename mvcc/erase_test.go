@@ -39,7 +39,7 @@ func discard(t *testing.T, s *Store, name string) {
 	require.NoError(t, b.Commit())
 }
 
-func TestEraseRemovesASingleValue(t *testing.T) {
+func TestEraseRemovesDeletedValueFromAllFiles(t *testing.T) {
 	// Each case discards a key and returns all stores. The first one holds the lower keys.
 	cases := map[string]func(t *testing.T, s *Store, name string) []*Store{
 		"deleted": func(t *testing.T, s *Store, name string) []*Store {
@@ -119,7 +119,7 @@ func TestEraseWaitsForReadsOfReplacedFiles(t *testing.T) {
 	})
 }
 
-func TestEraseDoesNotFillTheDisk(t *testing.T) {
+func TestEraseFailsWithoutEnoughFreeDiskSpace(t *testing.T) {
 	s := openStore(t, newTestEngineOn(t, &reportedDisk{FS: vfs.NewMem()}), "db")
 	require.ErrorContains(t, s.Erase(t.Context()), "free disk space")
 }

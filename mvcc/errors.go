@@ -39,8 +39,8 @@ func (e *CompactedError) Error() string {
 // Is makes errors.Is(err, ErrCompacted) hold.
 func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 
-// diskError wraps an error of the storage layer with what was being done, and
-// marks corruption as such.
+// diskError wraps a storage error with a description of the failed operation. If the error
+// indicates corruption, the result also matches ErrCorrupt.
 func diskError(doing string, err error) error {
 	if err == nil {
 		return nil

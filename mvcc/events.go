@@ -14,14 +14,14 @@ import (
 // only the encoded key and the revision of the deletion. The callback may retain kv.
 type VisitEvent func(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) (more bool)
 
-// Events calls fn on the changes of the keys of span from revision from to
-// revision to, both inclusive, in the order of revision and sub-revision. It
-// delivers whole revisions, and ends after the one with which keys and values
-// reach maxBytes (0 is no bound).
+// Events calls fn for each change of a key in span, between the revisions from and to (both
+// inclusive), ordered by revision and sub-revision. It delivers only whole revisions. It stops
+// after the revision in which the total size of the keys and values reaches maxBytes. A maxBytes of
+// 0 means no limit.
 //
 // next is the first revision that was not delivered: to+1 at the end, or the snapshot's last
 // revision + 1 if that is smaller. If fn returns false, the scan ends, and next is the revision of
-// the event that it was given.
+// the event that fn was given.
 //
 // Events returns ErrCompacted if from is below the compaction revision. The events at the
 // compaction revision itself are still available.
@@ -92,7 +92,8 @@ func (d *delivery) event(sub int64, key []byte, v version) bool {
 // keyEvents delivers the events of a single key, oldest first, by scanning its versions.
 func (sn *Snapshot) keyEvents(ctx context.Context, key []byte, from, to int64, d *delivery) error {
 	lower := appendVersionKey(nil, key, to)
-	// Revisions are sorted in descending order, so versions older than from come after this bound.
+	// Revisions are sorted in descending order, so the versions below the start revision (from)
+	// sort at or after this upper bound.
 	upper := appendVersionKey(nil, key, from-1)
 	it, err := sn.rows(scanOptions(lower, upper))
 	if err != nil {

@@ -11,15 +11,17 @@ import (
 )
 
 const (
-	// minWindow and maxWindow bound the number of revision index entries in a window.
+	// minWindow and maxWindow bound the number of revision index entries that are read at a time (a
+	// [window]).
 	minWindow, maxWindow = 64, 4096
-	// typicalEvent is the assumed size of an event in bytes, used to size a window.
+	// typicalEvent is the assumed size of an event in bytes. It converts the caller's byte limit
+	// into a number of index entries to read at a time.
 	typicalEvent = 256
-	// defaultBulkEvents is the number of puts in a window from which one scan is tried instead of
-	// point lookups.
+	// defaultBulkEvents is the minimum number of puts, among the index entries read at a time, for
+	// which Events tries to fetch the values with one scan instead of point lookups.
 	defaultBulkEvents = 1024
-	// That scan gives up after bulkWaste rows per wanted event, or after collecting bulkBytes of
-	// values.
+	// The scan that fetches the values of many events (readWindow) gives up after bulkWaste rows
+	// per wanted event, or after collecting bulkBytes of values.
 	bulkWaste = 4
 	bulkBytes = 8 << 20
 )
@@ -34,15 +36,15 @@ type entry struct {
 	read bool
 }
 
-// window is a run of consecutive revision index entries.
+// window is a batch of consecutive revision index entries that Events reads and delivers together.
 type window struct {
 	entries []entry
 	arena   []byte
 }
 
-// indexEvents delivers events by reading the revision index one window at a time. It fetches each
-// entry's version with a point lookup. For a window with many puts, it first tries one scan that
-// skips the blocks without any of the window's revisions.
+// indexEvents delivers events by reading the revision index in batches of entries (windows). It
+// fetches each entry's version with a point lookup. For a batch with many puts, it first tries one
+// scan, which skips the blocks that contain none of the batch's revisions.
 func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, to int64, d *delivery) error {
 	it, err := sn.rows(scanOptions(appendIndexStart(nil, from), appendIndexStart(nil, to+1)))
 	if err != nil {
@@ -72,8 +74,8 @@ func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, t
 	return err
 }
 
-// fillWindow reads the next entries whose keys are in span, and reports whether the iterator has
-// more.
+// fillWindow replaces the contents of w with the next revision index entries whose keys are in
+// span, and reports whether the iterator has more entries.
 func (sn *Snapshot) fillWindow(ctx context.Context, it *pebble.Iterator, valid bool, span keyspace.Span, size int, w *window) (bool, error) {
 	clear(w.entries)
 	w.entries, w.arena = w.entries[:0], nil
@@ -95,7 +97,7 @@ func (sn *Snapshot) fillWindow(ctx context.Context, it *pebble.Iterator, valid b
 	return valid, nil
 }
 
-// keep copies bytes into the window's memory.
+// keep copies b into a buffer that w owns, and returns the copy.
 func (w *window) keep(b []byte) []byte {
 	if cap(w.arena)-len(w.arena) < len(b) {
 		w.arena = make([]byte, 0, max(len(b), 16<<10))
@@ -115,7 +117,8 @@ func (w *window) puts() (n int) {
 	return n
 }
 
-// find returns the entry of a version, if the window has it.
+// find returns the index entry with the given revision and sub-revision, or nil if w does not
+// contain it.
 func (w *window) find(rev, sub int64) *entry {
 	i := sort.Search(len(w.entries), func(i int) bool {
 		e := &w.entries[i]
@@ -127,8 +130,9 @@ func (w *window) find(rev, sub int64) *entry {
 	return &w.entries[i]
 }
 
-// readWindow fetches a window's versions with one scan in key order. If it meets too many unrelated
-// rows or too many bytes, it stops and leaves the rest to point lookups.
+// readWindow fetches the versions that the index entries in w refer to, with one scan in key order.
+// If it meets too many unrelated rows or too many bytes, it stops and leaves the rest to point
+// lookups.
 func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 	lo, hi := w.entries[0].key, w.entries[0].key
 	for i := range w.entries {
@@ -189,7 +193,8 @@ func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 	return err
 }
 
-// deliverWindow delivers the events of a window.
+// deliverWindow delivers one event for each revision index entry in w, and reads the versions that
+// have not been read yet.
 func (sn *Snapshot) deliverWindow(w *window, d *delivery) error {
 	for i := range w.entries {
 		e := &w.entries[i]
@@ -210,8 +215,8 @@ func (sn *Snapshot) deliverWindow(w *window, d *delivery) error {
 	return nil
 }
 
-// readEntry gets the version of an entry. Its value is valid until the next
-// read.
+// readEntry reads the version that a revision index entry refers to into e.v. The value is valid
+// until the snapshot's next read.
 func (sn *Snapshot) readEntry(e *entry) error {
 	sn.row = appendVersionKey(sn.row[:0], e.key, e.rev)
 	if !sn.it.SeekPrefixGE(sn.row) {

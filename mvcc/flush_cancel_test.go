@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The sweep after a split excises a part of the revision index, and Pebble then cancels a running
+// The cleanup after a split excises a part of the revision index, and Pebble then cancels a running
 // flush. That must not fail the store.
 func TestFlushCanceledByExciseIsRetried(t *testing.T) {
 	var armed atomic.Bool

@@ -22,7 +22,8 @@ type generation struct {
 	name  string
 	db    *pebble.DB
 	files *inventory.FS
-	// slots schedules the database's compactions, and is notified of reads for that purpose.
+	// slots schedules the database's Pebble compactions. Reads are reported to it, because frequent
+	// reads make a compaction start earlier.
 	slots       *dbSlots
 	newestCache *newestCache
 
@@ -30,13 +31,14 @@ type generation struct {
 	refs    atomic.Int64
 	drained chan struct{}
 
-	// published is the store record of the last committed batch. turn works as a sequence lock: it
-	// is odd while a batch may be visible in the database but not yet in published. If a reader
-	// sees the same even value before and after creating its iterator, published matches the
-	// iterator.
+	// published is the store's metadata record as of the last committed batch. turn is a sequence
+	// lock for it: turn is odd while a batch may be visible in the database but not yet in
+	// published. If a reader sees the same even value of turn before and after creating its
+	// iterator, published matches the iterator.
 	published atomic.Pointer[meta]
 	turn      atomic.Uint64
-	// unswept counts the batches that removed a span from sweeps.
+	// unswept counts the batches that began to stage a span for a merge. Such a batch cancels the
+	// pending cleanup (sweep) of the span's revision index entries.
 	unswept atomic.Uint64
 	// hasHeaders is set if the database may hold header records (headers.go).
 	hasHeaders atomic.Bool
@@ -48,8 +50,8 @@ type generation struct {
 	collected, touched atomic.Int64
 	counters           *counters
 	// recalled is set once the saved key counts have been loaded, or found not to exist. recalling
-	// is a semaphore that is held while they are loaded. kept describes the saved counts, and
-	// changed counts key changes. See saved_counts.go.
+	// is a semaphore that is held while they are loaded. kept describes the saved counts. changed
+	// is the number of puts and deletes that were committed. See saved_counts.go.
 	recalled  atomic.Bool
 	recalling chan struct{}
 	kept      atomic.Pointer[savedCountsInfo]
@@ -59,9 +61,10 @@ type generation struct {
 	sweeps      sweepList
 	sweepChange sync.Mutex
 
-	// collecting serializes the steps of Collect. It guards gcGroup, the part of the revision index
-	// that is being processed, and sweepPass, the current sweep over the index. sweepDurable is the
-	// number of batches that must be durable before the sweep replaces a part of the index.
+	// collecting serializes the steps of Collect, and guards gcGroup and sweepPass. gcGroup holds
+	// the keys that are being garbage collected. sweepPass is the state of the running sweep, which
+	// removes the revision index entries of dropped spans. sweepDurable is the number of batches
+	// that must be durable before the sweep replaces a part of the index.
 	collecting   sync.Mutex
 	gcGroup      gcGroup
 	sweepPass    sweepPass
@@ -74,9 +77,11 @@ type generation struct {
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
-	// deepTableBytes is the minimum size of new tables below the base level, with their values.
+	// deepTableBytes is the minimum target size of new sstables in the levels below Pebble's base
+	// level. The size includes the values that the tables reference in blob files.
 	deepTableBytes int64
-	// tooManyRows is the last set of rows that was too large to measure row by row (sizes.go).
+	// tooManyRows remembers the last range of rows whose size had to be estimated, because it had
+	// too many rows to measure one by one (sizes.go).
 	tooManyRows atomic.Pointer[rowSet]
 }
 

@@ -23,8 +23,8 @@ func (sn *Snapshot) Hash(ctx context.Context, span keyspace.Span, rev int64) (ui
 	return sn.HashFrom(ctx, span, sn.meta.compact, rev)
 }
 
-// HashFrom is the Hash that the snapshot would have if it had been compacted at from, which must
-// not be below its compaction revision.
+// HashFrom is like Hash, but treats the revision from as the compaction revision. from must not be
+// below the snapshot's actual compaction revision.
 func (sn *Snapshot) HashFrom(ctx context.Context, span keyspace.Span, from, rev int64) (uint32, error) {
 	if sn.err == nil && from < sn.meta.compact {
 		return 0, &CompactedError{CompactRevision: sn.meta.compact}

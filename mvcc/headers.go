@@ -19,7 +19,8 @@ import (
 // or outdated record costs time but never changes a result, and earlier releases, which carry local
 // records along without reading or updating them, can use the store at any time.
 
-// headerRecords is the name prefix of header records. The encoded key follows.
+// headerRecords is the name prefix of the local records that hold a copy of a large version's
+// header (its revisions, version and lease). The encoded key follows the prefix.
 const headerRecords = "header/"
 
 func appendHeaderKey(dst, key []byte) []byte {
@@ -27,12 +28,15 @@ func appendHeaderKey(dst, key []byte) []byte {
 	return append(append(dst, key...), terminator)
 }
 
-// headerBounds returns the rows of the header records of a span.
+// headerBounds returns the lower and upper row keys between which the header records of a span are
+// stored.
 func headerBounds(span keyspace.Span) (lower, upper []byte) {
 	return appendHeaderKey(nil, span.Start), appendHeaderKey(nil, span.End)
 }
 
-// updateHeader updates the header record of a key for its newest version.
+// updateHeader maintains a key's header record, which lets reads get the metadata of a large
+// version without opening a blob file. A put of a large value writes the record, and a deletion
+// removes it.
 func (b *Batch) updateHeader(rev, sub int64, e *Effect) error {
 	switch {
 	case e.Tombstone && b.g.hasHeaders.Load():
@@ -57,7 +61,7 @@ func (b *Batch) dropHeaders(span keyspace.Span) error {
 	return b.b.DeleteRange(lower, upper, nil)
 }
 
-// findHeaders sets hasHeaders from what the database holds.
+// findHeaders sets g.hasHeaders to whether the database contains any header record.
 func (g *generation) findHeaders() error {
 	it, err := g.db.NewIter(scanOptions(headerBounds(keyspace.All())))
 	if err != nil {
@@ -67,14 +71,16 @@ func (g *generation) findHeaders() error {
 	return diskError("look for header records", it.Close())
 }
 
-// inBlobFile reports whether reading the current row's value would take another read.
+// inBlobFile reports whether the current row's value is stored in a blob file, so that fetching it
+// would need an additional read.
 func inBlobFile(it *pebble.Iterator) bool {
 	v := it.LazyValue()
 	return v.Fetcher != nil && v.Len() >= separatedBytes
 }
 
-// headerAt returns the header in the record at the iterator if it belongs to revision mod, or nil.
-// The header can stand in for a row whose value is not needed.
+// headerAt returns the version header (revisions, version and lease) from the header record at the
+// iterator, or nil if the record does not belong to revision mod. A caller that needs no value can
+// use the header instead of the version's row.
 func headerAt(it *pebble.Iterator, mod int64) ([]byte, error) {
 	record, err := it.ValueAndErr()
 	if err != nil {
@@ -86,7 +92,8 @@ func headerAt(it *pebble.Iterator, mod int64) ([]byte, error) {
 	return nil, nil
 }
 
-// headerScan finds the header records for a scan of a span.
+// headerScan looks up header records during a scan of a span, so that a scan that needs no values
+// does not read blob files.
 type headerScan struct {
 	sn        *Snapshot
 	span      keyspace.Span
@@ -98,7 +105,8 @@ type headerScan struct {
 	lookups int
 }
 
-// find returns the header of a version, or nil if there is no record of it.
+// find returns the header of key's version at revision mod, or nil if that version has no header
+// record.
 func (h *headerScan) find(key []byte, mod int64) (header []byte, err error) {
 	if h.it == nil {
 		if h.it, err = h.sn.rows(scanOptions(headerBounds(h.span))); err != nil {

@@ -38,7 +38,8 @@ func metadataOf(t *testing.T, s *Store, o RangeOptions) (all []string) {
 	return all
 }
 
-// valuesFetched returns how many bytes a scan fetches from outside of table blocks.
+// valuesFetched scans all user keys, and returns the total size of the values that the scan has
+// read.
 func valuesFetched(t *testing.T, s *Store, desc, noValues bool) (bytes int) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -50,7 +51,7 @@ func valuesFetched(t *testing.T, s *Store, desc, noValues bool) (bytes int) {
 	return bytes
 }
 
-func TestHeaderRecordsReplaceLargeValues(t *testing.T) {
+func TestKeysOnlyReadsDoNotFetchLargeValues(t *testing.T) {
 	e := newTestEngineOn(t, newMem())
 	s := openStore(t, e, "/parent")
 	for version := int64(1); version <= 5; version++ {
@@ -91,8 +92,9 @@ func TestHeaderRecordsReplaceLargeValues(t *testing.T) {
 	require.Equal(t, Head{Create: 2, Mod: 6, Version: 5, Lease: 1, Exists: true}, head)
 }
 
-// An earlier release writes versions and leaves the header records as they are.
-func TestOutdatedHeaderRecordsAreIgnored(t *testing.T) {
+// An earlier release of kvd writes new versions without updating their header records. Reads must
+// ignore such outdated records.
+func TestKeysOnlyReadsIgnoreOutdatedMetadataRecords(t *testing.T) {
 	s := openStore(t, newTestEngineOn(t, newMem()), "/store")
 	apply(t, s, 2, largePut("changed", 1, 7), largePut("deleted", 1, 0), largePut("passing", 1, 0))
 	old, err := s.GetLocal(append([]byte(headerRecords), key("changed")...))

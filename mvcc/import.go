@@ -46,7 +46,8 @@ func (i *Import) Put(rev, sub int64, e *Effect) error {
 	i.rev, i.sub = rev, sub
 	i.begin()
 	i.batch.Put(rev, sub, e)
-	// The live keys are counted when the store is opened again.
+	// Discard the updates to the key counters. The live keys are counted when the store is opened
+	// again.
 	i.batch.changes = i.batch.changes[:0]
 	return i.commitIfFull()
 }
@@ -74,8 +75,8 @@ func (i *Import) commitIfFull() error {
 }
 
 // TrimLeases removes stale lease index entries. Call it after the last Put. An import does not know
-// a version's predecessor, so the index still lists keys that were later detached. The entries of
-// leases for which known returns false are removed too.
+// a version's predecessor, so the index still lists keys that were later detached. TrimLeases also
+// removes all entries of a lease if the callback known returns false for that lease.
 func (i *Import) TrimLeases(known func(lease int64) bool) error {
 	if err := i.commit(); err != nil {
 		return err

@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// The lease index has one row per attached key. Apply maintains it without reads, because each
-// effect names both the key's new lease and the lease that the key is detached from.
+// The lease index has one row for each key that is attached to a lease. A batch maintains the index
+// without reading anything, because each Effect names both the key's new lease and the lease that
+// the key is detached from.
 
 const (
 	leaseLen = 8
@@ -127,7 +128,7 @@ func (sn *Snapshot) Leased(lease int64, span keyspace.Span, fn func(key []byte) 
 	if span.Empty() {
 		return sn.err
 	}
-	// Both bounds are whole rows, which end in a terminator.
+	// Both bounds must be complete row keys, including the terminator byte.
 	lower, upper := appendLeaseKey(nil, lease, span.Start), appendLeaseKey(nil, lease, span.End)
 	it, err := sn.rows(scanOptions(lower, upper))
 	if err != nil {

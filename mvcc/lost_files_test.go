@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLostFilesDamageOnlyTheirStore(t *testing.T) {
+func TestDeletedFilesMarkStoreCorruptWithoutFailingEngine(t *testing.T) {
 	check := (*Store).checkLostFiles
 	for _, x := range []struct {
 		name, pattern   string

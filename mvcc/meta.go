@@ -15,7 +15,8 @@ type meta struct {
 	// compact is the compaction revision: reads below it are refused.
 	compact int64
 	// drops counts the calls of DropSpan, Stage, Unstage and Absorb, which change rows without a
-	// new revision. Key counts are valid only for the drop count at which they were taken.
+	// new revision. Cached key counts are valid only while drops has the value that it had when the
+	// keys were counted.
 	drops uint64
 }
 

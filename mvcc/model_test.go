@@ -182,7 +182,7 @@ func (m *machine) Refine(t *rapid.T) {
 	require.NoError(t, err)
 }
 
-// Keep writes the counts record.
+// Keep saves the store's key counts to disk.
 func (m *machine) Keep(t *rapid.T) {
 	require.NoError(t, m.store.rememberCounts(context.Background()))
 	require.NoError(t, m.store.current.Load().saveCounts())
@@ -235,8 +235,8 @@ func (w *twin) sameDrops(s *Store) bool {
 	return int(sn.meta.drops) == w.drops
 }
 
-// Stream restores a replica stream into the same store, or into another store that already has
-// data.
+// Stream copies the store's state with WriteSnapshot and ReadSnapshot, either into the same store
+// or into another store that already has data.
 func (m *machine) Stream(t *rapid.T) {
 	var buf bytes.Buffer
 	sn := m.store.NewSnapshot()
@@ -293,13 +293,14 @@ func (m *machine) Check(t *rapid.T) {
 	}
 }
 
-// modelWriter returns a deterministic pseudo-random writer for a revision, or nil for an unknown
-// writer.
+// modelWriter returns the author to record for a revision's changes (see [Batch.By]). It is
+// pseudo-random but deterministic, and nil stands for an unknown author.
 func modelWriter(rev int64) []byte {
 	return [][]byte{nil, []byte("a"), []byte("a"), []byte("somebody else"), []byte("a")}[testRand(uint64(rev)).IntN(5)]
 }
 
-// checkWriters checks that every remaining version has the expected writer.
+// checkWriters checks that every remaining version records the author that modelWriter chose for
+// its revision.
 func checkWriters(t require.TestingT, sn *Snapshot) {
 	type writing struct {
 		key string
@@ -354,7 +355,7 @@ func (m *machine) CheckGarbage(t *rapid.T) {
 	m.Check(t)
 }
 
-func TestRandomOperationsMatchTwinModel(t *testing.T) {
+func TestRandomStoreOperationsMatchReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine(t)
 		defer m.close()

@@ -31,10 +31,11 @@ import (
 // A separate row on disk for each key's newest version would make every put write its value twice.
 type newestCache struct {
 	room *newestCacheBudget
-	// committing is held while a batch is committed, and while a page is begun.
+	// committing is held while a batch is committed, and while a new cache page takes its snapshot
+	// and registers for updates. The page therefore misses no write.
 	committing sync.Mutex
-	// pages is the number of pages, so that an empty cache needs no lock. misses counts the gets of
-	// uncached keys that are worth caching.
+	// pages is the number of cache pages. It lets a read of an empty cache avoid the lock. misses
+	// counts the point reads of keys that are worth caching but were not cached.
 	pages, misses atomic.Int64
 
 	mu struct {
@@ -52,7 +53,8 @@ type pageAt struct {
 type page struct {
 	span  keyspace.Span
 	ready bool
-	// base and drops are the last revision and the drop count of the snapshot that filled the page.
+	// base is the last revision of the snapshot that filled the page, and drops is that snapshot's
+	// count of dropped spans (meta.drops).
 	base  int64
 	drops uint64
 	rows  []*cachedRow
@@ -63,7 +65,8 @@ type page struct {
 	idle   atomic.Bool
 }
 
-// cachedRow is the newest version of a key. It never changes.
+// cachedRow is the cached newest version of a key. It is immutable: a write replaces it with a new
+// cachedRow.
 type cachedRow struct {
 	key []byte
 	mod int64
@@ -72,17 +75,18 @@ type cachedRow struct {
 }
 
 const (
-	// pageKeys is the number of keys in a new page. A page is evicted when it grows to maxPageKeys
-	// keys, or after that many writes without a read. Refilling it costs less than those updates.
+	// pageKeys is the number of keys in a new cache page. A page is evicted when it grows to
+	// maxPageKeys keys, or after maxPageKeys writes without a read. Filling the page again costs
+	// less than keeping it up to date.
 	pageKeys    = 64
 	maxPageKeys = 4 * pageKeys
-	// maxCachedValueBytes is the size of the largest value that is kept.
+	// maxCachedValueBytes is the size of the largest value that the cache of newest versions holds.
 	maxCachedValueBytes = 32 << 10
 	// pageBytes and rowBytes are the memory overhead of a page and of a row.
 	pageBytes = 192
 	rowBytes  = 80
-	// cacheBudgetDivisor limits the pages of all stores to 1/cacheBudgetDivisor of the block cache
-	// size.
+	// cacheBudgetDivisor limits the caches of newest versions, for all stores together, to
+	// 1/cacheBudgetDivisor of the block cache size.
 	cacheBudgetDivisor = 8
 	// pageIdle is how long a page must go unread before it is evicted from a full cache.
 	pageIdle = time.Minute
@@ -193,8 +197,9 @@ func (p *newestCache) written(key []byte, mod int64, value []byte) {
 	}
 }
 
-// newestCacheBudget is the memory budget for the pages of all stores. A new page never evicts a
-// page that is in use, because lists larger than the cache would then thrash it.
+// newestCacheBudget is the memory budget that the newestCache pages of all stores share. A new page
+// never evicts a page that is in use, because range reads that are larger than the cache would then
+// thrash it.
 type newestCacheBudget struct {
 	limit int64
 	used  atomic.Int64
@@ -202,8 +207,9 @@ type newestCacheBudget struct {
 	looked atomic.Pointer[time.Time]
 }
 
-// roomForPage reports whether the budget allows another page. An eighth is reserved for the growth
-// of existing pages. If the cache is full, it evicts idle pages, at most once per pageIdle.
+// roomForPage reports whether the memory budget of the newest-version caches allows another page.
+// An eighth of the budget is reserved for the growth of existing pages. If the budget is used up,
+// roomForPage evicts idle pages, at most once per pageIdle.
 func (e *Engine) roomForPage() bool {
 	r := &e.newestCacheBudget
 	if r.used.Load() < r.limit-r.limit/8 {

@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// manyVersions is the version number from which a key is worth caching.
+	// manyVersions is the number of puts (the key's Version field) at which a key becomes worth
+	// caching.
 	manyVersions = 4
-	// sampleEvery is the sampling interval for caching decisions, in scanned keys or in missed
-	// gets.
+	// sampleEvery is the sampling rate of caching decisions. A scan checks one in sampleEvery keys
+	// to see whether they are worth caching, and one in sampleEvery missed point reads fills a
+	// cache page.
 	sampleEvery = 8
-	// pagesAtATime limits the pages that one read fills. pageScanBytes limits the bytes read to
-	// fill one page.
+	// pagesAtATime limits the number of cache pages that one read fills. pageScanBytes limits the
+	// bytes that are read to fill one page.
 	pagesAtATime  = 16
 	pageScanBytes = 256 << 10
 )
@@ -48,8 +50,9 @@ func (sn *Snapshot) upTo(rev int64) int64 {
 	return rev
 }
 
-// valueOf is like seek for a cached key. It reads from disk if the value is not cached or is too
-// new.
+// valueOf returns the version of a cached key that was current at rev, like [Snapshot.seek]. It
+// reads from disk if the cache holds no value for the key, or if the cached version is newer than
+// rev.
 func (sn *Snapshot) valueOf(r *cachedRow, rev int64, noValue bool) (row []byte, mod int64, err error) {
 	switch {
 	case r.value != nil && r.mod <= sn.upTo(rev):
@@ -60,8 +63,8 @@ func (sn *Snapshot) valueOf(r *cachedRow, rev int64, noValue bool) (row []byte, 
 	return sn.seek(r.key, rev)
 }
 
-// lookUp is like seek, but uses the cache. For a deleted key it may return nil instead of the
-// tombstone.
+// lookUp is like [Snapshot.seek], but tries the cache of newest versions first. For a deleted key
+// it may return nil instead of the tombstone.
 func (sn *Snapshot) lookUp(key []byte, rev int64) (row []byte, mod int64, err error) {
 	if err := sn.readable(rev); err != nil {
 		return nil, 0, err
@@ -89,16 +92,18 @@ func (p *newestCache) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, kno
 	if pg == nil || !pg.span.Contains(key) {
 		return nil, false
 	}
-	// A cached row is usable at any revision. A missing row proves that the key is absent only from
-	// base on.
+	// A cached row can be returned for a read at any revision, because the caller checks the row's
+	// revision. A missing row proves that the key is absent only at or above pg.base, the revision
+	// at which the page was filled.
 	if i, found := pg.find(key); found && pg.serves(sn, pg.base) {
 		return pg.rows[i], true
 	}
 	return nil, pg.serves(sn, at)
 }
 
-// first returns a leading part of span. If known is true, one page covers that part, and its rows
-// are appended to rows. Otherwise the part must be read from disk.
+// first returns the next subrange to read, which begins at span.Start. If known is true, one cache
+// page covers that subrange, and the page's rows within it are appended to rows. Otherwise the
+// subrange must be read from disk.
 func (p *newestCache) first(sn *Snapshot, span keyspace.Span, at int64, rows []*cachedRow) (part keyspace.Span, _ []*cachedRow, known bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -114,7 +119,8 @@ func (p *newestCache) first(sn *Snapshot, span keyspace.Span, at int64, rows []*
 	return span.Intersect(pg.span), append(rows, pg.rows[from:to]...), true
 }
 
-// list is like an ascending walk, but uses the cache. It may omit tombstones.
+// list calls fn with the version of each key in span that was current at rev, in ascending key
+// order. Unlike [Snapshot.walk], it uses the cache of newest versions, and may omit tombstones.
 func (sn *Snapshot) list(ctx context.Context, span keyspace.Span, rev int64, noValues bool, fn visitVersion) error {
 	if err := sn.readable(rev); err != nil {
 		return err
@@ -157,12 +163,12 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 		return more, err
 	})
 	if noValues && sn.g.hasHeaders.Load() {
-		// Do not fill pages after a scan that used header records. Those rows look small, but
-		// filling their pages would read the large values.
+		// Do not fill the cache after a scan that read header records instead of large values.
+		// Those rows look small, but caching them would read the large values.
 		return more, err
 	}
-	// Empty ranges are cached too once there are pages: even an empty gap costs a seek in every
-	// level.
+	// An empty range is cached too, provided that the cache already has pages, because even an
+	// empty range costs a seek in every Pebble level.
 	if err != nil || sn.background || 4*withPast < seen || seen == 0 && sn.g.newestCache.pages.Load() == 0 {
 		return more, err
 	}
@@ -222,8 +228,9 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 	return filled.span.End
 }
 
-// begin adds a placeholder page, which collects the writes between start and the next page while
-// the real page is filled. It returns nil if a page already covers start.
+// begin adds a placeholder cache page for the keys between start and the next page. The placeholder
+// collects the writes to those keys while the real page is being filled. begin returns nil if a
+// page already covers start.
 func (p *newestCache) begin(start []byte) *page {
 	p.mu.Lock()
 	defer p.mu.Unlock()

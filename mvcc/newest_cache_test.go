@@ -86,9 +86,9 @@ func TestCachedReadsMatchDiskReads(t *testing.T) {
 	require.Zero(t, e.newestCacheBudget.used.Load())
 }
 
-// Keys are cached once they have many versions and are read. Pages are evicted if they are only
-// written, or if they are idle and the cache is full.
-func TestCachePagesAreFilledAndEvicted(t *testing.T) {
+// Keys are cached once they have many versions and are read. Cache pages are evicted if they are
+// written without being read, or if they are idle and the cache is full.
+func TestNewestVersionCacheFillsOnReadsAndEvictsUnreadKeys(t *testing.T) {
 	const keys = 10 * pageKeys
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")

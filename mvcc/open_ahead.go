@@ -43,7 +43,8 @@ func (e *Engine) keepAhead(dir string, s *Store) error {
 	return nil
 }
 
-// takeAhead returns the store in dir if it was opened ahead, once it is open.
+// takeAhead returns the store that OpenAhead or Seed opened in dir, or nil if there is none. It
+// waits until the store has finished opening, and removes it from e.mu.ahead.
 func (e *Engine) takeAhead(dir string) *Store {
 	e.mu.Lock()
 	a := e.mu.ahead[dir]
@@ -56,7 +57,8 @@ func (e *Engine) takeAhead(dir string) *Store {
 	return a.store
 }
 
-// Forget closes a store that was opened ahead and that Open has not returned.
+// Forget closes the store in dir if OpenAhead or Seed opened it in advance and Open has not
+// returned it yet.
 func (e *Engine) Forget(dir string) error {
 	if s := e.takeAhead(dir); s != nil {
 		if err := s.Close(); err != nil {

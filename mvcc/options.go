@@ -24,28 +24,29 @@ const (
 	// minMemtableBytes is the limit on a member with very many stores.
 	memtableBytes    = 8 << 20
 	minMemtableBytes = 512 << 10
-	// largeValueMemtableBytes is the minimum for a store with large values. Each flush creates a
-	// blob file, and compactions rewrite all values once there are too many such files. Flushes of
-	// 512 KiB make a put of 15 KB several times as expensive (BenchmarkGrow).
+	// largeValueMemtableBytes is the minimum memtable size for a store with large values. Each
+	// flush creates a blob file, and compactions rewrite all values once there are too many such
+	// files. Flushes of 512 KiB make a put of 15 KB several times as expensive (BenchmarkGrow).
 	largeValueMemtableBytes = 4 << 20
 	blockBytes              = 16 << 10
 	// tableBytes is the smallest target size of a table, including its values in blob files. Each
 	// additional table costs several system calls and one or two syncs.
 	tableBytes = 8 << 20
-	// largeValueTableBytes replaces it below the base level of a store that is mostly large values.
-	// Pebble keeps a record in memory for each blob file that a table refers to. With small tables
-	// and random keys, that is nearly one record per value.
+	// largeValueTableBytes replaces tableBytes in the levels below Pebble's base level, if a store
+	// holds mostly large values. Pebble keeps a record in memory for each blob file that a table
+	// refers to. With small tables and random keys, that is nearly one record per value.
 	largeValueTableBytes = 64 << 20
-	// Such a store has at least largeValueFactor times as many bytes in blob files as in tables.
+	// largeValueFactor defines a store that holds mostly large values: it has at least this many
+	// times as many bytes in blob files as in tables.
 	largeValueFactor = largeValueTableBytes / tableBytes
 	// indexBlockBytes is large enough for nearly every table to have one index
 	// block, so that a lookup searches one instead of two.
 	indexBlockBytes = 256 << 10
 	bloomBits       = 10
 
-	// fewTables is the open table limit below which compactions run one at a time and are never
-	// paused. A compaction keeps all its input tables open, some of them twice, and a burst of
-	// splits during a pause accumulates dozens of small tables.
+	// fewTables is a threshold for EngineOptions.OpenTables. Below it, compactions run one at a
+	// time and are never paused. A compaction keeps all its input tables open, some of them twice,
+	// and a burst of splits during a pause accumulates dozens of small tables.
 	fewTables       = 256
 	fileCacheShards = 4
 
@@ -68,8 +69,10 @@ func (e *Engine) memtableBytes() uint64 {
 	return uint64(min(max(share, minMemtableBytes), memtableBytes))
 }
 
-// memtableBytesOf is memtableBytes for the database in dir, which is about to be opened. Databases
-// with large values get more, as long as the memtables fit in the budget when they are half full.
+// memtableBytesOf returns the memtable size limit for the database in dir, which is about to be
+// opened. It is normally the result of [Engine.memtableBytes]. A database with blob files gets
+// largeValueMemtableBytes instead, provided that half-full memtables of that size for all stores
+// would fit in the budget.
 func (e *Engine) memtableBytesOf(dir string) uint64 {
 	size := e.memtableBytes()
 	if size >= largeValueMemtableBytes || int64(e.OpenStores()+1)*largeValueMemtableBytes/2 > e.opts.MemtableBudget {
@@ -82,8 +85,9 @@ func (e *Engine) memtableBytesOf(dir string) uint64 {
 	return size
 }
 
-// deepTableBytes returns the minimum size of the tables below the base level, for the database in
-// dir, whose share of blob files is blobBytes.
+// deepTableBytes returns the minimum target size of the tables below Pebble's base level, for the
+// database in dir. blobBytes is the size of the database's blob files, with shared files counted
+// proportionally.
 func (e *Engine) deepTableBytes(dir string, blobBytes int64) int64 {
 	if blobBytes < tableBytes {
 		return tableBytes

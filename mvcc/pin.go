@@ -16,12 +16,12 @@ type Pin struct {
 	g     *generation
 	meta  meta
 
-	// mu is held while snap is used, so that it is not closed meanwhile.
+	// mu is held while snap is in use, so that snap is not closed concurrently.
 	mu   sync.Mutex
 	snap *pebble.Snapshot
 }
 
-// NewPin pins the store as of its last committed batch.
+// NewPin returns a long-lived, point-in-time view of the store as of its last committed batch.
 func (s *Store) NewPin() (*Pin, error) {
 	g, err := s.acquire()
 	if err != nil {
@@ -40,7 +40,7 @@ func (s *Store) NewPin() (*Pin, error) {
 	return p, nil
 }
 
-// readMeta reads the store's record as the pin sees it.
+// readMeta reads the store's metadata record from the pin's Pebble snapshot into p.meta.
 func (p *Pin) readMeta() error {
 	v, closer, err := p.snap.Get(metaKey)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -56,13 +56,14 @@ func (p *Pin) readMeta() error {
 	return errors.Join(err, diskError("read store record", closer.Close()))
 }
 
-// AppliedIndex returns the raft index that the pin contains.
+// AppliedIndex returns the index of the last Raft entry that the store had applied when the Pin was
+// created.
 func (p *Pin) AppliedIndex() uint64 { return p.meta.applied }
 
-// CompactRevision returns the lowest revision that the pin can be read at.
+// CompactRevision returns the lowest revision that can be read through the Pin.
 func (p *Pin) CompactRevision() int64 { return p.meta.compact }
 
-// LastRevision returns the largest revision that the pin contains.
+// LastRevision returns the store's highest applied revision at the time when the Pin was created.
 func (p *Pin) LastRevision() int64 { return p.meta.last }
 
 // NewSnapshot returns a snapshot of the pinned state. Only GetLocal, ScanLocal, Get and Versions
@@ -107,7 +108,7 @@ func (p *Pin) release() {
 	p.store.engine.bulk.end()
 }
 
-// pinSet holds the open pins of a store.
+// pinSet tracks a store's open [Pin] views, so that closing the store can close them.
 type pinSet struct {
 	mu     sync.Mutex
 	closed bool
@@ -133,7 +134,7 @@ func (s *pinSet) remove(p *Pin) {
 	delete(s.pins, p)
 }
 
-// close closes all pins and rejects new ones.
+// close releases every open [Pin] of the store, and makes later calls of add fail.
 func (s *pinSet) close() {
 	s.mu.Lock()
 	s.closed = true

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// versionsOf returns the versions that Versions visits.
+// versionsOf returns the versions that [Snapshot.Versions] reports for a range of revisions,
+// formatted as strings.
 func versionsOf(t *testing.T, sn *Snapshot, from, to int64) []string {
 	t.Helper()
 	var got []string
@@ -33,9 +34,9 @@ func putOne(t *testing.T, s *Store, rev int64, key string, e Effect) {
 	require.NoError(t, b.Commit())
 }
 
-// A pin's view is unaffected by later writes, compactions, garbage collection and drops. Closing
-// the store closes the pin.
-func TestPinIsUnaffectedByGarbageCollection(t *testing.T) {
+// A [Pin] is a point-in-time view that is unaffected by later writes, compactions, garbage
+// collection and dropped spans. Closing the store closes the Pin.
+func TestPinnedViewIsUnaffectedByGarbageCollection(t *testing.T) {
 	e, err := NewEngine(EngineOptions{NoBackground: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -86,9 +87,9 @@ func TestPinIsUnaffectedByGarbageCollection(t *testing.T) {
 	require.ErrorIs(t, err, ErrClosed)
 }
 
-// A full scan does not fill the block cache while a pin exists. The limit is lifted with the last
-// pin.
-func TestPinLimitsBlockCacheGrowth(t *testing.T) {
+// A full scan does not fill the block cache while a [Pin] is open. The limit is lifted when the
+// last Pin is closed.
+func TestScanOfPinnedViewDoesNotFillBlockCache(t *testing.T) {
 	e, err := NewEngine(EngineOptions{NoBackground: true, CacheBytes: 120 << 20, MemtableBudget: 1 << 20})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()

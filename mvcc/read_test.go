@@ -94,8 +94,9 @@ func TestReadsStopWhenContextEnds(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-// TestHashesOfPartsSumToHashOfWhole compares the hash of the whole with those of its parts.
-func TestHashesOfPartsSumToHashOfWhole(t *testing.T) {
+// TestHashesOfSubrangesSumToHashOfWholeRange splits the key space at several keys, and checks that
+// the hashes of the two halves add up to the hash of the whole.
+func TestHashesOfSubrangesSumToHashOfWholeRange(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	fillSmall(t, s, 0, 500)
 	sn := s.NewSnapshot()
@@ -114,8 +115,9 @@ func TestHashesOfPartsSumToHashOfWhole(t *testing.T) {
 	require.NotEqual(t, whole, hash(keyspace.UserSpan([]byte("b"), []byte{0})))
 }
 
-// TestLargeValues writes values that are larger than a memtable.
-func TestLargeValues(t *testing.T) {
+// TestValuesLargerThanMemtableAreReadable reads such a value before and after a flush, and from a
+// restored copy of the store.
+func TestValuesLargerThanMemtableAreReadable(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	large := bytes.Repeat([]byte("0123456789abcdef"), (memtableBytes+1<<20)/16)
 	apply(t, s, 1, put("small", "x", 1), &Effect{Key: key("large"), Value: large, Version: 1})

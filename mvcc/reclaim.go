@@ -22,17 +22,19 @@ import (
 // Either way the work is proportional to what it frees.
 
 const (
-	// reclaimInterval is how often the background goroutine looks for garbage. A store with less
-	// than quietBytes of writes in that time is compacted manually, because Pebble would not
-	// compact it.
+	// reclaimInterval is how often the background goroutine looks for disk space to reclaim. A
+	// store with less than quietBytes of writes in that time is compacted manually, because Pebble
+	// would not compact it.
 	reclaimInterval = 2 * time.Second
 	quietBytes      = 256 << 10
 	// minGarbageBytes is the minimum amount of garbage for which the background goroutine flushes a
 	// memtable.
 	minGarbageBytes = 64 << 10
-	// droppedTimeout is how long a busy store keeps the rows of a dropped span.
+	// droppedTimeout is how long a busy store waits, after a span was dropped, before it compacts
+	// manually to free the span's disk space.
 	droppedTimeout = time.Minute
-	// reclaimRetry is the pause after a failed attempt, such as on a full disk.
+	// reclaimRetry is how long to wait after a failed attempt to reclaim disk space, such as on a
+	// full disk.
 	reclaimRetry = 30 * time.Second
 	// reclaimChunkBytes bounds one manual compaction, and with it the extra disk space that it
 	// needs and the time for which it delays Close.
@@ -49,7 +51,7 @@ type effort struct {
 	// tableShare of their size.
 	cheapBytes int64
 	tableShare float64
-	// blobShare is the share of garbage that may remain in blob files.
+	// blobShare is the fraction of the values in blob files that may remain garbage.
 	blobShare float64
 }
 
@@ -58,24 +60,28 @@ var (
 	requestedEffort  = effort{cheapBytes: 64 << 20, tableShare: 0.02, blobShare: 0.01}
 )
 
-// garbage tracks what was deleted from a generation and may still take disk space.
+// garbage tracks the data that was deleted from a store's database and may still take disk space.
 type garbage struct {
-	// rows and bytes count what collection deleted, and drops the dropped spans that were swept,
-	// since the last manual compaction. Pebble may have freed some of that since.
+	// rows and bytes count what garbage collection has deleted since the last manual compaction.
+	// drops counts the cleanups of dropped spans that have finished since then. Pebble's own
+	// compactions may already have freed some of that space.
 	rows, bytes, drops atomic.Int64
-	// declined is the value of bytes when a compaction was last rejected as not worthwhile.
+	// declined is the value that the bytes field had when a manual compaction was last skipped
+	// because it would free too little.
 	declined atomic.Int64
-	// examined is set once the garbage from before the store was opened has been considered.
+	// examined is set once background reclamation has checked for garbage that was left from before
+	// the store was opened.
 	examined atomic.Bool
 	// requested is set while a call of Reclaim is unfinished, even if its caller has given up.
 	requested atomic.Bool
 	// sharing is set while the store shares blob files with others (sharing.go).
 	sharing atomic.Pointer[blobCharges]
-	// turn is a semaphore that is held while the generation is being reclaimed.
+	// turn is a semaphore that allows only one Reclaim or Erase operation on the database at a
+	// time.
 	turn chan struct{}
 
-	// Only the background goroutine uses the remaining fields. written is the generation's write
-	// counter at its last visit.
+	// Only the background goroutine uses the remaining fields. written is the value of
+	// generation.written when that goroutine last checked the store.
 	written                               int64
 	droppedAt, failedAt, sharingCheckedAt time.Time
 }
@@ -109,8 +115,10 @@ func (g *generation) reclaim(ctx context.Context, e effort) error {
 	return g.inTurn(ctx, func(usable context.Context) error { return g.reclaimNow(usable, e) })
 }
 
-// inTurn starts run once no other run is in progress, and waits for it. The run outlives ctx,
-// because a manual compaction must not be canceled (see whileUsable). The caller holds a reference.
+// inTurn waits until no other reclamation or erasure of the database is in progress, calls run in a
+// new goroutine, and waits for the result. If ctx ends first, inTurn returns but run continues,
+// because a manual compaction must not be canceled (see whileUsable). The caller must hold a
+// reference to g.
 func (g *generation) inTurn(ctx context.Context, run func(usable context.Context) error) error {
 	s := g.store
 	if err := errors.Join(ctx.Err(), s.isOpen(), s.failure(), s.Damage()); err != nil {
@@ -142,7 +150,8 @@ func (g *generation) inTurn(ctx context.Context, run func(usable context.Context
 	}
 }
 
-// reclaimNow compacts the tables and rewrites the blob files, as far as that is worth the effort.
+// reclaimNow frees disk space by compacting the tables and rewriting the blob files. The thresholds
+// in e decide whether each step is worthwhile.
 func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 	s, w := g.store, &g.garbage
 	if e == requestedEffort {
@@ -161,7 +170,7 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 			return err
 		}
 	}
-	// Pebble counts the tombstones of a new table in the background.
+	// Wait for the table statistics: Pebble counts the tombstones of a new table in the background.
 	began := time.Now()
 	if err := g.await(ctx, func() bool { return g.hasTableStats() || time.Since(began) >= tableStatsTimeout }); err != nil {
 		return err
@@ -178,7 +187,8 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 			return err
 		}
 	} else if m.Keys.TombstoneCount > 0 {
-		// Keep this garbage counted for the next attempt.
+		// The compaction was skipped, so do not subtract this garbage from the counters. The next
+		// attempt must still see it.
 		declined, rows, bytes = bytes, 0, 0
 	}
 	if sharing == nil {
@@ -211,8 +221,9 @@ func (g *generation) hasTableStats() bool {
 }
 
 // worthCompacting reports whether the tombstones in a database's tables justify a manual
-// compaction. Pebble estimates their effect from the average row, so it misses a few large values
-// among many small ones. The rows and bytes that collection counted make up for that.
+// compaction. Pebble estimates the space that they would free from the average row, so it misses a
+// few large values among many small ones. The arguments rows and bytes, which garbage collection
+// has counted, correct that estimate.
 func (e effort) worthCompacting(m *pebble.Metrics, rows, bytes int64) bool {
 	tombstones := int64(m.Keys.TombstoneCount)
 	if tombstones == 0 {
@@ -258,8 +269,8 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 	return nil
 }
 
-// rewriteBlobs has Pebble rewrite blob files while more than a share of their values is garbage.
-// It returns when enough reports true, or when rewrites are paused.
+// rewriteBlobs makes Pebble rewrite blob files while the fraction of garbage in them exceeds share.
+// It returns when the callback enough returns true, or when rewrites are paused.
 func (g *generation) rewriteBlobs(ctx context.Context, share float64, enough func() bool) error {
 	rewrites := &g.store.rewrites
 	done := func() bool { return enough() || rewrites.paused() }
@@ -275,7 +286,7 @@ func (g *generation) rewriteBlobs(ctx context.Context, share float64, enough fun
 	return g.await(ctx, done)
 }
 
-// blobGarbage is the share of the values in blob files that no table refers to.
+// blobGarbage returns the fraction of the value bytes in blob files that no table refers to.
 func blobGarbage(m *pebble.Metrics) float64 {
 	b := &m.BlobFiles
 	if b.ReferencedValueSize >= b.ValueSize {
@@ -295,10 +306,12 @@ func (g *generation) await(ctx context.Context, met func() bool) error {
 	return nil
 }
 
-// whileUsable returns a context that ends, with that cause, when the store closes or fails.
+// whileUsable returns a context that is canceled when the store closes or fails. The context's
+// cause is ErrClosed or the store's failure.
 //
 // Pebble panics if it is granted a slot for a manual compaction that was canceled while it waited.
-// So the database is taken off the scheduler first. It needs no more compactions in either case.
+// The database is therefore unregistered from the compaction scheduler before the context is
+// canceled. A closed or failed store needs no more compactions.
 func (g *generation) whileUsable() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
@@ -316,7 +329,8 @@ func (g *generation) whileUsable() (context.Context, context.CancelFunc) {
 	return ctx, func() { cancel(nil) }
 }
 
-// reclaimLoop reclaims the stores that need it, one at a time, until the engine closes.
+// reclaimLoop periodically reclaims the disk space of the stores that need it, one store at a time,
+// until the engine closes.
 func (k *background) reclaimLoop() {
 	tick := time.NewTicker(reclaimInterval)
 	defer tick.Stop()
@@ -354,8 +368,8 @@ func (s *Store) reclaimIfDue(ctx context.Context, now time.Time) {
 	}
 }
 
-// reclaimDue reports whether the background should reclaim the generation now, and with what
-// effort.
+// reclaimDue reports whether the background goroutine should reclaim the database's disk space now,
+// and returns the thresholds to use.
 func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 	w := &g.garbage
 	written, dropped := g.written.Load(), w.drops.Load() > 0
@@ -376,7 +390,8 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 	case g.sharingEnds(now):
 		return backgroundEffort, true
 	case !quiet:
-		// Pebble's own compactions take care of older garbage.
+		// The store receives many writes, so Pebble's own compactions will remove the garbage from
+		// before it was opened.
 		w.examined.Store(true)
 		return effort{}, false
 	}

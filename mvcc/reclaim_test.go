@@ -24,7 +24,7 @@ var datasets = map[string]dataset{"large values": {200, 10_000}, "small values":
 
 func (d dataset) key(i int) string { return fmt.Sprintf("k%05d", i) }
 
-// write stores the keys in scattered order, so that every file has keys of every part.
+// write stores the keys in random order, so that every file has keys from the whole key range.
 func (d dataset) write(t *testing.T, s *Store) {
 	r := testRand(1)
 	for n, i := range r.Perm(d.keys) {
@@ -58,8 +58,8 @@ func finishCollecting(t *testing.T, s *Store) {
 	}
 }
 
-// visit runs the background check of a store twice, because the first check still sees the recent
-// writes.
+// visit runs the background check for reclaimable disk space twice. The first check still sees the
+// recent writes, and so treats the store as busy.
 func visit(t *testing.T, s *Store) {
 	s.reclaimIfDue(t.Context(), time.Now())
 	s.reclaimIfDue(t.Context(), time.Now())
@@ -138,8 +138,9 @@ func TestLargeStoreIsNotRewrittenForLittleGarbage(t *testing.T) {
 	require.False(t, requestedEffort.worthCompacting(&m, 100_000, 100<<20), "most of them were compacted already")
 }
 
-// TestSplitCountsEachRowOnce follows the sizes of both halves through every step of a split.
-func TestSplitCountsEachRowOnce(t *testing.T) {
+// TestStoreSizesCountEachRowOnceDuringSplit checks the sizes that the parent and the child report
+// after every step of a split.
+func TestStoreSizesCountEachRowOnceDuringSplit(t *testing.T) {
 	for name, d := range datasets {
 		t.Run(name, func(t *testing.T) {
 			mem := vfs.NewMem()
@@ -177,7 +178,7 @@ func TestSplitCountsEachRowOnce(t *testing.T) {
 
 // After a split, large values must be copied into new blob files. Otherwise each split would double
 // the number of blob files.
-func TestSplitRegroupsLargeValues(t *testing.T) {
+func TestLargeValuesAreRewrittenIntoFewerBlobFilesAfterSplit(t *testing.T) {
 	t.Run("right after the split", func(t *testing.T) { testSplitRegroups(t, false) })
 	t.Run("after an ordinary compaction", func(t *testing.T) { testSplitRegroups(t, true) })
 }
@@ -211,8 +212,9 @@ func testSplitRegroups(t *testing.T, compactFirst bool) {
 	}
 }
 
-// During a merge, the rows that the left store stages count toward the right store only.
-func TestMergeCountsEachRowOnce(t *testing.T) {
+// During a merge, the rows that the left store has copied from the right store count only toward
+// the right store's size.
+func TestStoreSizeExcludesRowsCopiedForPendingMerge(t *testing.T) {
 	for name, d := range map[string]dataset{"few rows": {200, 10_000}, "more rows than are measured": {3000, 1000}} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, newTestEngine(t), "left")
@@ -256,7 +258,7 @@ func TestSizesWithinDoesNotRescanLargeSpans(t *testing.T) {
 	require.Less(t, left, first/2, "the remaining rows are measured again")
 }
 
-func TestDiskBytesAfterRestart(t *testing.T) {
+func TestDiskBytesIncludesBlobFilesAfterRestart(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "db")
 	datasets["large values"].write(t, s)
@@ -297,7 +299,7 @@ func TestBlobRewritesPauseIfOneFreesNothing(t *testing.T) {
 	require.Equal(t, 1.0, s.separation(0).TargetGarbageRatio)
 }
 
-func TestSurveyReportsUncompressedSizes(t *testing.T) {
+func TestKeySamplingReportsUncompressedSizes(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("hello", "old", 1))
 	apply(t, s, 3, &Effect{Key: key("hello"), Value: []byte("world"), Create: 2, Version: 2, Lease: 7})
@@ -311,13 +313,13 @@ func TestSurveyReportsUncompressedSizes(t *testing.T) {
 }
 
 // Pebble panics if it starts a manual compaction that was canceled while it waited for a slot.
-func TestCancelReclaimWhileWaitingForCompactionSlot(t *testing.T) {
+func TestCancelingReclaimThatAwaitsCompactionSlotDoesNotPanic(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		t.Run(fmt.Sprint("the store closes: ", closes), func(t *testing.T) {
 			e, d := newTestEngine(t), datasets["large values"]
 			s := openStore(t, e, "db")
 			d.write(t, s)
-			// Too little garbage for Pebble to pick a compaction of its own.
+			// Create some garbage, but too little for Pebble to start a compaction by itself.
 			compactAll(t, s)
 			apply(t, s, s.LastRevision()+1, put(d.key(0), "small", 2))
 			b := s.NewBatch()

@@ -87,7 +87,7 @@ func (w *twin) putAt(k string, rev int64) *twinEvent {
 	return nil
 }
 
-// undone reports whether a deleted key is put again in the same revision.
+// undone reports whether event i is a deletion whose key is put again later in the same revision.
 func (w *twin) undone(i int) bool {
 	ev := w.events[i]
 	if !ev.tombstone {
@@ -252,7 +252,8 @@ func (w *twin) hash(span keyspace.Span, rev, compact int64) (sum uint32) {
 	return sum
 }
 
-// checkOptions compares limits, order and filters.
+// checkOptions checks that Range applies limits, descending order and revision filters as the model
+// does.
 func (w *twin) checkOptions(t require.TestingT, sn *Snapshot, span keyspace.Span, rev int64, all []twinKV) {
 	middle := w.last / 2
 	for _, o := range []RangeOptions{
@@ -289,7 +290,8 @@ func (w *twin) checkOptions(t require.TestingT, sn *Snapshot, span keyspace.Span
 	}
 }
 
-// checkEvents compares the history from rev on, read at once and in pieces.
+// checkEvents checks that Events returns the model's history, starting at revision from, both in
+// one call and in size-limited calls.
 func (w *twin) checkEvents(t require.TestingT, sn *Snapshot, span keyspace.Span, from int64) {
 	var want []twinEvent
 	for _, ev := range w.events {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTombstoneOfUnusedRowDeletesNothing(t *testing.T) {
+func TestDummyTombstoneThatForcesCompactionDeletesNoData(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	g, want := s.current.Load(), map[string]string{}
 	for _, k := range []string{"k", "k\x00", "l"} {

@@ -24,7 +24,8 @@ import (
 // A scan of the index sees every change. A scan of version rows calls earlierChanges to get the
 // earlier ones.
 
-// checkEnded validates the put that is embedded in a tombstone, if any.
+// checkEnded validates e.Ended: the put that the tombstone e deletes within the same revision, if
+// there is one.
 func checkEnded(rev, sub int64, e *Effect) error {
 	if p := e.Ended; p != nil && (p.Sub < 0 || p.Sub >= sub || p.Create < 0 || p.Create > rev || p.Version < 1) {
 		return fmt.Errorf("mvcc: deletion %d/%d of %s ends put %d, created at %d with version %d",
@@ -33,7 +34,8 @@ func checkEnded(rev, sub int64, e *Effect) error {
 	return nil
 }
 
-// endedPut decodes the put that is embedded in a tombstone.
+// endedPut decodes the put that the tombstone v deleted within the same revision. The put is
+// embedded in the tombstone's row.
 func (v *version) endedPut(key []byte, rev int64) (version, error) {
 	put, ok := decodeVersion(v.ended, rev)
 	if !ok || put.tombstone {

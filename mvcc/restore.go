@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// ingestSuffix marks the directory in which the tables of a generation are
-// built.
+// ingestSuffix is the name suffix of the temporary directory in which sstables are built before
+// Pebble ingests them.
 const ingestSuffix = "-ingest"
 
 // restoreTableBytes is the target size of the tables that are built from a replica stream.
@@ -47,8 +47,9 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 		return fmt.Errorf("mvcc: read replica stream: %w", err)
 	}
 	if err := s.marker.Move(name); err != nil {
-		// The marker may or may not have moved, so a restart could open either state. Fail the
-		// store.
+		// The marker file that names the current database directory may or may not have been
+		// updated, so a restart could open either the old or the new state. Mark the store as
+		// failed.
 		err = errors.Join(diskError("move generation marker", err), g.close())
 		s.fail(err)
 		return err
@@ -65,7 +66,8 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 	return nil
 }
 
-// nextGeneration returns the name of the generation after the given one.
+// nextGeneration returns the name of the database directory that follows the given one: "data-1"
+// after "data-0".
 func nextGeneration(name string) (string, error) {
 	n, err := strconv.ParseUint(strings.TrimPrefix(name, generationPrefix), 10, 63)
 	if err != nil {
@@ -74,8 +76,8 @@ func nextGeneration(name string) (string, error) {
 	return generationPrefix + strconv.FormatUint(n+1, 10), nil
 }
 
-// discard removes a generation that is not in use. Files that cannot be removed now are removed at
-// the next start.
+// discard removes the directory of a database (generation) that is not in use. Files that cannot be
+// removed now are removed at the next start.
 func (s *Store) discard(name string) {
 	fs := s.engine.fs
 	for _, n := range []string{name, name + ingestSuffix} {
@@ -85,7 +87,8 @@ func (s *Store) discard(name string) {
 	}
 }
 
-// buildGeneration builds a durable generation from a replica stream.
+// buildGeneration builds a new, durable Pebble database in the named directory, from a stream that
+// WriteSnapshot wrote.
 func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) (_ *generation, err error) {
 	// Remove the leftovers of an earlier attempt.
 	fs := s.engine.fs

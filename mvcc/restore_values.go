@@ -2,9 +2,10 @@ package mvcc
 
 import "github.com/cockroachdb/pebble/v2"
 
-// valueLoader writes the large rows of a replica stream to a new generation. Pebble cannot ingest
-// blob files, and a table that holds large values itself makes every scan read them. So these rows
-// go through flushes, which separate them. One batch is filled while the previous one is flushed.
+// valueLoader writes the rows with large values to the new database while ReadSnapshot restores a
+// store. Pebble cannot ingest blob files, and large values inside a table would be read by every
+// scan. These rows therefore go through memtable flushes, which move the values into blob files.
+// One batch is filled while the previous one is flushed.
 type valueLoader struct {
 	g     *generation
 	stop  <-chan struct{}
@@ -13,8 +14,9 @@ type valueLoader struct {
 	flushed <-chan struct{}
 }
 
-// loadBatchBytes is the size of a batch, and so about that of a blob file. A member may load many
-// streams at a time, each with two batches.
+// loadBatchBytes is the size of one of valueLoader's batches, and therefore about the size of each
+// resulting blob file. A member may restore many replicas at a time, and each restore holds two
+// batches in memory.
 const loadBatchBytes = largeValueMemtableBytes
 
 func (l *valueLoader) add(key, value []byte) error {

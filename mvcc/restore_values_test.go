@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestReplicaFromStreamSeparatesLargeValues(t *testing.T) {
+func TestReadSnapshotStoresLargeValuesInBlobFiles(t *testing.T) {
 	source := longStore(t)
 	sn := source.NewSnapshot()
 	defer sn.Close()
@@ -26,6 +26,7 @@ func TestReplicaFromStreamSeparatesLargeValues(t *testing.T) {
 		require.Equal(t, metadataOf(t, source, RangeOptions{Rev: rev}), metadataOf(t, s, RangeOptions{Rev: rev}))
 	}
 	require.Equal(t, valuesFetched(t, source, false, false), valuesFetched(t, s, false, false))
-	// Descending, because a long ascending scan drops the values that it has read.
+	// Scan in descending order. A long ascending scan strips the values from its rows, which would
+	// hide that it has read them.
 	require.Less(t, valuesFetched(t, s, true, true), separatedBytes*2, "a keys-only scan reads no large value")
 }

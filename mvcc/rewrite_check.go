@@ -15,13 +15,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// rewriteCategory is the category of the file that a rewrite of a blob file creates.
+// rewriteCategory is Pebble's disk write category for the output file of a blob file rewrite.
 const rewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 
-// rewriteCheckFS verifies a blob file before Pebble rewrites it. Pebble panics, in a goroutine of
-// its own, if a rewrite cannot read a block of values. A rewrite creates its output before it reads
-// anything, and an error at that point only cancels it. The rewrite then finds the verified blocks
-// in the operating system's cache.
+// rewriteCheckFS verifies a blob file before Pebble rewrites it. Pebble panics, in its own
+// goroutine, if a rewrite cannot read a block of values. A rewrite creates its output file before
+// it reads anything, so Create does the verification: an error from Create only cancels the
+// rewrite. If the file is intact, the rewrite finds the verified blocks in the operating system's
+// cache.
 type rewriteCheckFS struct {
 	vfs.FS
 	dir string
@@ -29,7 +30,8 @@ type rewriteCheckFS struct {
 	input atomic.Uint64
 }
 
-// begin notes the input of a rewrite. Pebble calls it under a lock, so it must not read the file.
+// begin records which blob file Pebble is about to rewrite. Pebble calls it under a lock, so it
+// must not read the file.
 func (f *rewriteCheckFS) begin(i pebble.BlobFileRewriteInfo) {
 	f.input.Store(uint64(i.Input.DiskFileNum))
 }

@@ -30,33 +30,39 @@ import (
 //   - It is a local record, hidden from ScanLocal. Every version of the replica stream carries
 //     local records, so a new replica also receives the counts.
 
-// countsRecord is the name of the local record. Callers' record names never begin with a zero byte.
+// countsRecord is the name of the local record that stores the saved key counts. It cannot collide
+// with callers' records, whose names never begin with a zero byte.
 var countsRecord = []byte("\x00counts")
 
 const (
 	countsFormat = 1
-	// maxSavedBuckets limits the number of buckets in the record, and so its size.
+	// maxSavedBuckets limits the number of buckets (counted key ranges) in the record of saved key
+	// counts, and therefore the record's size.
 	maxSavedBuckets = 1 << 15
-	// The record is rewritten after saveAfterChanges changes, or after saveChangesPerBucket changes
-	// per bucket if that is more. This keeps it a small fraction of the bytes written.
+	// The record of saved key counts is rewritten after saveAfterChanges key changes, or after
+	// saveChangesPerBucket changes per bucket if that is more. This keeps the record a small
+	// fraction of the bytes written.
 	saveAfterChanges     = 4096
 	saveChangesPerBucket = 2
-	// Loading the record replays at most replayBaseChanges changes, plus one per
-	// keysPerReplayedChange keys. Beyond that, scanning the keys is cheaper.
+	// To bring saved key counts up to date, the store replays at most replayBaseChanges later
+	// changes, plus one per keysPerReplayedChange keys. Beyond that, counting the keys with a scan
+	// is cheaper.
 	replayBaseChanges     = 256
 	keysPerReplayedChange = 8
 )
 
-// savedCounts is the decoded counts record.
+// savedCounts is the decoded form of the record in which a store saves its key counts across
+// restarts.
 type savedCounts struct {
-	// rev is the revision of the counts. The record is valid until garbage collection passes the
-	// revision in the field holds.
+	// rev is the revision at which the keys were counted. holds is a revision too: the saved counts
+	// are valid until garbage collection passes it.
 	rev, holds int64
 	drops      uint64
 	buckets    []bucket
 }
 
-// savedCountsInfo summarizes the stored counts record, to decide when to rewrite it.
+// savedCountsInfo summarizes the key counts that are saved on disk. The store uses it to decide
+// when to save them again.
 type savedCountsInfo struct {
 	rev, holds int64
 	drops      uint64
@@ -126,9 +132,9 @@ func (k *savedCounts) state() *savedCountsInfo {
 	return &savedCountsInfo{rev: k.rev, holds: k.holds, drops: k.drops, buckets: len(k.buckets), refined: refined(k.buckets)}
 }
 
-// copy returns the buckets as of revision rev, merging neighbors if there are more than
-// maxSavedBuckets. ok is false if the change log does not reach back to rev, the drop count
-// differs, or no bucket is counted.
+// copy returns a copy of the buckets with their counts as of revision rev. It merges neighboring
+// buckets if there are more than maxSavedBuckets. ok is false if the change log does not reach back
+// to rev, if drops differs from the counters' count of dropped spans, or if no bucket is counted.
 func (c *counters) copy(rev int64, drops uint64) (made []bucket, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,7 +199,8 @@ func (c *counters) resume(buckets []bucket, rev int64, drops uint64) bool {
 	return true
 }
 
-// clip returns buckets that cover the whole key space, with empty buckets outside span.
+// clip restricts key counts to span. The resulting buckets still cover the whole key space, but
+// those outside span are empty.
 func clip(buckets []bucket, span keyspace.Span) []bucket {
 	made := []bucket{{start: keyspace.Min(), known: true}}
 	for i := range buckets {
@@ -220,7 +227,8 @@ func clip(buckets []bucket, span keyspace.Span) []bucket {
 	return made
 }
 
-// loadCounts loads the counts record into the counters, once per generation.
+// loadCounts loads the saved key counts into the in-memory counters. It does so only once after the
+// database is opened.
 func (sn *Snapshot) loadCounts(ctx context.Context) error {
 	g := sn.g
 	if g.recalled.Load() {
@@ -237,7 +245,8 @@ func (sn *Snapshot) loadCounts(ctx context.Context) error {
 	if g.recalled.Load() {
 		return nil
 	}
-	// Take a new snapshot, because sn may be older than the start of the change log.
+	// Take a new snapshot, because sn may be older than the counters' log of key changes, which
+	// brings the loaded counts up to date.
 	now := sn.store.NewSnapshot()
 	defer now.Close()
 	if now.err != nil || now.g != g {
@@ -257,8 +266,8 @@ func (sn *Snapshot) loadCounts(ctx context.Context) error {
 	return nil
 }
 
-// readCounts reads the counts record and replays the changes up to the snapshot's revision. It
-// returns nil if there is no valid record, or if scanning the keys is cheaper.
+// readCounts reads the saved key counts and replays the later changes, up to the snapshot's
+// revision. It returns nil if no valid counts are saved, or if scanning the keys is cheaper.
 func (sn *Snapshot) readCounts(ctx context.Context) (*savedCounts, error) {
 	record, err := sn.GetLocal(countsRecord)
 	if record == nil || err != nil {
@@ -316,7 +325,7 @@ func (sn *Snapshot) touched() (int64, error) {
 	return touched, nil
 }
 
-// countsDue reports whether the counts record should be rewritten. It is cheap.
+// countsDue is a cheap check of whether the key counts should be saved to disk again.
 func (g *generation) countsDue() bool {
 	if !g.recalled.Load() || g.staged.Load() != nil {
 		return false
@@ -332,7 +341,7 @@ func (g *generation) countsDue() bool {
 	return outdated && !g.counters.needWork()
 }
 
-// saveCounts writes the counts record, unless the stored record is up to date.
+// saveCounts saves the key counts in a local record, unless the stored record is up to date.
 func (g *generation) saveCounts() error {
 	if !g.recalled.Load() {
 		// Do not overwrite a record that has not been loaded yet.
@@ -370,7 +379,8 @@ func (g *generation) saveCounts() error {
 	return nil
 }
 
-// rememberCounts loads the counts record if necessary, and rewrites it if it is out of date.
+// rememberCounts loads the saved key counts if they are not loaded yet, and saves the current
+// counts if the saved ones are out of date.
 func (s *Store) rememberCounts(ctx context.Context) error {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -383,7 +393,7 @@ func (s *Store) rememberCounts(ctx context.Context) error {
 	return sn.g.saveCounts()
 }
 
-// countsWithin returns the buckets for a new store that has only the keys in span, or nil if no
+// countsWithin returns the key counts for a new store that has only the keys in span, or nil if no
 // counts are available. The keys in span must not change during the call.
 func (s *Store) countsWithin(span keyspace.Span) []bucket {
 	g, err := s.acquire()

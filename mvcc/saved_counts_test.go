@@ -22,7 +22,8 @@ func fillCounted(t *testing.T, s *Store, n int) {
 	refine(t, s)
 }
 
-// refine counts and splits all buckets that need it, as the background loop does.
+// refine brings the key counters up to date, as the background loop does: it counts the uncounted
+// buckets and splits the oversized ones.
 func refine(t *testing.T, s *Store) {
 	for more := true; more; {
 		var err error
@@ -50,7 +51,7 @@ func requireCountsLoaded(t *testing.T, s *Store, want int64) {
 	}
 }
 
-// requireUnknown checks that a store has no usable counts record.
+// requireUnknown checks that a store has no usable saved key counts.
 func requireUnknown(t *testing.T, s *Store) {
 	t.Helper()
 	sn := s.NewSnapshot()
@@ -101,9 +102,9 @@ func TestKeyCountsSurviveRestart(t *testing.T) {
 	requireCountsLoaded(t, openStore(t, e, "s"), keys-1000)
 }
 
-// A counts record written during a bulk load has an oversized bucket. It must be rewritten once
-// that bucket is split, even if there are no further writes.
-func TestCountsAreSavedAgainAfterBucketSplit(t *testing.T) {
+// Key counts that are saved during a bulk load have an oversized bucket. They must be saved again
+// once that bucket is split, even if there are no further writes.
+func TestKeyCountsAreSavedAgainAfterOversizedBucketIsSplit(t *testing.T) {
 	const keys = 20000
 	for _, c := range []struct {
 		name    string
@@ -146,8 +147,9 @@ func TestCountsAreSavedAgainAfterBucketSplit(t *testing.T) {
 	}
 }
 
-// A crash leaves a record that is older than the data.
-func TestCountsAfterACrash(t *testing.T) {
+// After a crash, the saved key counts are older than the data. The store must bring them up to
+// date, or ignore them if it cannot.
+func TestSavedKeyCountsAreUpdatedOrIgnoredAfterCrash(t *testing.T) {
 	const keys = 20000
 	for _, c := range []struct {
 		name    string
@@ -220,8 +222,8 @@ func TestCountsAfterACrash(t *testing.T) {
 	}
 }
 
-// The counts record is rewritten only after many changes, not with every batch.
-func TestCountsAreNotSavedWithEveryBatch(t *testing.T) {
+// The key counts are saved only after many changes, not with every batch.
+func TestKeyCountsAreNotSavedWithEveryBatch(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	written := 0
 	for rev := int64(1); rev <= 2*saveAfterChanges; rev++ {
@@ -236,7 +238,7 @@ func TestCountsAreNotSavedWithEveryBatch(t *testing.T) {
 	require.Positive(t, written)
 }
 
-func TestSavedCountsMergeExcessBuckets(t *testing.T) {
+func TestSavedKeyCountsMergeBucketsToStayWithinLimit(t *testing.T) {
 	c := newCounters(meta{})
 	c.mu.buckets = c.mu.buckets[:0]
 	const each = 100

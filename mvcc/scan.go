@@ -14,7 +14,7 @@ func scanOptions(lower, upper []byte) *pebble.IterOptions {
 	return &pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, LowerBound: lower, UpperBound: upper}
 }
 
-// rows returns an iterator of the snapshot over [lower, upper), both being row
+// rows returns a new iterator over the snapshot's data. The bounds in opts must be encoded row
 // keys.
 func (sn *Snapshot) rows(opts *pebble.IterOptions) (*pebble.Iterator, error) {
 	if sn.err != nil {

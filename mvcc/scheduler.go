@@ -24,8 +24,8 @@ import (
 // lock.
 type compactionSlots struct {
 	limit int
-	// neverDelay disables pauses and pacing. It is set if the open table limit is too low to let
-	// tables accumulate.
+	// neverDelay makes compactions start as soon as a slot is free, without pacing and without
+	// pauses for splits. It is set if the limit on open tables is too low to let tables accumulate.
 	neverDelay bool
 	poke       chan struct{}
 	quit       chan struct{}
@@ -35,13 +35,14 @@ type compactionSlots struct {
 		sync.Mutex
 		running int
 		dbs     []*dbSlots
-		// rested is when the last pause began.
+		// rested is when compactions were last paused for a split.
 		rested time.Time
 	}
 }
 
 const (
-	// pauseDuration is how long new compactions are paused while a split creates its seed.
+	// pauseDuration is how long new compactions are paused while a split creates the child shard's
+	// store (Seed).
 	pauseDuration = time.Second
 	// minPauseInterval is the minimum interval between pauses, so that frequent splits cannot
 	// starve compactions.
@@ -205,23 +206,25 @@ type dbSlots struct {
 	slots   *compactionSlots
 	db      pebble.DBForCompaction
 	running int
-	// waiting is set when the database was denied a slot. later is the time at which to reconsider
-	// it. A flush or enough reads reset later.
+	// waiting is set when the database was denied a compaction slot. later is the earliest time at
+	// which the scheduler considers the database again. A flush, or enough reads, clears that
+	// delay.
 	waiting bool
 	later   time.Time
 	// failed is when a compaction last failed.
 	failed time.Time
 	// news counts the flushes and reads that may have made a compaction due.
 	news uint64
-	// busy is set when a compaction becomes due, and suspends pacing until nothing is left to
-	// compact.
+	// busy is set when a delayed compaction becomes due. While it is set, the database's
+	// compactions are not delayed. It is cleared when nothing is left to compact.
 	busy bool
-	// hurried counts the callers that wait for compactions, which are then not paced.
+	// hurried counts the callers that are waiting for the database's compactions. While it is
+	// positive, compactions are not delayed.
 	hurried int
 	pacer   compactionPacer
 	// valueBytes caches the size of the values in the database's blob files; see noteValueBytes.
-	// Pebble needs it while holding a lock under which its metrics cannot be read. It is not
-	// guarded by slots.mu.
+	// The cache is needed because Pebble asks for the value separation policy while it holds a lock
+	// under which its metrics cannot be read. valueBytes is not guarded by slots.mu.
 	valueBytes atomic.Int64
 	// calls counts the calls into the database that are in progress.
 	calls  int
@@ -285,7 +288,8 @@ func (d *dbSlots) reconsider() bool {
 	return d.waiting
 }
 
-// hurry suspends the pacing of the database's compactions until the returned function is called.
+// hurry lets the database's compactions start without the delay of compactionPacer, until the
+// returned function is called.
 func (d *dbSlots) hurry() (done func()) {
 	add := func(n int) {
 		d.slots.mu.Lock()
@@ -297,9 +301,10 @@ func (d *dbSlots) hurry() (done func()) {
 	return func() { add(-1) }
 }
 
-// noteValueBytes updates valueBytes, including the values that are shared with other stores. A
-// split halves a store's own values but not its number of files, so a file limit based on its own
-// values would force a copy.
+// noteValueBytes updates valueBytes, which determines how many blob files the store may have before
+// a compaction rewrites their values. The size includes the values that are shared with other
+// stores. A split halves a store's own values but not its number of files, so a limit based only on
+// its own values would force a rewrite.
 func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
 
 // due reports whether the database has a waiting compaction that pacing allows to start now.

@@ -16,8 +16,9 @@ import (
 const (
 	// columnKey holds prefixes without their terminator.
 	columnKey = iota
-	// columnRevision holds revisions, 0 for a bare prefix. Row 0 of a prefix
-	// may be bare; revisions of a prefix descend.
+	// columnRevision holds each row's revision, or 0 if the row key has none. Among the rows with
+	// the same prefix, only the first may have no revision, and the others are in descending
+	// revision order.
 	columnRevision
 	columnCount
 )
@@ -89,8 +90,8 @@ func (w *keyWriter) ComparePrev(row []byte) colblk.KeyComparison {
 	return c
 }
 
-// WriteKey adds a row. The rows were built by this package, so they have a
-// terminator and at most one suffix.
+// WriteKey adds a row key to the block. This package built the key, so it has a terminator byte and
+// at most one revision suffix.
 func (w *keyWriter) WriteKey(i int, row []byte, prefixLen, shared int32) {
 	key := row[:prefixLen-1]
 	// shared may count the last prefix's terminator, which is not stored.
@@ -184,7 +185,8 @@ func (s *keySeeker) SeekGE(row []byte, _ int, _ int8) (int, bool) {
 	if first := s.revisions.At(i); first != 0 && first <= rev {
 		return i, true
 	}
-	// The first row is bare or too new. Revisions descend after it.
+	// The key's first row has no revision, or is newer than rev. The following rows are in
+	// descending revision order, so use a binary search.
 	lo, hi := i+1, s.changed.SeekSetBitGE(i+1)
 	for lo < hi {
 		if m := int(uint(lo+hi) >> 1); s.revisions.At(m) <= rev {

@@ -28,9 +28,9 @@ func (s *Store) Checkpoint(dir string) error {
 	return s.checkpoint(dir, nil, func() error { return nil })
 }
 
-// Seed creates the initial store of a child shard in dir. The store has the parent's keys in keep
-// with their history, the parent's compaction revision, only the given local records, and applied
-// index 0. The keys in keep must not change during the call.
+// Seed creates the initial store (seed) of a child shard in dir, for a split. The store has the
+// parent's keys in the span keep with their history, the parent's compaction revision, only the
+// given local records, and applied index 0. The keys in keep must not change during the call.
 //
 // last becomes the seed's last revision, capped at the parent's. It must be at least the largest
 // revision in keep, and below every revision in the child's log, which may already have entries if
@@ -54,11 +54,13 @@ func (e *Engine) Seed(dir string, parent *Store, keep keyspace.Span, last int64,
 		{Start: []byte{indexPrefix, terminator}, End: []byte{rowsEnd, terminator}},
 	}
 	counts := parent.countsWithin(keep)
-	// The child's keys are unavailable until it has seeds, so pause compactions to finish sooner.
+	// The child shard's keys are unavailable until its replicas have created their stores, so pause
+	// compactions to finish sooner.
 	e.scheduler.rest()
 	var child *Store
 	err := parent.checkpoint(dir, spans, func() (err error) {
-		// Trim while syncs are still deferred. Later it would take about six sequential syncs.
+		// Remove the parent's other keys from the copy now, while its syncs are still deferred.
+		// Doing so later would take about six sequential syncs.
 		child, err = e.trimmed(dir, keep, last, local, counts)
 		return err
 	})
@@ -115,8 +117,9 @@ func (s *Store) checkpoint(dir string, spans []pebble.CheckpointSpan, finish fun
 	return syncDir(fs, fs.PathDir(dir))
 }
 
-// trimmed opens the copy of a store and reduces it to a seed. It leaves the store open, because
-// reopening it would take as long as all the other work.
+// trimmed opens the copy of a parent shard's store, and removes everything that does not belong to
+// the child shard. It leaves the store open, because reopening it would take as long as all the
+// other work.
 func (e *Engine) trimmed(dir string, keep keyspace.Span, last int64, local map[string][]byte, counts []bucket) (*Store, error) {
 	s := e.newStore(dir)
 	s.seed.Store(true)
@@ -144,10 +147,11 @@ func (s *Store) trim(keep keyspace.Span, last int64, local map[string][]byte, co
 	return s.current.Load().load()
 }
 
-// trimRows deletes the rows outside keep, and replaces the parent's local records with local and
-// with the key counts, if known. It leaves the revision index entries of the deleted keys to a
-// background sweep. There may be one per version in the parent, and the child's keys are
-// unavailable in the meantime.
+// trimRows turns a copy of a parent shard's store into the child's store. It deletes the rows
+// outside the span keep, and replaces the parent's local records with those in local and with the
+// key counts, if known. It leaves the revision index entries of the deleted keys to a background
+// cleanup (sweep). There may be one entry per version in the parent, and the child's keys are
+// unavailable until its store is ready.
 func (s *Store) trimRows(keep keyspace.Span, last int64, local map[string][]byte, counts []bucket) error {
 	g := s.current.Load()
 	b := g.db.NewBatch()

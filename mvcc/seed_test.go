@@ -13,9 +13,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Index entries for keys outside a seed are never visible, even in a second seed that is created
-// from it before the sweep. The sweep eventually removes them.
-func TestNestedSeedsHideParentIndexEntries(t *testing.T) {
+// A child store that Seed creates inherits its parent's revision index. The entries for keys
+// outside the child's span must never be visible, even if the child is split again before they are
+// cleaned up. Garbage collection eventually removes them.
+func TestChildStoresHideEventsOfParentKeysAfterRepeatedSplits(t *testing.T) {
 	e := newTestEngine(t)
 	parent := openStore(t, e, "1")
 	for rev := int64(2); rev < 102; rev++ {
@@ -67,9 +68,9 @@ func TestNestedSeedsHideParentIndexEntries(t *testing.T) {
 	only(grandchild, "c", "c")
 }
 
-// The next Open returns the store that was opened ahead. If no Open follows, Forget or Engine.Close
-// closes it.
-func TestOpenReturnsStoreThatWasOpenedAhead(t *testing.T) {
+// Open returns the store that OpenAhead has opened. If no Open follows, Forget or Engine.Close
+// closes the store.
+func TestOpenReusesStoreOpenedInBackground(t *testing.T) {
 	e := newTestEngine(t)
 	e.OpenAhead("1")
 	e.OpenAhead("1")
@@ -97,8 +98,8 @@ func TestOpenReturnsStoreThatWasOpenedAhead(t *testing.T) {
 	require.Empty(t, e.stores())
 }
 
-// A pause delays new compactions briefly, and cannot be repeated immediately.
-func TestCompactionPauseIsLimited(t *testing.T) {
+// The pause of compactions during a split is brief, and cannot be repeated immediately.
+func TestCompactionPauseExpiresAndCannotRepeatImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompactionSlots(2)
 		defer c.close()
@@ -119,7 +120,7 @@ func TestCompactionPauseIsLimited(t *testing.T) {
 
 // Seed opens its store under a temporary name with syncs deferred, and leaves it open. Later
 // flushes of that store must be durable.
-func TestSeedStaysOpenAndFlushesDurably(t *testing.T) {
+func TestChildStoreStaysOpenAfterSplitAndFlushesDurably(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	e := newTestEngineOn(t, disk)
 	parent := openStore(t, e, "1")

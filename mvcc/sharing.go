@@ -22,40 +22,44 @@ import (
 // becomes too full for the copies.
 
 const (
-	// minSharedBytes is the least that is worth sharing rather than copying.
+	// minSharedBytes is the minimum size of a store's portion of the hard-linked blob files for
+	// which sharing them is worthwhile. Below it, the store copies its values.
 	minSharedBytes = 8 << 20
-	// The share of garbage in what all stores are charged may be sharedGarbage, and in what a
-	// single store is charged mostSharedGarbage.
+	// A store stops sharing blob files, and copies its values, if the fraction of garbage in its
+	// portion of the files exceeds mostSharedGarbage. It also stops if that fraction exceeds
+	// sharedGarbage both for this store and for all sharing stores together.
 	sharedGarbage, mostSharedGarbage = 0.2, 0.75
-	// sharingInterval is how often a store checks that it should still share.
+	// sharingInterval is how often a store checks whether it should keep sharing blob files with
+	// other stores.
 	sharingInterval = time.Minute
 )
 
-// blobCharges divides the size of a store's blob files among the stores that link to them.
+// blobCharges is the blob file space that is attributed to one store. The size of a hard-linked
+// file is divided among the stores that link to it.
 type blobCharges struct {
-	// private is the size of the files with one link, and shared is this store's part of the
-	// others.
+	// private is the size of the blob files that only this store links to. shared is this store's
+	// portion of the files with several hard links.
 	private, shared int64
 	// live is the size of the values that the store still needs.
 	live int64
 }
 
-// wasteful reports whether a store with these charges keeps too much garbage, given the sum over
-// all stores that share. A store that was split more often than the others is charged more than it
-// uses, which cancels out in the sum. But the sum must not hide a small store that is mostly
-// garbage.
+// wasteful reports whether too much of the blob file space that is attributed to a store is
+// garbage. all is the sum over all stores that share files. A store that was split more often than
+// the others is attributed more space than it uses, which cancels out in the sum. A store that is
+// mostly garbage is wasteful regardless of the sum, which could hide a small store.
 func (c blobCharges) wasteful(all blobCharges) bool {
 	return c.garbage() > mostSharedGarbage || c.garbage() > sharedGarbage && all.garbage() > sharedGarbage
 }
 
 func (c blobCharges) garbage() float64 { return 1 - float64(c.live)/float64(c.private+c.shared) }
 
-// blobChargesIn inspects the files of a database, and leaves live unset. A file that it cannot
-// inspect has usually just been deleted, and is left out. At worst, the store then copies its
-// values too early or too late.
+// blobChargesIn computes the blob file space that is attributed to the database in dir. It leaves
+// the live field unset. A file that it cannot stat has usually just been deleted, and is left out.
+// At worst, the store then copies its shared values too early or too late.
 func blobChargesIn(fs vfs.FS, dir string) blobCharges { return chargesIn(fs, dir, valuesSuffix) }
 
-// chargesIn is blobChargesIn for the files with any suffix.
+// chargesIn is like blobChargesIn, but covers the files whose names end with the given suffix.
 func chargesIn(fs vfs.FS, dir, suffix string) (c blobCharges) {
 	names, _ := fs.List(dir)
 	for _, name := range names {
@@ -77,13 +81,16 @@ func chargesIn(fs vfs.FS, dir, suffix string) (c blobCharges) {
 
 // liveBlobBytes estimates the disk space of the large values that the store still needs.
 func (g *generation) liveBlobBytes(m *pebble.Metrics) int64 {
-	// Tables still refer to the collected values until they are compacted.
+	// Subtract the values that garbage collection has deleted. Tables still refer to those values
+	// until Pebble compacts the tables.
 	collected := float64(g.garbage.bytes.Load()) * float64(m.BlobFiles.LiveSize) / float64(max(m.BlobFiles.ValueSize, 1))
 	return referencedBytes(m) - int64(collected)
 }
 
-// resumeSharing runs when a generation is opened. Sharing is not stored on disk, so it is derived
-// from the links. The last dropped span may not have been reclaimed yet, so that is repeated.
+// resumeSharing restores the in-memory state of a store that shares blob files with others, when
+// its database is opened. That state is not stored on disk, so it is derived from the files' hard
+// links. The space of the last dropped span may not have been reclaimed yet, so resumeSharing
+// schedules the reclamation again.
 func (g *generation) resumeSharing(c blobCharges, m *pebble.Metrics) {
 	if c.shared >= minSharedBytes && g.published.Load().drops > 0 {
 		c.live = g.liveBlobBytes(m)
@@ -92,7 +99,9 @@ func (g *generation) resumeSharing(c blobCharges, m *pebble.Metrics) {
 	}
 }
 
-// mayShare returns the store's charges if it should share its blob files, and otherwise nil.
+// mayShare decides whether the store should keep sharing its blob files with other stores. If so,
+// it returns the space that is attributed to the store. It returns nil if the store should copy its
+// values.
 func (g *generation) mayShare(m *pebble.Metrics, e effort) *blobCharges {
 	fs := g.store.engine.fs
 	c := blobChargesIn(fs, fs.PathJoin(g.store.dir, g.name))
@@ -113,7 +122,8 @@ func (g *generation) mayShare(m *pebble.Metrics, e effort) *blobCharges {
 	case err != nil || c.wasteful(all):
 		return nil
 	case free < all.shared/2:
-		// Another program has taken the space. Copies would fill the disk before they free any.
+		// Keep sharing: another program has used up the disk space, and the copies would fill the
+		// disk before any shared file could be deleted.
 		return &c
 	case free < all.shared || e == requestedEffort:
 		return nil

@@ -24,7 +24,8 @@ func (d *reportedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: d.free.Load()}, nil
 }
 
-// splitStore is a store of large values that was split one or more times.
+// splitStore is a test fixture: a store of large values that was split one or more times. parts
+// holds the resulting stores, and spans their key ranges.
 type splitStore struct {
 	dataset
 	disk  *reportedDisk
@@ -46,7 +47,7 @@ func newSplitStore(t *testing.T) *splitStore {
 	return s
 }
 
-// splitFirst splits the first part at the key with the given index.
+// splitFirst splits the first of the stores at the key with the given index.
 func (s *splitStore) splitFirst(t *testing.T, at int) {
 	parent, right := s.parts[0], keyspace.Span{Start: key(s.key(at)), End: s.spans[0].End}
 	dir := parent.dir + s.key(at)
@@ -59,7 +60,7 @@ func (s *splitStore) splitFirst(t *testing.T, at int) {
 	s.settle(t)
 }
 
-// settle runs a few minutes' worth of background maintenance on all parts.
+// settle runs a few minutes' worth of background maintenance on all stores.
 func (s *splitStore) settle(t *testing.T) {
 	for range 4 {
 		s.now = s.now.Add(sharingInterval)
@@ -70,8 +71,8 @@ func (s *splitStore) settle(t *testing.T) {
 	}
 }
 
-// check compares the sizes that the parts report, and the disk usage of their blob files, with the
-// expected size.
+// check compares the sizes that the stores report, and the disk usage of their blob files, with the
+// expected size. It also checks whether the stores still share the files.
 func (s *splitStore) check(t *testing.T, want int64, shared bool) {
 	t.Helper()
 	var reported, unique, linked int64
@@ -117,8 +118,8 @@ func TestSplitCopiesNoLargeValues(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
-// After a split, each part has as many blob files as the whole store had, so its limit must not
-// shrink.
+// After a split, each store has as many blob files as the original store had, so its limit on blob
+// files must not shrink.
 func TestSplitKeepsTheLimitOnBlobFiles(t *testing.T) {
 	s := newSplitStore(t)
 	s.splitFirst(t, s.keys/4)
@@ -130,7 +131,7 @@ func TestSplitKeepsTheLimitOnBlobFiles(t *testing.T) {
 	}
 }
 
-func TestSharedValuesAreNotCopiedOntoAFullDisk(t *testing.T) {
+func TestSharedBlobFilesAreNotCopiedOntoAFullDisk(t *testing.T) {
 	s := newSplitStore(t)
 	s.disk.free.Store(splitStoreBytes / 4)
 	require.NoError(t, s.parts[0].Reclaim(t.Context()))
@@ -138,7 +139,7 @@ func TestSharedValuesAreNotCopiedOntoAFullDisk(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
-func TestBlobFileSharingEndsAfterSplit(t *testing.T) {
+func TestSplitStoresStopSharingBlobFilesToFreeDiskSpace(t *testing.T) {
 	for name, c := range map[string]struct {
 		left  int64
 		cause func(*testing.T, *splitStore)
@@ -169,7 +170,7 @@ func TestBlobFileSharingEndsAfterSplit(t *testing.T) {
 	}
 }
 
-func TestDetectWastefulBlobFileSharing(t *testing.T) {
+func TestSharedBlobFilesWithTooMuchGarbageCountAsWasteful(t *testing.T) {
 	clean, dirty := blobCharges{shared: 1000, live: 950}, blobCharges{shared: 1000, live: 700}
 	require.False(t, blobCharges{shared: 10, live: 6}.wasteful(clean), "split more often than the others")
 	require.True(t, blobCharges{shared: 10, live: 6}.wasteful(dirty))

@@ -8,10 +8,10 @@ import (
 
 // Sizes reports how large a store is.
 type Sizes struct {
-	// DiskBytes is the size of the store's files, without the second copy that a compaction makes.
-	// While it shares blob files with other stores, only its own values count.
-	// LiveBytes is the size of its rows, compressed as far as they are on disk, including deleted
-	// rows whose space has not been reclaimed yet.
+	// DiskBytes is the size of the store's files, without the temporary copies that a compaction
+	// makes. While the store shares blob files with other stores, only its own values count.
+	// LiveBytes is the size of the store's rows: compressed for rows on disk, and uncompressed for
+	// rows in memtables. It includes deleted rows whose space has not been reclaimed yet.
 	DiskBytes, LiveBytes int64
 	// Keys is the number of live keys, including internal ones. While KeysExact is false it is a
 	// lower bound, and the keys are being counted in the background.
@@ -30,8 +30,9 @@ func (s *Store) Sizes() Sizes {
 }
 
 func (g *generation) sizes(m *pebble.Metrics) Sizes {
-	// Pebble leaves the blob files that existed at open out of Local.LiveSize, which wraps around
-	// once they are deleted. The subtraction cancels that term either way.
+	// Pebble's Local.LiveSize omits the blob files that existed when the database was opened, and
+	// underflows once those files are deleted. Subtracting it from the total and adding
+	// BlobFiles.LiveSize gives the correct size in both cases.
 	disk := m.DiskSpaceUsage() - m.BlobFiles.Local.LiveSize + m.BlobFiles.LiveSize
 	tables, blobs := &m.Table.Local, &m.BlobFiles.Local
 	transient := uint64(m.Compact.InProgressBytes) + tables.ObsoleteSize + tables.ZombieSize + blobs.ObsoleteSize + blobs.ZombieSize
@@ -51,7 +52,8 @@ func referencedBytes(m *pebble.Metrics) int64 {
 	for i := range m.Levels {
 		references += m.Levels[i].EstimatedReferencesSize
 	}
-	// Each part of an excised table claims all references of the whole table.
+	// Cap the sum, because it can be too high: Pebble attributes all blob references of an excised
+	// table to each of its remaining parts.
 	return int64(min(references, m.BlobFiles.LiveSize, m.BlobFiles.ReferencedValueSize))
 }
 
@@ -63,18 +65,19 @@ func tablesSize(m *pebble.Metrics) (size int64) {
 	return size
 }
 
-// SizesWithin is Sizes without the bytes that belong to another store. During a split or merge, and
-// until its space is reclaimed, a store holds rows outside of its own span that the other shard's
-// store counts too. splitting means that the store still has such rows and has not dropped them. In
-// these cases both sizes are estimates that take up to some milliseconds. Keys is as in Sizes.
+// SizesWithin is like Sizes, but leaves out the bytes that belong to another store. During a split
+// or merge, and until the space is reclaimed, a store holds rows outside its own span, and the
+// other shard's store counts those rows too. splitting means that the store still has such rows and
+// has not dropped them. In these cases both sizes are estimates, which take up to a few
+// milliseconds to compute. Keys is the same as in Sizes.
 func (s *Store) SizesWithin(own keyspace.Span, splitting bool) Sizes {
 	g, err := s.acquire()
 	if err != nil {
 		return Sizes{}
 	}
 	defer g.release()
-	// Check the states in the order in which a drop passes through them, and before reading the
-	// sizes, so that a concurrent drop is not missed.
+	// A dropped span passes through several states before its space is freed. Check the states in
+	// that order, and before reading the sizes, so that a concurrent drop is not missed.
 	sharesIndex := splitting || len(g.sweeps.list()) > 0 || g.staged.Load() != nil
 	shares := sharesIndex || g.garbage.drops.Load() > 0 || g.published.Load().drops > 0 && !g.garbage.examined.Load()
 	m := g.db.Metrics()
@@ -105,12 +108,13 @@ func (g *generation) ownBytes(m *pebble.Metrics, own keyspace.Span, sharesIndex 
 		}
 	}
 	if staged := g.staged.Load(); staged != nil && err == nil {
-		// The other store has only the entries of the staged span.
+		// During a merge, the other store has the index entries of only the staged span. Keep the
+		// fraction of the index size that corresponds to this store's own rows.
 		var copied uint64
 		copied, err = g.db.EstimateDiskUsage(appendPrefix(nil, staged.span.Start), appendPrefix(nil, staged.span.End))
 		indexes = int64(float64(indexes) * float64(size) / float64(size+int64(copied)+1))
 	} else if sharesIndex {
-		// Both stores have the entries of both spans.
+		// After a split, both stores have the index entries of both spans, so count half of them.
 		indexes /= 2
 	}
 	return size + indexes, err
@@ -150,7 +154,8 @@ func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, er
 	return int64(size) + g.unflushed.Load(), err
 }
 
-// measureRows adds up the rows in [lower, upper). all is false if there are too many.
+// measureRows returns the size of the rows in [lower, upper), by reading each row. all is false if
+// there are too many rows to read.
 func (g *generation) measureRows(m *pebble.Metrics, lower, upper []byte) (size int64, all bool, err error) {
 	it, err := g.db.NewIter(scanOptions(lower, upper))
 	if err != nil {

@@ -19,14 +19,15 @@ import (
 type Snapshot struct {
 	store *Store
 	g     *generation
-	// it is the iterator for point reads. Scans use clones of it.
+	// it is the Pebble iterator that serves point reads. Scans use clones of this iterator.
 	it   *pebble.Iterator
 	meta meta
 	err  error
 	// row is the buffer for seek keys. It initially uses rowBuf, to avoid an allocation.
 	row    []byte
 	rowBuf [96]byte
-	// sweeps are the drops whose index entries the snapshot may still see.
+	// sweeps lists the dropped spans whose revision index entries may still be visible in this
+	// snapshot. Reads must skip those entries.
 	sweeps []sweep
 	// background marks a snapshot for maintenance work, whose scans do not fill the cache of newest
 	// versions.
@@ -45,8 +46,9 @@ func (s *Store) NewSnapshot() *Snapshot {
 	}
 }
 
-// newSnapshot makes one attempt to take a snapshot. again is true if a concurrent batch canceled a
-// span's sweep: the outdated sweep list would hide the span's new index entries.
+// newSnapshot makes one attempt to take a snapshot. again is true if the caller must retry, because
+// a concurrent batch began to stage a span for a merge. The snapshot's outdated list of dropped
+// spans would hide that span's new revision index entries.
 func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	sn = &Snapshot{store: s}
 	sn.row = sn.rowBuf[:0]
@@ -75,16 +77,17 @@ func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	// A commit ran concurrently, and the iterator may or may not see it. Read the progress record
 	// through the iterator.
 	sn.meta, sn.err = sn.readMeta()
-	// Use both sweep lists: the iterator may see a new drop, or the entries of a sweep that has
-	// just ended.
+	// Combine the lists of dropped spans from before and after the iterator was created. The
+	// iterator may see a span that was just dropped, or index entries whose cleanup has just
+	// finished.
 	if more := g.sweeps.list(); len(more) > 0 {
 		sn.sweeps = append(sn.sweeps[:len(sn.sweeps):len(sn.sweeps)], more...)
 	}
 	return sn, false
 }
 
-// swept reports whether the index entry of key at rev belongs to a span that was
-// dropped since.
+// swept reports whether the revision index entry of key at rev must be ignored, because the key's
+// span was dropped at or after that revision.
 func (sn *Snapshot) swept(key []byte, rev int64) bool {
 	for i := range sn.sweeps {
 		if w := &sn.sweeps[i]; w.drop <= sn.meta.drops && rev <= w.upto && w.span.Contains(key) {
@@ -94,7 +97,7 @@ func (sn *Snapshot) swept(key []byte, rev int64) bool {
 	return false
 }
 
-// readMeta reads the store's record as the snapshot's iterator sees it.
+// readMeta reads the store's metadata record through the snapshot's iterator.
 func (sn *Snapshot) readMeta() (m meta, err error) {
 	if !sn.it.SeekPrefixGE(metaKey) {
 		return m, diskError("read store record", sn.it.Error())

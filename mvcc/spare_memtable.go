@@ -12,19 +12,22 @@ import (
 // Pebble keeps a database's last flushed memtable for reuse. These spares would be two thirds of
 // all memtable memory, so the background loop frees them.
 
-// spareLifetime is how long a spare is kept while large values arrive at a high rate. Memtables
-// then fill so quickly that the page faults of a new one would cost noticeable CPU.
+// spareLifetime is how long a flushed memtable is kept for reuse while large values arrive at a
+// high rate. Memtables then fill so quickly that the page faults of allocating a new one would cost
+// noticeable CPU.
 const spareLifetime = time.Second
 
 const (
-	// A store is checked for a spare in spareRounds rounds of the background loop after a flush. A
-	// reader can hold a memtable for longer, so all stores are checked every allSparesEvery rounds.
+	// After a flush, the background loop checks a store in each of its next spareRounds iterations
+	// for a spare memtable (one that Pebble keeps for reuse). A reader can hold a memtable for
+	// longer, so all stores are also checked every allSparesEvery iterations.
 	spareRounds    = 8
 	allSparesEvery = 128
 )
 
-// flushedRecently reports whether to check the store for a spare in this round. Checking thousands
-// of idle stores in every round would take a tenth of an idle member's CPU time.
+// flushedRecently reports whether this iteration (round) of the background loop should check the
+// store for a spare memtable to free. Checking thousands of idle stores in every iteration would
+// take a tenth of an idle member's CPU time.
 func (s *Store) flushedRecently(round int) bool {
 	if s.spareChecks.Load() > 0 {
 		s.spareChecks.Add(-1)

@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// minSplitBuckets is the number of buckets that a span needs for their bounds to serve as split
-	// candidates. With fewer buckets, the span's first maxSplitCandidates keys are the candidates.
+	// minSplitBuckets is the number of key counter buckets that a span needs for the bucket
+	// boundaries to serve as candidate split keys. With fewer buckets, the span's first
+	// maxSplitCandidates keys are the candidates.
 	minSplitBuckets    = 16
 	maxSplitCandidates = 4 * bucketMax
-	// maxSplitRows is the maximum number of rows that are measured individually. Pebble estimates
-	// sizes per block, which is too coarse if one block refers to hundreds of large values in blob
-	// files.
+	// maxSplitRows is the maximum number of rows that MiddleKey measures one by one to find a split
+	// key. Pebble estimates sizes per block, which is too coarse if one block refers to hundreds of
+	// large values in blob files.
 	maxSplitRows = 4 * maxSplitCandidates
 )
 
@@ -52,7 +53,8 @@ func (s *Store) MiddleKey(ctx context.Context, span keyspace.Span) ([]byte, erro
 	return keys[min(i, len(keys)-1)], nil
 }
 
-// middleOfRows is MiddleKey for a span with few rows. all is false if there are too many.
+// middleOfRows finds the split key of a span with few rows, by measuring each row. all is false if
+// the span has too many rows for that.
 func (s *Store) middleOfRows(ctx context.Context, span keyspace.Span) (middle []byte, all bool, err error) {
 	type sized struct {
 		key []byte

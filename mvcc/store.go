@@ -17,13 +17,16 @@ import (
 type Store struct {
 	engine *Engine
 	dir    string
-	// seed is true while Seed builds the store from its parent.
+	// seed is true while [Engine.Seed] builds this store from the parent shard's store, during a
+	// split.
 	seed atomic.Bool
 	// importing is true if an Import writes the store. Imports do not maintain key counts.
 	importing bool
-	// current is the generation in use; nil once closed.
+	// current is the Pebble database in use, with its in-memory state. It is nil once the store is
+	// closed.
 	current atomic.Pointer[generation]
-	// spareChecks is how many more rounds of the background loop look for a spare memtable.
+	// spareChecks is the number of further iterations of the background loop that check this store
+	// for a flushed memtable to free (spare_memtable.go).
 	spareChecks atomic.Int32
 	// failed holds the store's first permanent error. failing is closed when it is set.
 	failed  atomic.Pointer[error]
@@ -36,7 +39,7 @@ type Store struct {
 	closeErr  error
 	// replacing is held while the current generation is replaced or closed.
 	replacing sync.Mutex
-	// replaced tracks the generations that ReadSnapshot has replaced and that are still being
+	// replaced tracks the old databases that ReadSnapshot has replaced and that are still being
 	// closed.
 	replaced         sync.WaitGroup
 	marker           *atomicfs.Marker
@@ -46,8 +49,8 @@ type Store struct {
 }
 
 const (
-	// generationMarker is the name of the marker file that identifies the current generation.
-	// Without that file, the current generation is firstGeneration.
+	// generationMarker is the name of the marker file that names the directory of the store's
+	// current database (generation). Without that file, the directory is firstGeneration.
 	generationMarker = "generation"
 	generationPrefix = "data-"
 	firstGeneration  = generationPrefix + "0"
@@ -111,8 +114,8 @@ func (s *Store) open() error {
 	if err != nil {
 		return errors.Join(err, marker.Close())
 	}
-	// Clean up only now: holding the current generation's file lock proves that no other process is
-	// building a generation.
+	// Remove other database directories only now. Holding the file lock of the current database
+	// proves that no other process is building one.
 	if err := s.removeOtherGenerations(name); err != nil {
 		return errors.Join(err, g.close(), marker.Close())
 	}
@@ -121,7 +124,8 @@ func (s *Store) open() error {
 	return nil
 }
 
-// removeOtherGenerations deletes what an interrupted ReadSnapshot left behind.
+// removeOtherGenerations deletes all database directories of the store except the named one. An
+// interrupted ReadSnapshot leaves such directories behind.
 func (s *Store) removeOtherGenerations(name string) error {
 	names, err := s.engine.fs.List(s.dir)
 	if err != nil {
@@ -160,7 +164,8 @@ func (s *Store) Close() error {
 	return s.closeErr
 }
 
-// acquire returns the current generation, kept open until it is released.
+// acquire returns the store's current database (generation), and keeps it open until the caller
+// calls release.
 func (s *Store) acquire() (*generation, error) {
 	for {
 		g := s.current.Load()
@@ -255,7 +260,7 @@ func (s *Store) Flush() error {
 
 func (s *Store) flush(g *generation) error { return s.flushWithin(context.Background(), g) }
 
-// flushWithin stops waiting for the flush when ctx ends.
+// flushWithin is like flush, but stops waiting for the flush to finish when ctx ends.
 func (s *Store) flushWithin(ctx context.Context, g *generation) error {
 	if err := s.failure(); err != nil {
 		return err

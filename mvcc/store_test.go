@@ -72,7 +72,7 @@ func list(t testing.TB, s *Store, span keyspace.Span, o RangeOptions) (keys []st
 	return keys
 }
 
-func TestVersionsOfAKey(t *testing.T) {
+func TestReadsReturnVersionCurrentAtRequestedRevision(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("a", "1", 1))
 	apply(t, s, 3, &Effect{Key: key("a"), Value: []byte("2"), Create: 2, Version: 2, Lease: -7})
@@ -127,9 +127,9 @@ func TestSnapshotDoesNotSeeLaterBatches(t *testing.T) {
 	require.EqualValues(t, 9, s.AppliedIndex())
 }
 
-// TestSnapshotDuringCommit takes snapshots during commits, and checks that the data, the local
-// records and the progress record belong to the same batch.
-func TestSnapshotDuringCommit(t *testing.T) {
+// TestSnapshotIsConsistentDuringCommits takes snapshots during commits, and checks that the data,
+// the local records and the applied index belong to the same batch.
+func TestSnapshotIsConsistentDuringCommits(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	stop := make(chan struct{})
 	done := make(chan struct{})
@@ -170,7 +170,7 @@ func TestSnapshotDuringCommit(t *testing.T) {
 	<-done
 }
 
-func TestLocalRecords(t *testing.T) {
+func TestUnversionedLocalRecordsCanBeSetScannedAndDeleted(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	b := s.NewBatch()
 	for _, n := range []string{"", "a", "a\x00", "a\x00\x00b", "ab", "b", "\xff", "\xff\xff"} {
@@ -267,9 +267,9 @@ func TestClosedStoreReturnsErrClosed(t *testing.T) {
 
 func newMem() vfs.FS { return vfs.NewMem() }
 
-// TestReadsOfKeysWithManyVersions reads keys with enough versions that scans must seek past them,
-// in both directions and at every revision.
-func TestReadsOfKeysWithManyVersions(t *testing.T) {
+// TestReadsOfKeysWithManyVersionsMatchModel reads keys with enough versions that scans must seek
+// past them, in both directions and at every revision.
+func TestReadsOfKeysWithManyVersionsMatchModel(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	w := &twin{local: map[string]string{}}
 	for rev := int64(1); rev <= 120; rev++ {

@@ -9,12 +9,15 @@ import (
 )
 
 const (
-	// maxSurveyParts limits the number of parts into which a survey initially divides a span.
+	// maxSurveyParts limits the number of subranges into which [Snapshot.Survey] initially divides
+	// a span for sampling.
 	maxSurveyParts = 2048
-	// unknownRows and unknownBytes are the minimum sample of a part without a key count. Such a
-	// sample is scaled by size on disk, which is only known per block.
+	// unknownRows and unknownBytes are the minimum size of the sample that Survey takes from a
+	// subrange whose key count is unknown. Such a sample is extrapolated by size on disk, which
+	// Pebble knows only per block.
 	unknownRows, unknownBytes = 2048, 512 << 10
-	// minLiveSample is the number of live keys that a sample needs to be scaled by key count.
+	// minLiveSample is the number of live keys that a sample must contain to be extrapolated by key
+	// count instead of by size on disk.
 	minLiveSample = 16
 )
 
@@ -28,12 +31,13 @@ type Surveyed struct {
 	LiveBytes int64
 	// Old counts the key's older versions and tombstones. OldBytes is their size.
 	Old, OldBytes int64
-	// Part is the index of the part of the span that the key was sampled from.
+	// Part is the index of the subrange that the key was sampled from. Survey divides its span into
+	// subranges.
 	Part int
 }
 
-// surveyPart is a part of a span that is sampled separately. If known is true, n is its number of
-// live keys.
+// surveyPart is a subrange of a span that is sampled separately. If known is true, n is its number
+// of live keys.
 type surveyPart struct {
 	span  keyspace.Span
 	n     int64
@@ -53,8 +57,8 @@ func (sn *Snapshot) Survey(ctx context.Context, span keyspace.Span, rows, size i
 		return false, err
 	}
 	exact = true
-	// Reserve a minimum budget for each part. A part may use all that is not reserved for later
-	// parts.
+	// Reserve a minimum budget of rows and bytes for each subrange. A subrange may use all of the
+	// budget that is not reserved for later subranges.
 	rowsEach, sizeEach := min(rows/max(len(parts), 1), 2*bucketMax), size/max(len(parts), 1)/2
 	var found []Surveyed
 	var keys []byte
@@ -88,20 +92,20 @@ func (sn *Snapshot) Survey(ctx context.Context, span keyspace.Span, rows, size i
 }
 
 const (
-	// A part is subdivided if its size on disk exceeds largePartBytes, largePartFactor times the
-	// average, and 1/moreParts of the total. Such a part holds data that the counters do not track,
-	// such as deleted keys.
+	// Survey subdivides a subrange if its size on disk exceeds all of these: largePartBytes,
+	// largePartFactor times the average, and 1/moreParts of the total. Such a subrange holds data
+	// that the key counters do not track, such as deleted keys.
 	largePartFactor = 4
 	largePartBytes  = 256 << 10
 	moreParts       = 128
-	// minCutDivisor guarantees progress: each cut must shrink the part by at least 1/minCutDivisor
-	// of the size limit.
+	// minCutDivisor guarantees that splitLargeParts makes progress: each split must shrink the
+	// remaining subrange by at least 1/minCutDivisor of the size limit.
 	minCutDivisor = 8
 	// maxSearchSteps limits the steps of the binary search in cutAt.
 	maxSearchSteps = 48
 )
 
-// splitLargeParts cuts parts that are much larger on disk than others.
+// splitLargeParts subdivides the subranges that are much larger on disk than the others.
 func (sn *Snapshot) splitLargeParts(parts []surveyPart) ([]surveyPart, error) {
 	sizes, sum := make([]uint64, len(parts)), uint64(0)
 	for i, p := range parts {
@@ -126,8 +130,9 @@ func (sn *Snapshot) splitLargeParts(parts []surveyPart) ([]surveyPart, error) {
 			if err != nil {
 				return nil, err
 			}
-			// Size estimates are per block and do not add up. A cut next to one key's long history
-			// may not shrink the rest at all.
+			// Stop if the split made too little progress. Size estimates are per block and do not
+			// add up, so a split next to a key with a long history may not shrink the remainder at
+			// all.
 			if rest+most/minCutDivisor > sizes[i] {
 				break
 			}
@@ -166,7 +171,8 @@ func (sn *Snapshot) cutAt(span keyspace.Span, size uint64) (at []byte, err error
 			return middle, nil
 		}
 	}
-	// A single key exceeds the size. Cut before it, if any data precedes it.
+	// A single key's versions exceed the requested size. Split just before that key, if any data
+	// precedes it.
 	if before, err := sn.diskBytes(span.Start, low); err != nil || before == 0 {
 		return nil, err
 	}
@@ -189,8 +195,8 @@ func between(a, b []byte) []byte {
 	return binary.BigEndian.AppendUint64(bytes.Clone(a[:same]), low+(high-low)/2)
 }
 
-// samplePart samples the beginning of a part. whole is true if it read the entire part. weight is
-// the estimated ratio of the part to the sample.
+// samplePart samples the first keys of the subrange p. whole is true if it read the entire
+// subrange. weight estimates how many times larger the subrange is than the sample.
 func (sn *Snapshot) samplePart(ctx context.Context, p surveyPart, rows, size int, fn func(Surveyed)) (whole bool, weight float64, err error) {
 	lower, upper := appendPrefix(nil, p.span.Start), appendPrefix(nil, p.span.End)
 	it, err := sn.rows(scanOptions(lower, upper))
@@ -257,8 +263,9 @@ func (sn *Snapshot) samplePart(ctx context.Context, p surveyPart, rows, size int
 	return !valid, max(weight, 1), err
 }
 
-// weigh estimates the ratio of a part to its sample. It uses live keys if the part's count is known
-// and the sample has enough of them, and otherwise bytes on disk.
+// weigh estimates how many times larger the subrange p is than its sample. It compares the numbers
+// of live keys if p's count is known and the sample has enough keys. Otherwise it compares bytes on
+// disk.
 func (sn *Snapshot) weigh(p surveyPart, live int64, lower, at, upper []byte) (float64, error) {
 	if p.known && live >= minLiveSample && p.n >= live {
 		return float64(p.n) / float64(live), nil
@@ -271,8 +278,8 @@ func (sn *Snapshot) weigh(p surveyPart, live int64, lower, at, upper []byte) (fl
 	return float64(all) / float64(read), diskError("estimate size", err)
 }
 
-// surveyParts divides a span into a limited number of parts, each with about the same number of
-// buckets.
+// surveyParts divides a span into subranges for sampling, each with about the same number of
+// counter buckets. The argument most limits the number of subranges.
 func (c *counters) surveyParts(span keyspace.Span, most int) []surveyPart {
 	if span.Empty() {
 		return nil

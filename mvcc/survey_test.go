@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// survey returns the totals of a survey, grouped by the first letter of the keys.
+// survey samples the store with [Snapshot.Survey], and returns the estimated numbers of live keys
+// and of old versions, grouped by the first letter of the keys.
 func survey(t testing.TB, s *Store, rows int) (live, old map[string]float64, exact bool) {
 	t.Helper()
 	live, old = map[string]float64{}, map[string]float64{}
@@ -27,7 +28,7 @@ func survey(t testing.TB, s *Store, rows int) (live, old map[string]float64, exa
 	return live, old, exact
 }
 
-func TestSurveyEstimatesKeysAndHistory(t *testing.T) {
+func TestKeySamplingEstimatesLiveKeysAndOldVersions(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	rev := int64(2)
 	write := func(n int, effect func(i int) *Effect) {
@@ -53,7 +54,8 @@ func TestSurveyEstimatesKeysAndHistory(t *testing.T) {
 	write(40_000, func(i int) *Effect { return put(fmt.Sprintf("b%06d", i), value(), 2) })
 	write(20_000, func(i int) *Effect { return put(fmt.Sprintf("c%06d", i), value(), 1) })
 	write(20_000, func(i int) *Effect { return del(fmt.Sprintf("c%06d", i)) })
-	// One key with this much history gets its own part, regardless of the table layout.
+	// A key with this much history is sampled as a separate subrange, regardless of the table
+	// layout.
 	const versions = 15_000
 	for i := range versions {
 		apply(t, s, rev+int64(i), put("d", value(), int64(i+1)))
@@ -74,8 +76,9 @@ func TestSurveyEstimatesKeysAndHistory(t *testing.T) {
 	require.InEpsilon(t, 20_000, live["a"], 0.1)
 	require.InEpsilon(t, 40_000, live["b"], 0.1)
 	require.InEpsilon(t, 40_000, old["b"], 0.1)
-	// The counters do not track deleted keys, so their number is estimated from their size. If the
-	// last c keys share a part with d, some of d's versions are attributed to c.
+	// The key counters do not track deleted keys, so their number is estimated from their size. If
+	// the last "c" keys are sampled in the same subrange as "d", some versions of "d" are
+	// attributed to "c".
 	require.InEpsilon(t, 40_000+versions, old["c"]+old["d"], 0.6)
 	require.Positive(t, old["d"])
 }

@@ -7,17 +7,20 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// sweep is a span that was dropped and whose entries are still in the revision
-// index.
+// sweep is a pending cleanup of the revision index: it describes a span that was dropped and whose
+// entries are still in the index.
 type sweep struct {
 	span keyspace.Span
-	// upto is the store's last revision when the span was dropped. Later entries are not swept.
+	// upto is the store's last revision when the span was dropped. Index entries with higher
+	// revisions are not removed.
 	upto int64
-	// drop is the value of meta.drops after the drop.
+	// drop is the sequence number of the drop: the value of the counter meta.drops just after the
+	// span was dropped.
 	drop uint64
 }
 
-// sweepList is a copy-on-write list of sweeps.
+// sweepList is a copy-on-write list of the dropped spans whose revision index entries must still be
+// removed.
 type sweepList struct{ p atomic.Pointer[[]sweep] }
 
 // list returns the sweeps. Appending to the result does not modify the list.
@@ -38,7 +41,7 @@ func (l *sweepList) set(s []sweep) {
 
 const sweepFormat = 1
 
-// appendSweeps encodes a list of sweeps.
+// appendSweeps appends the on-disk encoding of a list of pending revision index cleanups to dst.
 func appendSweeps(dst []byte, list []sweep) []byte {
 	dst = append(dst, sweepFormat)
 	for _, w := range list {
@@ -49,7 +52,7 @@ func appendSweeps(dst []byte, list []sweep) []byte {
 	return dst
 }
 
-// decodeSweeps parses a list of sweeps. An empty b is an empty list.
+// decodeSweeps is the inverse of appendSweeps. An empty b decodes to an empty list.
 func decodeSweeps(b []byte) (list []sweep, ok bool) {
 	if len(b) == 0 {
 		return nil, true
@@ -81,8 +84,9 @@ func (l *sweepList) load(b []byte) error {
 	return nil
 }
 
-// sweepsOutside returns the sweeps for a store that has dropped everything outside keep. upto is
-// the store's last revision at that time, and drop is its new drop count.
+// sweepsOutside returns the pending revision index cleanups for a store that has dropped everything
+// outside the span keep. upto is the store's last revision at that time, and drop is its new count
+// of dropped spans.
 func sweepsOutside(list []sweep, keep keyspace.Span, upto int64, drop uint64) []sweep {
 	var all []sweep
 	for _, w := range list {

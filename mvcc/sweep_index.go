@@ -21,33 +21,38 @@ import (
 //     span without some of its index entries.
 
 const (
-	// sweepFactor is the number of index entries that cost as much to sweep as one key costs to
-	// collect.
+	// sweepFactor is the relative cost of garbage collecting one key: it takes as long as checking
+	// this many revision index entries for dropped spans.
 	sweepFactor = 8
-	// A pass switches to a renewal once it has deleted defaultRenewAfter entries, enough to justify
-	// a flush and new files, and they make up at least 1/renewShare of the entries that it has
-	// read.
+	// A cleanup of the revision index switches from deleting entries to rewriting the index (a
+	// [renewal]) when two conditions hold. It has deleted defaultRenewAfter entries, enough to
+	// justify a flush and new files. And the deleted entries are at least 1/renewShare of the
+	// entries that it has read.
 	defaultRenewAfter = 4 << 10
 	renewShare        = 8
 )
 
-// sweepPass is a pass over the revision index.
+// sweepPass is the state of one pass over the revision index, which removes the entries of dropped
+// spans.
 type sweepPass struct {
-	// drops is the number of the last drop that the pass covers, or 0 if no pass is running.
+	// drops is the sequence number (meta.drops) of the last dropped span that the pass cleans up,
+	// or 0 if no pass is running.
 	drops uint64
-	// unswept is the value of generation.unswept when the pass began.
+	// unswept is the value of generation.unswept when the pass began. If that counter changes, a
+	// span is being staged for a merge, and the pass restarts.
 	unswept uint64
 	// at is the next row to read.
 	at []byte
-	// looked counts the entries that were examined since the pass or its last renewal began, and
-	// deleted counts those that were deleted.
+	// looked counts the index entries that were examined since the pass began or last rewrote a
+	// part of the index. deleted counts how many of those entries were deleted.
 	looked, deleted int
 	renewal         *renewal
 }
 
 // renewal is a part of the revision index that is being rewritten into new tables.
 type renewal struct {
-	// from is the first row of the part, last its last revision.
+	// from is the first row key of the index range that is being rewritten, and last is the range's
+	// last revision.
 	from []byte
 	last int64
 	// written is true once the new tables are complete.
@@ -63,7 +68,8 @@ func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool,
 		g.endPass()
 	}
 	defer func() {
-		// A failed renewal cannot resume, because its tables may already have rows beyond p.at.
+		// A failed rewrite of the index cannot resume, because its new tables may already have rows
+		// beyond p.at. Cancel the whole pass.
 		if err != nil && p.renewal != nil {
 			g.endPass()
 		}
@@ -136,9 +142,9 @@ func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool,
 	return false, nil
 }
 
-// sweepEntry handles the entry at the iterator's position. Normally it deletes the entry if it
-// belongs to a dropped span. During a renewal, it instead copies all other entries to the new
-// tables.
+// sweepEntry handles the revision index entry at the iterator's position. Normally it deletes the
+// entry if it belongs to a dropped span. While the index is being rewritten (p.renewal is set), it
+// instead copies the entry to the new tables, unless the entry belongs to a dropped span.
 func (c *collector) sweepEntry(it *pebble.Iterator, list []sweep, p *sweepPass) error {
 	e, err := readIndexEntry(it)
 	if err != nil {
@@ -163,8 +169,8 @@ func (c *collector) sweepEntry(it *pebble.Iterator, list []sweep, p *sweepPass) 
 	return p.renewal.tables.add(it.Key(), value)
 }
 
-// beginRenewal switches the pass to rewriting the index, from its position up to at most revision
-// upto.
+// beginRenewal switches the cleanup of the revision index from deleting entries to rewriting the
+// index. The rewrite covers the entries from the current position up to at most revision upto.
 func (g *generation) beginRenewal(upto int64) error {
 	p := &g.sweepPass
 	last := min(upto, g.published.Load().last)
@@ -188,10 +194,12 @@ func (g *generation) flushDrops() error {
 	return g.store.flush(g)
 }
 
-// replaceIndex atomically replaces a part of the index with the renewal's tables.
+// replaceIndex atomically replaces a range of the revision index with the rewritten tables, which
+// omit the entries of dropped spans.
 func (g *generation) replaceIndex() error {
 	if g.flushed.Load() < g.sweepDurable.Load() {
-		// This step called flushDrops before the renewal began. The next step will flush.
+		// The earlier batches are not durable yet, because this call of Collect ran flushDrops
+		// before the rewrite began. The next call will flush them.
 		return nil
 	}
 	p := &g.sweepPass
@@ -205,7 +213,8 @@ func (g *generation) replaceIndex() error {
 	return g.endRenewal()
 }
 
-// endRenewal ends the current renewal, if any, and removes its temporary files.
+// endRenewal ends the current rewrite of the revision index, if any, and removes its temporary
+// files.
 func (g *generation) endRenewal() error {
 	r := g.sweepPass.renewal
 	g.sweepPass.renewal = nil
@@ -217,15 +226,17 @@ func (g *generation) endRenewal() error {
 	return diskError("remove directory", g.store.engine.fs.RemoveAll(r.tables.dir))
 }
 
-// endPass cancels the current pass, if any. The next pass starts from the beginning.
+// endPass cancels the running cleanup of the revision index, if any. The next pass starts from the
+// beginning of the index.
 func (g *generation) endPass() {
-	// Files that cannot be removed now are removed before the next renewal, or when the store is
-	// opened.
+	// Ignore the error. Files that cannot be removed now are removed before the next rewrite of the
+	// index, or when the store is opened.
 	_ = g.endRenewal()
 	g.sweepPass = sweepPass{}
 }
 
-// endSweep commits the last deletes of a pass and takes its drops off the list.
+// endSweep finishes a cleanup pass over the revision index. It commits the last deletes, and
+// removes the dropped spans that the pass covered from the list of pending cleanups.
 func (c *collector) endSweep(drops uint64) (done bool, err error) {
 	g := c.sn.g
 	g.sweepChange.Lock()

@@ -45,9 +45,9 @@ func split(t *testing.T, e *Engine, n int) (s *Store, events []string) {
 	return s, events
 }
 
-// After a split, the sweep rewrites the revision index instead of deleting each entry, and keeps
-// the entries of concurrent puts.
-func TestSweepRewritesIndexAfterSplit(t *testing.T) {
+// After a split, the cleanup of the revision index rewrites the index instead of deleting each
+// entry, and keeps the entries of concurrent puts.
+func TestRevisionIndexIsRewrittenAfterSplit(t *testing.T) {
 	s, want := split(t, newTestEngine(t), 20_000)
 	g, renewed := s.current.Load(), false
 	for i, done := 0, false; !done; i++ {
@@ -68,8 +68,9 @@ func TestSweepRewritesIndexAfterSplit(t *testing.T) {
 	require.NotContains(t, names, g.name+ingestSuffix)
 }
 
-// If only a small share of the entries was dropped, the sweep deletes them individually.
-func TestSweepDeletesFewEntriesWithoutRewrite(t *testing.T) {
+// If only a small fraction of the revision index entries belong to a dropped span, the cleanup
+// deletes them individually.
+func TestIndexCleanupDeletesFewEntriesWithoutRewritingIndex(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "1")
 	s.engine.renewAfter = 10
 	b := s.NewBatch()
@@ -92,7 +93,7 @@ func TestSweepDeletesFewEntriesWithoutRewrite(t *testing.T) {
 
 // A rewrite of the index that is interrupted by cancellation or Close starts over and loses no
 // entries.
-func TestInterruptedSweepRestarts(t *testing.T) {
+func TestInterruptedIndexRewriteRestartsAndLosesNoEntries(t *testing.T) {
 	e := newTestEngine(t)
 	s, want := split(t, e, 20_000)
 	renewing := func() {
@@ -124,9 +125,10 @@ func TestInterruptedSweepRestarts(t *testing.T) {
 	require.Len(t, want, index)
 }
 
-// TestSweepSurvivesACrash crashes at every write of a sweep whose drop was not yet flushed. The
-// store must be in the state before or after the drop, with an index entry for every key.
-func TestSweepSurvivesACrash(t *testing.T) {
+// TestIndexCleanupSurvivesACrash crashes at every write of the revision index cleanup that follows
+// an unflushed DropSpan. The store must be in the state before or after the drop, with an index
+// entry for every key.
+func TestIndexCleanupSurvivesACrash(t *testing.T) {
 	const n = 200
 	eachCrash(t, func(e *Engine) {
 		s, _ := split(t, e, n)

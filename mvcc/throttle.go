@@ -13,7 +13,8 @@ const (
 	// maxSleepFactor and minSleepFactor are the longest and shortest sleeps, as multiples of the
 	// preceding step's duration. The work then uses 17% and 80% of one CPU.
 	maxSleepFactor, minSleepFactor = 5, 0.25
-	// sleepDecay is the factor by which a punctual wake-up shortens the next sleep.
+	// sleepDecay is the factor by which the next sleep is shortened if the last sleep ended on
+	// time, which indicates that the CPU is not contended.
 	sleepDecay = 0.75
 	// timerTolerance is the timer delay that is normal on an idle machine.
 	timerTolerance = time.Millisecond

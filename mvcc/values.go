@@ -24,21 +24,27 @@ import (
 // unreferenced values.
 
 const (
-	// separatedBytes is the minimum size of a value in a blob file. Such a value fills much of a
-	// block, so reading it costs an extra block wherever it is stored.
+	// separatedBytes is the size from which a value is stored in a blob file instead of in its
+	// table. Such a value fills much of a block, so reading it costs an extra block wherever it is
+	// stored.
 	separatedBytes = 2 << 10
-	// The values of neighboring keys may lie in minValueFiles files, or in one for each
-	// valueFileBytes of the store's blob files if that is more. Beyond that, a compaction reads,
-	// compresses and rewrites them all. Each flush adds a file, so it causes at most valueFileBytes
-	// of such work, however large the store is.
+	// These constants limit the number of blob files over which the values of neighboring keys may
+	// be spread. The limit is minValueFiles, or one file per valueFileBytes of the store's blob
+	// files if that is more. Beyond the limit, a compaction reads, compresses and rewrites all of
+	// those values. Each flush adds one file, so a flush causes at most valueFileBytes of such
+	// work, however large the store is.
 	minValueFiles  = 256
 	valueFileBytes = 1 << 20
-	// regroupedValueFiles replaces that limit while a store reclaims a dropped span.
+	// regroupedValueFiles is a tight limit on the number of blob files over which the values of
+	// neighboring keys may be spread. It replaces minValueFiles while a store reclaims the space of
+	// a dropped span.
 	regroupedValueFiles = 32
 )
 
-// separation has no minimum age for rewrites. Pebble reads that setting only at open, and Reclaim
-// must be able to rewrite any file. A file has a negative age after the clock was set back.
+// separation is the default policy for storing large values in blob files. It has no minimum age
+// for rewrites, because Pebble reads that setting only at open, and Reclaim must be able to rewrite
+// any file. The setting is far below zero because a file has a negative age after the system clock
+// was set back.
 var separation = pebble.ValueSeparationPolicy{
 	Enabled:               true,
 	MinimumSize:           separatedBytes,
@@ -47,8 +53,8 @@ var separation = pebble.ValueSeparationPolicy{
 	TargetGarbageRatio:    0.3,
 }
 
-// separation returns the current policy for a database with valueBytes in blob files. A corrupt
-// store rewrites no blob files, because Pebble would retry a corrupt file forever.
+// separation returns the current value separation policy for a database that has valueBytes in blob
+// files. A corrupt store rewrites no blob files, because Pebble would retry a corrupt file forever.
 func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	policy := separation
 	policy.MaxBlobReferenceDepth = max(minValueFiles, int(valueBytes/valueFileBytes))
@@ -75,21 +81,24 @@ func (s *Store) holdsForeignValues() bool {
 	return len(g.sweeps.list()) > 0 || g.garbage.drops.Load() > 0 || g.garbage.sharing.Load() != nil
 }
 
-// rewritePause is how long a store rewrites no blob file after a rewrite that freed nothing.
+// rewritePause is how long a store suspends blob file rewrites after a rewrite that failed or freed
+// nothing.
 const rewritePause = 30 * time.Second
 
 // blobRewrites steers when Pebble rewrites the blob files of a store.
 type blobRewrites struct {
-	// target is the share of garbage that may remain while space is reclaimed; otherwise nil.
+	// target is the fraction of garbage that may remain in blob files. It is set only while disk
+	// space is being reclaimed, and is nil otherwise.
 	target atomic.Pointer[float64]
 	// futileAt is when a rewrite last failed or freed nothing.
 	futileAt atomic.Pointer[time.Time]
-	// regrouping makes compactions copy the values into new files, in key order. When a store stops
-	// sharing its blob files after a split, half of each is garbage. Rewriting them one by one
-	// would keep their number, so both halves would have as many files as the whole had.
+	// regrouping makes compactions copy large values into new blob files, in key order. When a
+	// store stops sharing its blob files after a split, half of each file is garbage. Rewriting the
+	// files one by one would not reduce their number, so each of the two shards would have as many
+	// files as the original shard had.
 	regrouping atomic.Bool
-	// linkedAtOpen is set if the store had shared blob files when it was opened. Pebble starts
-	// rewrites before the generation is loaded.
+	// linkedAtOpen is set if the store shared blob files with other stores when it was opened. It
+	// is needed because Pebble starts rewrites before Store.current is set.
 	linkedAtOpen atomic.Bool
 }
 
@@ -102,8 +111,9 @@ func (s *Store) blobRewriteEnded(i pebble.BlobFileRewriteInfo) {
 	s.rewrites.ended(i)
 }
 
-// ended notes the result of a rewrite. Pebble only estimates which values an excised table refers
-// to, so it can see garbage in a file that has none, and would rewrite that file in a loop.
+// ended records the result of a blob file rewrite, and pauses further rewrites if it failed or
+// freed nothing. Pebble only estimates which values an excised table refers to, so it can see
+// garbage in a file that has none, and would rewrite that file in a loop.
 func (r *blobRewrites) ended(i pebble.BlobFileRewriteInfo) {
 	if errors.Is(i.Err, pebble.ErrCancelledCompaction) {
 		return // The whole file became garbage meanwhile.
@@ -134,9 +144,10 @@ func checkValues(fs vfs.FS, dir string, db *pebble.DB) error {
 	return errors.Join(err, held.Close())
 }
 
-// holdVersion returns a database's current version, whose files compactions do not delete until
-// held is closed. An open iterator keeps the version that was current both before and after it was
-// made. The function is generic only because Pebble does not export the version's type.
+// holdVersion returns a database's current Pebble version (its set of files). Compactions do not
+// delete those files until held is closed. held is an iterator: if the same version was current
+// before and after the iterator was created, the iterator references that version. The function is
+// generic only because Pebble does not export the version's type.
 func holdVersion[V comparable](db *pebble.DB, current func() V) (version V, held io.Closer, err error) {
 	for {
 		version = current()

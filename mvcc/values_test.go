@@ -56,9 +56,9 @@ func filesOf(t testing.TB, fs vfs.FS, dir, suffix string) (paths []string) {
 	return paths
 }
 
-// Compactions do not rewrite blob files. Their values count toward the store's size and are
-// readable in a seed, and garbage collection frees their space.
-func TestLargeValuesAreWrittenOnce(t *testing.T) {
+// Compactions do not rewrite blob files. The values in those files count toward the store's size
+// and are readable in a child store after a split, and garbage collection frees their space.
+func TestCompactionsDoNotRewriteLargeValues(t *testing.T) {
 	const keys = 40
 	mem := vfs.NewMem()
 	e := newTestEngineOn(t, mem)
@@ -160,8 +160,9 @@ func collectAll(t testing.TB, s *Store) {
 	require.NoError(t, s.Flush())
 }
 
-// Pebble panics if a rewrite fails to read a block after it has read the file's index.
-func TestCorruptBlockCancelsRewrite(t *testing.T) {
+// A corrupt block in a blob file must cancel the file's rewrite and mark the store as corrupt.
+// Without the check, Pebble would panic when it fails to read the block.
+func TestCorruptBlockCancelsBlobFileRewrite(t *testing.T) {
 	usual := separation
 	t.Cleanup(func() { separation = usual })
 	for _, corrupt := range []string{"a", "z"} { // in the first block and in the last
@@ -222,8 +223,8 @@ func TestMostlyGarbageBlobFilesAreRewritten(t *testing.T) {
 			if bad {
 				require.Equal(t, "db", <-told)
 				disk.on.Store(false)
-				// The damage is reported while the file is being opened, and a read that joins that
-				// attempt gets its error.
+				// Retry the read. The corruption is reported while Pebble is still opening the
+				// file, and a read that waits for the same open attempt gets that attempt's error.
 				eventually(t, "the file can be read", func() bool {
 					sn := s.NewSnapshot()
 					defer sn.Close()

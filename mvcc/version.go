@@ -26,11 +26,12 @@ type Effect struct {
 	Detach int64
 	// Tombstone marks a deletion.
 	Tombstone bool
-	// Gap inverts what Version or Tombstone implies about whether the key existed before. It is
-	// needed if earlier changes are missing, as in history that is copied from a compacted store.
+	// Gap corrects the key counters when earlier changes of the key are missing, as in history that
+	// is copied from a compacted store. Normally a tombstone or a Version above 1 implies that the
+	// key existed before, and Version 1 implies that it did not. Gap inverts that conclusion.
 	Gap bool
-	// Ended is set on a tombstone that deletes a put of the same revision, and holds that put. It
-	// is never set below level 1.
+	// Ended is set on a tombstone that deletes a key which the same revision has put, and holds
+	// that put. It is never set below cluster compatibility level 1.
 	Ended *Put
 	// Bulk, on a tombstone, makes the effect stand for the deletion of many keys from Key on. Such
 	// an effect must be expanded before it is written to a Batch.
@@ -58,7 +59,8 @@ const (
 	flagSub
 	// flagEnded marks a tombstone that embeds the put that it deletes (Effect.Ended).
 	flagEnded
-	// flagWriter means that the writer's identity follows the flags. It exists since level 3.
+	// flagWriter means that the encoded author of the change (see package writers) follows the
+	// flags. It is written from cluster compatibility level 3 on.
 	flagWriter
 
 	flagsKnown = flagTombstone | flagCreatedHere | flagLease | flagSub | flagEnded | flagWriter

@@ -7,7 +7,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Version is one version of a key, as Versions visits it.
+// Version is one version of a key, as passed to the callback of [Snapshot.Versions].
 type Version struct {
 	// Key is the encoded key. Key and Value are valid only during the call.
 	Key, Value []byte
@@ -18,8 +18,8 @@ type Version struct {
 	Tombstone              bool
 	// Ended is the put of the same revision that a tombstone deletes, if any. See Effect.
 	Ended *Put
-	// Passing marks a version that was superseded within its own revision. It is visited after the
-	// version that superseded it.
+	// Passing marks an intermediate version: a later change in the same revision superseded it.
+	// Versions visits it after the version that superseded it.
 	Passing bool
 	// Writer identifies the version's author (Batch.By), or is nil if unknown. It is valid only
 	// during the call.

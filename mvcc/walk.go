@@ -19,8 +19,9 @@ func (sn *Snapshot) versions(ctx context.Context, span keyspace.Span, rev int64,
 	return sn.walk(ctx, span, rev, desc, false, fn)
 }
 
-// walk is like versions. With noValues, rows may lack their values, which avoids reading blob
-// files.
+// walk calls fn with the version of each key in span that was current at rev, like
+// [Snapshot.versions]. If noValues is true, the rows passed to fn may lack their values, which
+// avoids reading blob files.
 func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, desc, noValues bool, fn visitVersion) error {
 	if err := sn.readable(rev); err != nil {
 		return err
@@ -69,7 +70,8 @@ type walker struct {
 	fn   visitVersion
 	rows int
 	buf  []byte
-	// headers is nil if rows need their values.
+	// headers looks up the metadata of large versions, so that their blob files are not read. It is
+	// nil if the caller needs the values.
 	headers *headerScan
 	// skipBlobs makes the walker deliver a nil row instead of reading a blob file.
 	skipBlobs bool
@@ -117,7 +119,8 @@ func (w *walker) row(key []byte, mod int64) ([]byte, error) {
 	return row, diskError("read value", err)
 }
 
-// ascend walks upward from the iterator's position, if that is valid.
+// ascend visits the keys in ascending order, from the iterator's position. valid reports whether
+// the iterator is positioned at a row.
 func (w *walker) ascend(valid bool) error {
 	for valid {
 		if w.headers != nil && w.headers.lookups >= readAheadFrom {
@@ -217,7 +220,8 @@ func (w *walker) descend() error {
 			}
 		}
 		if valid && bytes.Equal(key, w.buf) {
-			// Versions of this key remain that are too new or were jumped over.
+			// The iterator is still on this key, at versions that are too new or that the seek
+			// skipped. Move to the previous key.
 			valid = w.it.SeekLT(appendPrefix(w.buf, w.buf)[len(w.buf):])
 		}
 	}

@@ -14,9 +14,11 @@ import (
 // A scan cannot skip the versions, because older releases do not update header records.
 
 const (
-	// readAheadFrom is the number of large values after which a scan counts as long.
+	// readAheadFrom is the number of large values after which a scan without values starts a second
+	// goroutine to read ahead.
 	readAheadFrom = 1024
-	// A chunk is full at chunkVersions versions or chunkBytes bytes.
+	// The read-ahead goroutine passes versions to the scan in chunks. A chunk is full at
+	// chunkVersions versions or chunkBytes bytes.
 	chunkVersions = 512
 	chunkBytes    = 64 << 10
 	aheadChunks   = 3
@@ -44,7 +46,9 @@ func (c *versionChunk) full() bool {
 	return len(c.versions) == chunkVersions || len(c.data) >= chunkBytes
 }
 
-// ascendReadingAhead continues ascend at the iterator's current row.
+// ascendReadingAhead continues an ascending scan at the iterator's current row. A second goroutine
+// advances the iterator, while the calling goroutine looks up header records and calls the
+// callback.
 func (w *walker) ascendReadingAhead() error {
 	ctx, stop := context.WithCancel(w.ctx)
 	// Both channels can buffer all chunks, so a send never blocks.
@@ -103,7 +107,8 @@ func (w *walker) readAhead(ctx context.Context, empty <-chan *versionChunk, fill
 	return err
 }
 
-// visitChunk delivers the versions of a chunk, with headers for the rows in blob files.
+// visitChunk calls the scan's callback for each version in a chunk. For a version whose value is in
+// a blob file, it passes the header record instead of the row, if there is such a record.
 func (w *walker) visitChunk(c *versionChunk) (more bool, err error) {
 	if err := w.sn.proceed(w.ctx); err != nil {
 		return false, err
@@ -125,7 +130,8 @@ func (w *walker) visitChunk(c *versionChunk) (more bool, err error) {
 	return true, nil
 }
 
-// headerOrRow returns the header record of a version, or else its whole row.
+// headerOrRow returns a version's header (its metadata without the value) from its header record.
+// If there is no such record, it reads the version's whole row.
 func (w *walker) headerOrRow(key []byte, mod int64) ([]byte, error) {
 	if header, err := w.headers.find(key, mod); header != nil || err != nil {
 		return header, err

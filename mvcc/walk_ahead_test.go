@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// longStore has enough large values for a scan to read ahead. Revision 2 puts all keys. Revisions 3
-// and 4 delete, shrink or update some of them, and revision 4 stays in the memtable.
+// longStore returns a store with enough large values that a keys-only scan starts to read ahead.
+// Revision 2 puts all keys. Revisions 3 and 4 delete, shrink or update some of them, and revision 4
+// stays in the memtable.
 func longStore(t *testing.T) *Store {
 	s := openStore(t, newTestEngineOn(t, newMem()), "/store")
 	var first, flushed, unflushed []*Effect
@@ -37,7 +38,7 @@ func longStore(t *testing.T) *Store {
 	return s
 }
 
-func TestLongScanReadsAhead(t *testing.T) {
+func TestLongKeysOnlyScanMatchesFullScanAndCanBeCanceled(t *testing.T) {
 	s := longStore(t)
 	t.Run("returns what a scan with values returns", func(t *testing.T) {
 		for _, rev := range []int64{0, 2, 3} {

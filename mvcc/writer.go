@@ -11,11 +11,12 @@ import (
 // key that never changes would outlive those rows. The writer is opaque to the store. Only Versions
 // and WriterAt return it, and hashes exclude it.
 
-// By sets the writer of all following puts and deletes in the batch. nil means unknown. The caller
-// must not modify the bytes until Commit.
+// By records who makes the following puts and deletes in the batch. writer is encoded by package
+// writers, and nil means unknown. The caller must not modify the bytes until Commit.
 func (b *Batch) By(writer []byte) { b.writer = writer }
 
-// appendFlags appends a version's flags, followed by its writer unless that is empty.
+// appendFlags appends a version's flags, followed by writer (the encoded author of the change)
+// unless writer is empty.
 func appendFlags(dst []byte, flags byte, writer []byte) []byte {
 	if len(writer) == 0 {
 		return append(dst, flags)
@@ -24,8 +25,8 @@ func appendFlags(dst []byte, flags byte, writer []byte) []byte {
 	return append(dst, writer...)
 }
 
-// takeWriter skips a row's flags, and returns the writer (nil if there is none) and the remaining
-// bytes.
+// takeWriter skips a row's flags, and returns the encoded author of the change (nil if the row has
+// none) and the remaining bytes.
 func takeWriter(row []byte) (writer, rest []byte, ok bool) {
 	if row[0]&flagWriter == 0 {
 		return nil, row[1:], true
@@ -33,8 +34,8 @@ func takeWriter(row []byte) (writer, rest []byte, ok bool) {
 	return takeBytes(row[1:])
 }
 
-// WriterAt returns the writer that changed key at revision rev, or nil if it is unknown. The caller
-// owns the bytes.
+// WriterAt returns the encoded author (see package writers) of the change to key at revision rev,
+// or nil if the author is unknown. The caller owns the bytes.
 func (sn *Snapshot) WriterAt(key []byte, rev int64) ([]byte, error) {
 	if sn.err != nil {
 		return nil, sn.err

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestUserSpanHasEtcdsMeaning(t *testing.T) {
+func TestUserSpanFollowsEtcdRangeEndSemantics(t *testing.T) {
 	for _, tc := range []struct {
 		name          string
 		key, rangeEnd string
@@ -36,7 +36,7 @@ func TestUserSpanHasEtcdsMeaning(t *testing.T) {
 	}
 }
 
-func TestBelow(t *testing.T) {
+func TestBelowReturnsSpanOfAllKeysWithPrefix(t *testing.T) {
 	for _, c := range []struct{ prefix, end string }{{"", ""}, {"a", "b"}, {"a\xff", "b"}, {"a\xff\x00", "a\xff\x01"}} {
 		end := User([]byte(c.end))
 		if c.end == "" {
@@ -49,7 +49,7 @@ func TestBelow(t *testing.T) {
 	require.Equal(t, Max(), Below(Internal(nil)).End)
 }
 
-func TestInternalSortsAfterUser(t *testing.T) {
+func TestInternalKeysSortAfterUserKeys(t *testing.T) {
 	user, internal := User(bytes.Repeat([]byte{0xff}, 64)), Internal(nil)
 	require.Negative(t, bytes.Compare(user, internal))
 	require.True(t, All().Contains(user))
@@ -63,7 +63,7 @@ func TestInternalSortsAfterUser(t *testing.T) {
 	require.Equal(t, "n", string(name))
 }
 
-func TestFormat(t *testing.T) {
+func TestKeysAndSpansFormatReadably(t *testing.T) {
 	require.Equal(t, "[/min, /max)", All().String())
 	require.Equal(t, `["a", "a\x00")`, UserSpan([]byte("a"), nil).String())
 	require.Equal(t, `["a", /user-end)`, UserSpan([]byte("a"), []byte{0}).String())
@@ -71,9 +71,9 @@ func TestFormat(t *testing.T) {
 	require.Equal(t, `invalid:""`, Format(nil))
 }
 
-// TestSpanAlgebraAgainstSets compares the span operations with sets of keys
+// TestSpanOperationsMatchSetOperations compares the span operations with sets of keys
 // over a small alphabet.
-func TestSpanAlgebraAgainstSets(t *testing.T) {
+func TestSpanOperationsMatchSetOperations(t *testing.T) {
 	var keys [][]byte
 	for _, p := range []byte{1, 2} {
 		for a := byte(0); a < 3; a++ {

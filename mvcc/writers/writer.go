@@ -106,7 +106,8 @@ func Message(b []byte) *kvdpb.HistoryWriter {
 	if w == (Writer{}) {
 		return nil
 	}
-	// The common name of a certificate may hold any bytes.
+	// Replace invalid UTF-8 in the user name, because the common name of a certificate may hold any
+	// bytes.
 	m := &kvdpb.HistoryWriter{Cause: w.Cause, User: strings.ToValidUTF8(w.User, "\uFFFD")}
 	switch {
 	case w.Socket:
