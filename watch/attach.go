@@ -7,11 +7,12 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// cohortSlack is how many revisions a watcher may be ahead of a cohort and still join it.
+// cohortSlack is how many revisions a watcher may be ahead of a cohort (a group of watchers that
+// catch up on history together) and still join it.
 const cohortSlack = 1000
 
-// attach places an unattached watcher in the live group of its extent, or in a cohort if that group
-// is already past the watcher's position.
+// attach adds a watcher that is in no group to the live group for its key range. If that group has
+// already passed the watcher's next revision, the watcher joins a catch-up group (cohort) instead.
 func (h *Hub) attach(w *watcher) {
 	if h.attachLive(w) {
 		if w.stream.asked.Load() {
@@ -40,16 +41,18 @@ func (h *Hub) attachLive(w *watcher) bool {
 	return true
 }
 
-// liveGroupLocked returns the live group of the span's extent. If there is none, it creates one for
-// a watcher at next, or returns nil if memory lacks some events from there on. The caller holds
-// Hub.groups.
+// liveGroupLocked returns the group that delivers live events for span. All watchers whose ranges
+// overlap the same segments share one such group. If there is none, liveGroupLocked creates one for
+// a watcher whose next revision is next, or returns nil if some events from that revision on are no
+// longer in memory. The caller holds Hub.groups.
 func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	t := h.topology.Load()
 	extent := t.extent(span)
 	if g := h.groups.live[keyOf(extent)]; g != nil {
 		return g
 	}
-	// Once the group exists, the ring buffers keep new events, so the check below stays valid.
+	// Create the group before checking which events are in memory. The ring buffers keep new events
+	// only while a group exists, so this order keeps the check valid.
 	g := h.newGroup(true, extent)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -64,7 +67,8 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	}
 	switch {
 	case next-1 >= floor:
-		// If a segment did not cover the position, its floor would be above next-1.
+		// Every segment has the events from next on in memory. Otherwise floor would be above
+		// next-1.
 		g.pos.Store(min(next-1, resolved))
 	case next > resolved:
 		g.pos.Store(resolved)
@@ -81,8 +85,9 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	return g
 }
 
-// attachCohort adds a watcher to a cohort of its span that is at or slightly behind its position,
-// or starts a new cohort. blind means that the live group could not read its previous values.
+// attachCohort adds a watcher to a catch-up group (cohort) for the same span that is at or slightly
+// behind the watcher's revision, or starts a new cohort. blind means that the watcher left a live
+// group because that group could not read the previous values (prev_kv) of its events.
 func (h *Hub) attachCohort(w *watcher, blind bool) {
 	h.groups.Lock()
 	defer h.groups.Unlock()
@@ -98,7 +103,8 @@ func (h *Hub) attachCohort(w *watcher, blind bool) {
 	c.admit(w, blind)
 }
 
-// admit adds a watcher to a cohort if the cohort is at most cohortSlack revisions behind it.
+// admit adds a watcher to the catch-up group g, and reports whether it did. It fails if g has
+// passed the watcher's next revision, or is more than cohortSlack revisions behind it.
 func (g *group) admit(w *watcher, blind bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -121,7 +127,8 @@ func (h *Hub) dropCohortLocked(key spanKey, g *group) {
 	}
 }
 
-// wakeGroups makes every group reload the topology.
+// wakeGroups wakes every group of watchers, so that each one picks up the new mapping of key ranges
+// to event sources (Hub.topology).
 func (h *Hub) wakeGroups() {
 	h.groups.Lock()
 	defer h.groups.Unlock()

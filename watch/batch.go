@@ -22,7 +22,7 @@ type Batch struct {
 	encoded []byte
 }
 
-// eventsField is the number of WatchResponse.events.
+// eventsField is the protobuf field number of WatchResponse.events.
 const eventsField = 11
 
 // Encoded returns the events as encoded in a WatchResponse, including field tags. The result is
@@ -54,7 +54,8 @@ const (
 	variants
 )
 
-// batches builds the batches of one delivery to one span. Watchers with the same filter share one.
+// batches builds the event batches that the watchers of one span receive from a list of entries.
+// Watchers with the same filter share one [Batch].
 type batches struct {
 	entries []*entry
 	// compacted is the compaction revision. Older previous values are omitted.

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// benchResolver answers at once, as owners on this member do.
+// benchResolver is a Resolver that responds immediately, as shard owners on the local member do.
 type benchResolver struct {
 	mu      sync.Mutex
 	rev     int64
@@ -43,9 +43,9 @@ func (r *benchResolver) TryCurrent() (ownership.Grant, bool) {
 	return g, true
 }
 
-// BenchmarkFanout delivers one event per operation to every watch, which all see
-// the whole key space, and encodes the responses as the API does. Every watch has
-// its event before the next one is applied.
+// BenchmarkFanout applies one event per operation and delivers it to every watch. All watches cover
+// the whole key space, and the responses are encoded as the API encodes them. Every watch receives
+// an event before the next event is applied.
 func BenchmarkFanout(b *testing.B) {
 	for _, c := range []struct{ watches, streams, shards int }{
 		{1, 1, 1}, {1000, 1, 1}, {1000, 100, 1}, {1, 1, 8}, {1000, 100, 8},

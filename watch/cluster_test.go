@@ -30,8 +30,8 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // cluster runs two hubs with real concurrency, as in production. The first member has replicas of
-// all shards, each with its own apply goroutine. The second has no replicas, and follows the first
-// through feeds.
+// all shards, each with its own apply goroutine. The second member (far) has no replicas, and
+// streams the events from the first.
 type cluster struct {
 	t *testing.T
 
@@ -97,7 +97,7 @@ func (c *cluster) Conn(member uint64) (*grpc.ClientConn, error) {
 	return c.conn, nil
 }
 
-// Overlapping implements RangeMap: placement knows the newest descriptors.
+// Overlapping implements RangeMap. It always returns the newest descriptors.
 func (c *cluster) Overlapping(span keyspace.Span) []*kvdpb.Descriptor {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -233,7 +233,8 @@ func (c *cluster) idle(id uint64) {
 
 func (c *cluster) kickLocked(before map[uint64]int) {
 	for id, s := range c.mu.world.shards {
-		// A split's child applies its backlog when its replica opens.
+		// Skip a shard whose replica is not open yet, such as the child of a split. It applies its
+		// backlog when it opens.
 		if len(s.log) > before[id] && s.opened {
 			c.work[id] <- 1
 		}

@@ -12,14 +12,16 @@ import (
 )
 
 const (
-	// cohortRetry is the delay before a cohort retries after a failure that no wakeup will follow.
+	// cohortRetry is how long a catch-up group (cohort) waits before it retries a failed read of
+	// history. A timer is needed because nothing else would wake the group.
 	cohortRetry = 100 * time.Millisecond
-	// joinBytes limits the final delivery that closes the gap under the live group's lock.
+	// joinBytes limits the events that a catch-up group delivers, while holding the live group's
+	// lock, to reach the live group's revision and join it.
 	joinBytes = 256 << 10
 )
 
-// runCohort reads and delivers one chunk of history, or hands the watchers over to the live group
-// once the cohort has caught up.
+// runCohort is the task of a catch-up group (cohort). It reads and delivers one chunk of history
+// or, once the group has caught up, moves its watchers to the live group.
 func (g *group) runCohort() {
 	h := g.hub
 	var out outcome
@@ -35,8 +37,10 @@ func (g *group) runCohort() {
 	}
 }
 
-// prepareCohort follows the topology, removes the watchers whose streams are full, and skips ahead
-// if only future watchers remain. It reports whether any watcher is left.
+// prepareCohort prepares a catch-up group for its next read. It switches to the current segments
+// and removes the watchers whose send queues are full. If all remaining watchers start at a later
+// revision, it skips ahead to the earliest of them. left reports whether any watcher remains, and
+// blind is g.mu.blind.
 func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,9 +70,10 @@ func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	return !g.emptyLocked(), g.mu.blind
 }
 
-// handOver moves the watchers to the live group of their extent if the cohort has caught up. A
-// short gap that is in memory is delivered under the live group's lock, so that the cohort can join
-// even a very busy group.
+// handOver moves the watchers of a catch-up group to the live group for their key range, and
+// reports whether it did. If the catch-up group is only slightly behind and the missing events are
+// in memory, it delivers them under the live group's lock. It can therefore join even a very busy
+// live group.
 func (g *group) handOver(out *outcome) bool {
 	h := g.hub
 	h.groups.Lock()
@@ -91,7 +96,8 @@ func (g *group) handOver(out *outcome) bool {
 	g.eachLocked(func(w *watcher) { ws = append(ws, w) })
 	for _, w := range ws {
 		if g.takeLocked(w); w.next <= l.pos.Load() {
-			// The live group has already passed this future watcher.
+			// This watcher has not started yet, and the live group has already passed its start
+			// revision. It must be attached to a group again.
 			out.movers = append(out.movers, w)
 			continue
 		}
@@ -131,8 +137,9 @@ func (g *group) closeGapLocked(to int64, out *outcome) bool {
 	return true
 }
 
-// readOn reads the next chunk without the group's lock and delivers it. Only this task moves the
-// position, so it cannot change meanwhile.
+// readOn reads the next chunk of history for a catch-up group and delivers it. It reads without the
+// group's lock. Only the group's own task advances the group's revision, so that revision cannot
+// change during the read.
 func (g *group) readOn(out *outcome) {
 	h := g.hub
 	if g.bulk && h.cfg.AwaitTurn != nil {
@@ -151,8 +158,8 @@ func (g *group) readOn(out *outcome) {
 		return
 	}
 	if to = min(to, frontier); to <= pos {
-		// All resolved events were delivered. The segments will wake the cohort when there are
-		// more.
+		// All events up to the resolved revision were delivered. The segments wake this group when
+		// their resolved revision advances.
 		return
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, readTimeout)
@@ -176,15 +183,17 @@ func (g *group) readOn(out *outcome) {
 		h.after(cohortRetry, g.task)
 		return
 	case upto <= pos:
-		// A source lags behind the segment's previous source. A local source wakes the cohort when
-		// it applies more or its owner responds, but a remote one does not, so also set a timer.
+		// The read made no progress, because the replica that now feeds a segment lags behind the
+		// replica that fed it before. A local replica wakes this group when it applies more or its
+		// owner responds. A remote replica does not, so also set a timer.
 		h.resolve.want(segs, to)
 		h.after(cohortRetry, g.task)
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// A watcher that joined meanwhile may start inside the chunk.
+	// A watcher that joined during the read may have its start revision inside the chunk. Deliver
+	// only the events before that revision for now.
 	if n := g.nearestLocked() - 1; n < upto {
 		upto = n
 		entries = upTo(entries, upto)

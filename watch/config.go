@@ -36,12 +36,14 @@ type Snapshot interface {
 // ErrNoReplica means that this member holds no replica of a shard.
 var ErrNoReplica = errors.New("watch: no replica of the shard here")
 
-// Resolver asks the owners of shards how far their shards are resolved.
+// Resolver asks shard owners for their resolved revision: the revision up to which no further write
+// can appear in the shard.
 type Resolver interface {
-	// Resolve asks the owners of the shards to resolve at least revision, which is already
-	// assigned. It sends one message per member, calls answer from any goroutine, and returns when
-	// all responses are in or ctx ends. A response with revision 0 means that the owner is
-	// unreachable or not ready, and the hub retries.
+	// Resolve asks the owners of the shards to advance their resolved revision to at least
+	// revision, which the sequencer must already have assigned. It sends one message per member,
+	// calls answer from any goroutine, and returns when all responses are in or ctx ends. A
+	// response with revision 0 means that the owner is unreachable or not ready, and the hub
+	// retries.
 	Resolve(ctx context.Context, revision int64, shards []uint64, answer func(shard.Resolved))
 }
 
@@ -73,7 +75,8 @@ type Peers interface {
 
 // Config configures a Hub. Stores, Resolver and Revisions are required.
 type Config struct {
-	// MemberID is this member's ID. The hub never opens a feed to it.
+	// MemberID is this member's ID. The hub never requests a stream of events (feed) from its own
+	// member.
 	MemberID  uint64
 	Stores    Stores
 	Resolver  Resolver
@@ -81,14 +84,16 @@ type Config struct {
 	// Map returns this member's current range map. If nil, only keys with a local replica are
 	// served.
 	Map func() RangeMap
-	// Peers carries feeds. If nil, only keys with a local replica are served.
+	// Peers connects to other members, which stream the events of shards that have no replica on
+	// this member. If nil, only keys with a local replica are served.
 	Peers Peers
 	// Leaves reports whether another member has announced that it is stopping. It may be nil.
 	Leaves func(member uint64) bool
-	// Fenced reports whether the local replica of a shard has diverged, so that its keys must be
-	// followed on another member. Call MapChanged when the result changes. It may be nil.
+	// Fenced reports whether the local replica of a shard has diverged from the other replicas, so
+	// that the events of its keys must come from another member. Call MapChanged when the result
+	// changes. It may be nil.
 	Fenced func(shard uint64) bool
-	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
+	// Election is Raft's election timeout. The hub scales its own timeouts with it. Zero means the
 	// default.
 	Election time.Duration
 	Logger   *zap.Logger
@@ -112,13 +117,17 @@ type Config struct {
 	// has enabled them. The default is etcd's 1.5 MiB + 512 KiB.
 	MaxResponseBytes int
 
-	// Memory is the tenant's budget, to which watches and queued events are charged. It may be nil.
+	// Memory is the tenant's memory budget, to which watches and queued events are charged. It may
+	// be nil.
 	Memory *room.Budget
-	// AwaitTurn is called before each further step of a long catch-up, and returns the function
-	// that ends the step. It lets the tenants of a host share the CPUs, and may be nil.
+	// AwaitTurn implements fair queuing of CPU time among the tenants of a host. A watch that
+	// catches up on a long history calls it before each read after the first, and calls release
+	// after the read. It may be nil.
 	AwaitTurn func(context.Context) (release func(), err error)
 
-	// manual is for tests: no timers are set, tasks run in drain, and goroutines go through spawn.
+	// manual lets tests control all scheduling. The hub then sets no timers, runs tasks only in
+	// scheduler.drain, and passes background work to the spawn field instead of starting
+	// goroutines.
 	manual bool
 	spawn  func(f func())
 }

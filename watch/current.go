@@ -9,9 +9,10 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// reading is the sequencer's state when a watch starts.
+// reading holds the current revision, compaction revision and auth version that the sequencer
+// reports when a watch starts.
 type reading struct {
-	// revision is below the revision of every write that starts later.
+	// revision is the current revision. Every write that starts later gets a higher revision.
 	revision int64
 	// compacted is the compaction revision; 0 if it is not known.
 	compacted int64
@@ -20,24 +21,26 @@ type reading struct {
 	auth  uint64
 }
 
-// recordGrant records a sequencer response. A watch that starts after a compaction must not see
-// compacted values, even though replicas and entries may still hold them.
+// recordGrant updates the hub's highest known revision and compaction revision from a sequencer
+// response, and returns the response's values. A watch that starts after a compaction must not see
+// compacted values, even though replicas and buffered events may still hold them.
 func (h *Hub) recordGrant(g ownership.Grant) reading {
 	h.saw(g.First)
 	raise(&h.compacted, g.Stamp.CompactRevision)
 	return reading{revision: g.First, compacted: g.Stamp.CompactRevision, asked: true, auth: g.Stamp.AuthVersion}
 }
 
-// sequencerFailure records when the sequencer last timed out, so that new watches do not all wait.
+// sequencerFailure records when a request to the sequencer last failed. For a short time afterward,
+// new watches skip the request, so that they do not each wait for a timeout.
 type sequencerFailure struct {
 	sync.Mutex
 	failed time.Time
 }
 
 // now asks the sequencer for the current revision. If the sequencer is unreachable, it uses the
-// largest revision known locally. That is safe, because later writes get larger revisions and the
-// watch only sees more of the past. So, as in etcd, watches work on a partitioned member. The only
-// error is that of ctx.
+// largest revision known locally. That is safe: later writes get larger revisions, so the watch
+// misses nothing and at most receives some older events. As in etcd, watches therefore work on a
+// partitioned member. now fails only if ctx ends.
 func (h *Hub) now(ctx context.Context) (reading, error) {
 	if g, ok := h.cfg.Revisions.TryCurrent(); ok {
 		return h.recordGrant(g), nil

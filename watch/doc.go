@@ -15,11 +15,11 @@
 // # How it works
 //
 //   - The user key space is divided into segments ([segment]). Each segment has one source: the log
-//     of a local replica, or a feed from another member. A segment tracks its resolved revision: no
-//     more events at or below that revision can appear in its span. It also holds recent events in
-//     a ring buffer that all watches share. The table of segments ([topology]) is immutable. A
-//     split replaces segments with new ones that continue where the old ones ended, so positions
-//     refer to spans and never to shard IDs.
+//     of a local replica, or a stream of events from another member (a feed). A segment tracks its
+//     resolved revision: no more events at or below that revision can appear in its span. It also
+//     holds recent events in a ring buffer that all watches share. The table of segments
+//     ([topology]) is immutable. A split replaces segments with new ones that continue where the
+//     old ones ended, so positions refer to spans and never to shard IDs.
 //   - A group delivers events to all watches whose ranges touch the same segments, up to the
 //     revision that all those segments have resolved. For a single segment, that is everything
 //     applied. For several segments, events are merged by revision. There is no global sorter.
@@ -33,8 +33,9 @@
 //     the replica that feeds the segment has applied what the owner had applied. Owners are queried
 //     only while a watch is waiting.
 //   - A watch can fall behind because of an old start revision, a ring buffer that has moved on, or
-//     a client that did not read. Such a watch reads history in bounded chunks as part of a cohort,
-//     and then joins its group at an exact revision, under the group's lock.
+//     a client that did not read. Such a watch reads history in bounded chunks as part of a cohort
+//     (a catch-up group), and then joins its live group at an exact revision, under that group's
+//     lock.
 //
 // # What it must never do
 //
@@ -56,5 +57,6 @@
 // progress notification (Hub.broken). Assertions check the invariants of segments, the topology and
 // groups, and the index of an owner's response (invariants.go). A missing event cannot be detected
 // locally. TestHubMatchesReferenceModel and the simulator's history check cover that, as do the
-// stories slow (a full queue), split_answer (a response for another span) and moved in testdata.
+// test scripts slow (a full queue), split_answer (a response for another span) and moved in
+// testdata.
 package watch

@@ -60,7 +60,8 @@ func (e *entry) isCreate() bool { return !e.isDelete() && e.kv.CreateRevision ==
 
 func (e *entry) size() int { return len(e.key) + len(e.kv.Value) }
 
-// setPrev records the key's previous value, which is nil if it was compacted or did not exist.
+// setPrev records the key's previous value for watches with prev_kv. prev is nil if that value was
+// compacted or the key did not exist.
 func (e *entry) setPrev(prev *mvccpb.KeyValue) {
 	if prev == nil {
 		e.prev.Store(&e.event)

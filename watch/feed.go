@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// localReplicaWait is how long a member waits for its own pending replica before it follows
-	// another member.
+	// localReplicaWait is how long a member waits for a replica that is assigned to it but does not
+	// exist yet, before it streams the shard's events from another member.
 	localReplicaWait = 3 * time.Second
-	// feedMinDelay and feedMaxDelay bound the backoff after a failed feed. It grows by only 25% per
-	// attempt, because the replica may appear at any moment, as after a split, and watches are
-	// waiting.
+	// feedMinDelay and feedMaxDelay bound the backoff after a stream of events from another member
+	// (a feed) has failed. The delay grows by only 25% per attempt, because the replica may appear
+	// at any moment, as after a split, and watches are waiting.
 	feedMinDelay = 50 * time.Millisecond
 	feedMaxDelay = 2 * time.Second
 )
@@ -31,8 +31,9 @@ const (
 // errNoPeer means that the range map lists no other member for the keys.
 var errNoPeer = errors.New("watch: no other member is known to hold the keys")
 
-// feeds follows watched segments that have no local replica on other members. All watches of a
-// segment share one feed. A broken feed resumes at its position, possibly on another member.
+// feeds manages the gRPC streams (feeds) through which this member receives the events of watched
+// key ranges that have no local replica. All watches of a segment share one feed. A broken feed
+// resumes at the revision that it had reached, possibly from another member.
 type feeds struct {
 	hub *Hub
 	mu  struct {
@@ -52,7 +53,9 @@ func (f *feeds) init(h *Hub) {
 	f.mu.open = map[*segment]*feed{}
 }
 
-// want adds a reference to a segment's feed and starts it if necessary. unwant drops the reference.
+// want adds a reference to the stream (feed) that brings a segment's events from another member,
+// and starts the stream if necessary. It does nothing for a segment with a local replica. unwant
+// drops the reference.
 func (f *feeds) want(s *segment) {
 	if !f.needed(s) {
 		return
@@ -88,7 +91,8 @@ func (f *feeds) needed(s *segment) bool {
 	return !s.source.local && s.source.shard != 0 && f.hub.cfg.Peers != nil && f.hub.cfg.Map != nil
 }
 
-// dropFrozen ends the feeds of segments that have ended.
+// dropFrozen cancels the event streams from other members for the given segments, which a topology
+// change has replaced.
 func (f *feeds) dropFrozen(ended map[*segment]contents) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -100,7 +104,8 @@ func (f *feeds) dropFrozen(ended map[*segment]contents) {
 	}
 }
 
-// run follows a segment until ctx ends.
+// run streams a segment's events from another member, and reconnects after each failure, until ctx
+// ends.
 func (f *feeds) run(ctx context.Context, s *segment) {
 	delay := feedMinDelay
 	for waited := time.Duration(0); f.isReplica(s) && waited < localReplicaWait; waited += feedMinDelay {
@@ -131,20 +136,21 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 	}
 }
 
-// isReplica reports whether this member should have a replica of the segment's keys. A leaving
-// replica does not count, because it is deleted before the range map changes.
+// isReplica reports whether the range map assigns a replica of the segment's keys to this member. A
+// replica that is being removed does not count, because it is deleted before the range map changes.
 func (f *feeds) isReplica(s *segment) bool {
 	return slices.ContainsFunc(f.hub.cfg.Map().Overlapping(s.span), f.hub.holds)
 }
 
-// holds reports whether this member should have a replica of a shard that is neither leaving nor
-// fenced.
+// holds reports whether the descriptor assigns a usable replica of the shard to this member: one
+// that is not being removed and has not diverged (Config.Fenced).
 func (h *Hub) holds(d *kvdpb.Descriptor) bool {
 	return !h.cfg.Fenced(d.Shard) && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == h.cfg.MemberID && !r.Leaving })
 }
 
-// pick returns a member with a replica of the segment's shard, a different one for each attempt. It
-// prefers voters that are staying: a leaving replica may be gone, and a joining one may be empty.
+// pick chooses another member with a replica of the segment's shard, and rotates through them with
+// each attempt. It prefers voting replicas that are not being removed or stopped: a replica that is
+// being removed may be gone, and a new one may be empty.
 func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
 		if d.Shard != s.source.shard {
@@ -167,7 +173,8 @@ func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	return 0, errNoPeer
 }
 
-// follow consumes a member's feed until the stream ends.
+// follow streams a segment's events from the given member, and adds them to the segment, until the
+// stream ends.
 func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 	conn, err := f.hub.cfg.Peers.Conn(member)
 	if err != nil {
@@ -195,7 +202,8 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 	}
 }
 
-// take applies one frame. It rejects a frame that contradicts the segment's state.
+// take adds the events and the resolved revision in one message from another member to the segment.
+// It rejects a message that contradicts the segment's state.
 func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	entries, err := entriesFromFeed(frame.Events, s.span)
 	if err != nil {
@@ -205,7 +213,8 @@ func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	src.mu.Lock()
 	defer src.mu.Unlock()
 	if first {
-		// The new member may be behind the previous one, or at another generation.
+		// The first message of a stream resets the source's state. The member that sends it may be
+		// behind the previous member, or have another descriptor generation.
 		src.mu.generation, src.mu.applied, src.mu.span = frame.Generation, frame.Applied, s.span
 		src.mu.answers = nil
 	}
@@ -227,7 +236,8 @@ func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	return nil
 }
 
-// read reads history on a member that has it.
+// read reads the past events of span, in the revisions [from, to], from another member that has a
+// replica. It makes up to three attempts.
 func (f *feeds) read(ctx context.Context, s *segment, span keyspace.Span, from, to int64, maxBytes int) ([]*entry, int64, error) {
 	if !f.needed(s) {
 		return nil, from, ErrNoReplica

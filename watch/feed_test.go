@@ -18,9 +18,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A member without replicas serves history, previous values, progress and
-// compaction like any other.
-func TestFarMember(t *testing.T) {
+// A member without replicas serves history, previous values, progress notifications and compaction
+// errors like any other member.
+func TestMemberWithoutReplicasServesWatches(t *testing.T) {
 	c := newCluster(t, Config{RingBytes: 3000, WindowBytes: 300})
 	defer c.close()
 	c.addShard(1, "", "m")
@@ -41,7 +41,7 @@ func TestFarMember(t *testing.T) {
 	c.finish(key, last)
 	c.finish(now, last)
 
-	// Progress comes once everything is here.
+	// A progress request gets its response once the member has received all events.
 	got := make(chan Response, 10)
 	s := c.far.NewStream()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -60,7 +60,8 @@ func TestFarMember(t *testing.T) {
 	require.Equal(t, InvalidWatchID, r.WatchID)
 	require.Equal(t, last, r.Revision)
 
-	// The sequencer does not say what is compacted here: the far store does.
+	// Compact only the stores, without telling the sequencer. The watch must learn of the
+	// compaction from the other member's store.
 	c.mu.Lock()
 	for _, sh := range c.mu.world.shards {
 		sh.compacted = 60
@@ -76,10 +77,10 @@ func TestFarMember(t *testing.T) {
 	s.Close()
 }
 
-// TestFeedOfAnIdleShard: its log goes on without events, and nobody where it is fed from watches
-// it. A watch over it and a busy one goes on all the same, since its member hears how far the log
-// was applied.
-func TestFeedOfAnIdleShard(t *testing.T) {
+// A watch on a member without replicas covers a busy shard and an idle shard, whose Raft log grows
+// without events. The member that has the replicas does not watch the idle shard itself. The watch
+// must still advance, because that member reports the idle shard's applied index.
+func TestWatchOnRemoteShardsAdvancesWhileOneShardIsIdle(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "m")
@@ -101,9 +102,9 @@ func TestFeedOfAnIdleShard(t *testing.T) {
 	c.finish(all, last)
 }
 
-// TestFeedOfAReplicaThatComes: who follows a child before its replica is there is kept waiting, not
-// sent away.
-func TestFeedOfAReplicaThatComes(t *testing.T) {
+// A Follow call for a shard whose replica is assigned to the member but not open yet, as after a
+// split, must wait for the replica instead of failing.
+func TestRemoteEventStreamWaitsForReplicaBeingCreated(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "m")
@@ -130,8 +131,8 @@ func TestFeedOfAReplicaThatComes(t *testing.T) {
 	require.Equal(t, s.desc.Generation, frame.Generation)
 }
 
-// A feed is followed while somebody watches, and no longer.
-func TestFeedEndsWithItsWatches(t *testing.T) {
+// The stream of events from another member stays open only while at least one watch needs it.
+func TestRemoteEventStreamClosesWhenLastWatchEnds(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "")
@@ -151,8 +152,8 @@ func TestFeedEndsWithItsWatches(t *testing.T) {
 	require.Eventually(t, func() bool { return c.hub.interest.Load() == 0 }, time.Minute, time.Millisecond)
 }
 
-// What no replica here covers is refused, and what makes no sense.
-func TestFeedServerRefuses(t *testing.T) {
+// Follow and Read reject key ranges that no local replica covers, and invalid arguments.
+func TestEventFeedServerRejectsInvalidOrUnservedRanges(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "m")
@@ -184,9 +185,10 @@ func TestFeedServerRefuses(t *testing.T) {
 	require.Equal(t, codes.InvalidArgument, status.Code(err))
 }
 
-// A member that begins to stop feeds nobody any more, so that the others go on elsewhere before it
-// falls behind. It still reads history for those that have begun to.
-func TestStopFeeding(t *testing.T) {
+// A member that begins to shut down ends the event streams that it serves and rejects new ones, so
+// that other members switch to another replica before it falls behind. It still serves reads of
+// history.
+func TestStoppingMemberEndsEventStreamsToOtherMembers(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "")
@@ -208,8 +210,8 @@ func TestStopFeeding(t *testing.T) {
 	require.Equal(t, codes.Unavailable, status.Code(err), "%v", err)
 }
 
-// FuzzFeedFrame takes in whatever another member may send: it is refused or it
-// keeps the order of revisions, and never panics.
+// FuzzFeedFrame passes arbitrary messages from another member to a segment. Each message must
+// either be rejected or keep the events in revision order, and must never cause a panic.
 func FuzzFeedFrame(f *testing.F) {
 	seed := func(fr *kvdpb.FollowFrame) {
 		b, err := proto.Marshal(fr)
@@ -257,9 +259,9 @@ type fixedMap struct{ d *kvdpb.Descriptor }
 
 func (m fixedMap) Overlapping(keyspace.Span) []*kvdpb.Descriptor { return []*kvdpb.Descriptor{m.d} }
 
-// A watch at a member that a move has left follows another member at once, and first one that
-// stays.
-func TestWhoIsFollowed(t *testing.T) {
+// A member whose replica is being moved away streams events from another member without waiting for
+// a local replica. It prefers members whose replicas are voting and are not being removed.
+func TestRemoteEventStreamPrefersVotersThatAreNotLeaving(t *testing.T) {
 	d := &kvdpb.Descriptor{Shard: 7, Start: keyspace.Min(), End: keyspace.Max(), Replicas: []*kvdpb.Replica{
 		{Member: 1, Replica: 1, Leaving: true}, {Member: 2, Replica: 2}, {Member: 3, Replica: 3, Leaving: true},
 		{Member: 4, Replica: 4, NonVoting: true}, {Member: 5, Replica: 5},
@@ -287,8 +289,8 @@ func TestWhoIsFollowed(t *testing.T) {
 	require.ErrorIs(t, err, errNoPeer)
 }
 
-// A revision that is too large for one frame reaches a member without replicas in chunks.
-func TestFeedOfALargeRevision(t *testing.T) {
+// A revision that is too large for one message reaches a member without replicas in several chunks.
+func TestLargeRevisionReachesMemberWithoutReplicas(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "")

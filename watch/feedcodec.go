@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// feedEvent encodes an entry whose previous value is known.
+// feedEvent converts an entry to the message that is sent to another member. The entry's previous
+// value must already have been read.
 func feedEvent(e *entry) *kvdpb.FeedEvent {
 	ev := &kvdpb.FeedEvent{
 		Revision: e.rev, Sub: e.sub, Key: e.key, Tombstone: e.isDelete(),
@@ -22,8 +23,8 @@ func feedEvent(e *entry) *kvdpb.FeedEvent {
 	return ev
 }
 
-// entriesFromFeed decodes the events of a feed. It rejects keys outside the span, invalid revisions
-// and events that are out of order.
+// entriesFromFeed decodes events that were received from another member. It rejects keys outside
+// the span, invalid revisions and events that are out of order.
 func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span) ([]*entry, error) {
 	entries := make([]*entry, 0, len(events))
 	for _, ev := range events {

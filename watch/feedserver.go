@@ -17,15 +17,17 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// chunkBytes limits the keys and values of one feed message. A single revision may exceed it.
+// chunkBytes limits the keys and values in one message of events to another member. A single
+// revision may exceed it.
 const chunkBytes = 256 << 10
 
-// maxFrameBytes bounds a frame that holds one large revision, such as that of a range delete.
+// maxFrameBytes is the hard limit on one message of the Follow stream. It matters for a single
+// large revision, such as that of a range delete.
 const maxFrameBytes = 16 << 20
 
 var errFrameFull = errors.New("watch: the events do not fit into one frame")
 
-// feedEventBytes is about the encoded size of an event.
+// feedEventBytes returns the approximate encoded size of an event.
 func feedEventBytes(e *kvdpb.FeedEvent) int {
 	return len(e.Key) + len(e.Value) + len(e.Prev.GetValue()) + 48
 }
@@ -39,8 +41,9 @@ type feedServer struct {
 	hub *Hub
 }
 
-// serving returns the segment that contains span and is fed by the shard's local replica, and that
-// replica's generation.
+// serving returns the segment that contains the keys [start, end) and gets its events from the
+// local replica of shard id. It also returns that replica's descriptor generation, and the keys as
+// a span. It fails if there is no such segment.
 func (f *feedServer) serving(id uint64, start, end []byte) (*segment, uint64, keyspace.Span, error) {
 	span := keyspace.Span{Start: start, End: end}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
@@ -56,11 +59,12 @@ func (f *feedServer) serving(id uint64, start, end []byte) (*segment, uint64, ke
 	return segs[0], src.mu.generation, span, nil
 }
 
-// errStopping ends the feeds that this member serves.
+// errStopping ends the event streams that this member serves to other members, when it shuts down.
 var errStopping = status.Error(codes.Unavailable, "watch: the member is stopping")
 
-// StopFeeding ends the feeds that this member serves and rejects new ones, so that followers switch
-// to other members before this one falls behind. Call it at the start of a shutdown.
+// StopFeeding ends the event streams that this member serves to other members, and rejects new
+// ones. Those members then switch to another replica before this member falls behind. Call it at
+// the start of a shutdown.
 func (h *Hub) StopFeeding() { h.stopFeeding() }
 
 // Follow implements kvdpb.FeedServer.
@@ -106,16 +110,18 @@ func (f *feedServer) Follow(req *kvdpb.FollowRequest, stream grpc.ServerStreamin
 	}
 }
 
-// pendingReplicaWait is how long a follower waits for a replica that is being created here.
+// pendingReplicaWait is how long another member's Follow call waits for a replica that this member
+// is still creating.
 const pendingReplicaWait = time.Second
 
-// await is like serving, but waits for a replica that the range map already assigns to this member.
-// After a split, the child's replica appears shortly after the map changes.
+// await is like [feedServer.serving], but waits for a replica that the range map already assigns to
+// this member. After a split, the new shard's replica appears shortly after the map changes.
 func (f *feedServer) await(ctx context.Context, req *kvdpb.FollowRequest) (*segment, uint64, keyspace.Span, error) {
 	ctx, cancel := context.WithTimeout(ctx, pendingReplicaWait)
 	defer cancel()
 	for {
-		// Take the channel first, so that a replica that appears in between is not missed.
+		// Get the notification channel before checking for the replica, so that a replica that
+		// appears in between is not missed.
 		rebuilt := f.hub.nextTopology()
 		coming := f.coming(req.Shard, keyspace.Span{Start: req.Start, End: req.End})
 		s, generation, span, err := f.serving(req.Shard, req.Start, req.End)
@@ -145,16 +151,19 @@ func (f *feedServer) coming(id uint64, span keyspace.Span) bool {
 	return false
 }
 
-// cursor is a follower's position: the revision and the applied raft index that it was last sent.
+// cursor is the progress of a member that streams events from this member: the last revision and
+// the last applied Raft index that were sent to it.
 type cursor struct {
 	rev     int64
 	applied uint64
 }
 
-// frame builds the frame that follows told and advances told. It returns nil if there is nothing to
-// send, and sets ended if there never will be.
+// frame builds the next message of a Follow stream. told is what has been sent so far, and frame
+// advances it. The message is nil if there is nothing to send. ended is true if there never will
+// be, because the segment has been replaced.
 func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first bool) (frame *kvdpb.FollowFrame, ended bool, err error) {
-	// Read the index first, so that the segment's contents include everything up to it.
+	// Read the applied Raft index before the segment's contents, so that the contents include all
+	// events up to that index.
 	s.source.mu.Lock()
 	applied := s.source.mu.applied
 	s.source.mu.Unlock()
@@ -171,7 +180,8 @@ func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first b
 	entries = within(entries, span, s.span)
 	events, err := f.encode(entries, maxFrameBytes)
 	if errors.Is(err, errFrameFull) {
-		// The follower's watches fetch these events with Read, which sends them in chunks.
+		// The events do not fit into one message, so tell the receiving member to skip them. Its
+		// watches fetch them with Read, which sends them in chunks.
 		told.rev = upto
 		return &kvdpb.FollowFrame{Jump: true, Resolved: upto}, false, nil
 	}
@@ -186,7 +196,8 @@ func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first b
 	return frame, false, nil
 }
 
-// encode fails with errFrameFull if the events take more than limit bytes.
+// encode converts entries to messages for another member, including their previous values. It fails
+// with errFrameFull if the events take more than limit bytes.
 func (f *feedServer) encode(entries []*entry, limit int) ([]*kvdpb.FeedEvent, error) {
 	reader := prevReader{hub: f.hub}
 	defer reader.close()
@@ -252,9 +263,10 @@ func (f *feedServer) Read(req *kvdpb.FeedReadRequest, stream grpc.ServerStreamin
 	return stream.Send(&kvdpb.FeedChunk{Next: next})
 }
 
-// resolveOnce queries the owner if a segment is not resolved up to rev. The reading member may have
-// resolved an idle shard further than this one, and could otherwise not finish reading its history.
-// The hub's resolver is not used, because it would retry an invalid revision forever.
+// resolveOnce queries the shard's owner once if the segment's resolved revision is below rev. The
+// requesting member may know a higher resolved revision for an idle shard than this member does,
+// and could otherwise never finish reading the history. resolveOnce bypasses the hub's resolver,
+// which would retry an invalid revision forever.
 func (f *feedServer) resolveOnce(ctx context.Context, s *segment, rev int64) {
 	if s.readable() >= rev {
 		return

@@ -13,15 +13,17 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// group delivers events to watchers that advance together. All of its active watchers have received
-// exactly the events up to the group's position. There are two kinds of group.
+// group delivers events to watchers that advance together. The group's position is the revision up
+// to which it has delivered events. All of its active watchers have received exactly the events up
+// to that position. There are two kinds of group.
 //
-// A live group has the watchers whose ranges touch the same segments. It delivers events from
-// memory in revision order, as far as all its segments are resolved. There is one live group per
-// extent (the span of those segments).
+// A live group has the watchers whose ranges overlap the same segments. It delivers events from
+// memory in revision order, up to the lowest resolved revision of its segments. There is one live
+// group per extent (the combined span of those segments).
 //
-// A cohort has the lagging watchers of one span. It reads history from memory or disk in chunks,
-// and hands its watchers over to the live group of their extent once it has caught up.
+// A cohort, or catch-up group, has the lagging watchers of one span. It reads history from memory
+// or disk in chunks, and hands its watchers over to the live group of their extent once it has
+// caught up.
 //
 // Invariants, under mu:
 //
@@ -32,20 +34,23 @@ import (
 //  3. A watcher that cannot accept an event leaves the group before the position moves past that
 //     event.
 //
-// Every build checks 1 (Hub.broken), and assertions check the bounds of 2. That no event is missing
-// (2, 3) is covered by TestHubMatchesReferenceModel and by the story slow in testdata.
+// Every build checks invariant 1 (Hub.broken), and assertions check the bounds of invariant 2.
+// TestHubMatchesReferenceModel and the test script testdata/slow check that no event is missing
+// (invariants 2 and 3).
 //
-// One position per watch behind a global sorter was rejected: every watch would wait for every
-// shard, and the cost of an event would grow with the number of watches.
+// The alternative of one position per watch behind a global sorter was rejected: every watch would
+// wait for every shard, and the cost of an event would grow with the number of watches.
 type group struct {
 	hub  *Hub
 	live bool
-	// span is a live group's extent, or the span that a cohort watches.
+	// span is the group's key range. For a live group, it is the combined span of the group's
+	// segments. For a catch-up group (cohort), it is the span that the watchers watch.
 	span keyspace.Span
 	task *task
 	// pos is the revision up to which events were delivered. It changes only under mu.
 	pos atomic.Int64
-	// bulk is set if a cohort's last read stopped before its end. Only the task uses it.
+	// bulk is set if a catch-up group's last read of history stopped before the requested revision,
+	// so that more history remains. Only the group's task uses it.
 	bulk bool
 
 	mu struct {
@@ -55,23 +60,28 @@ type group struct {
 		segments []*segment
 		active   *index
 		futures  futures
-		// scanned is, for each segment, the revision up to which events beyond the position were
-		// examined. pending is the largest such revision that matches a watcher of the group.
+		// scanned holds, for each segment, the revision up to which undelivered events have been
+		// checked against the watchers' ranges. pending is the highest revision of such an event
+		// that matches a watcher.
 		scanned []int64
 		pending int64
-		// awaited is the last revision that the group waited for in the revision tracker.
+		// awaited is the last missing revision whose arrival the group waited for (see
+		// [revisionTracker.await]).
 		awaited int64
 		waiters []waiter
-		// blind means that a cohort must advance before it hands its watchers over. Some came from
-		// a live group that could not read their previous values, and would return immediately.
+		// blind means that a catch-up group must deliver some history before it moves its watchers
+		// to a live group. Some of its watchers left a live group that could not read their
+		// previous values (prev_kv), and would otherwise be sent back immediately.
 		blind      bool
 		headerWait headerWait
-		// touched is scratch space of a delivery.
+		// touched is a buffer that deliverLocked reuses, to collect the index nodes that match the
+		// events.
 		touched []*node
 	}
 }
 
-// waiter is a stream that waits for the group to reach a revision.
+// waiter is a stream with a pending progress notification, which waits for the group to deliver all
+// events up to rev.
 type waiter struct {
 	rev    int64
 	stream *Stream
@@ -89,8 +99,9 @@ func (h *Hub) newGroup(live bool, span keyspace.Span) *group {
 	return g
 }
 
-// followLocked switches the group to a topology. For a live group, it removes and returns the
-// watchers whose extent has changed.
+// followLocked subscribes the group to the segments that cover its span in the topology t. For a
+// live group, it removes and returns the watchers whose ranges no longer map to the group's span,
+// so that the caller can attach them to another group.
 func (g *group) followLocked(t *topology) (movers []*watcher) {
 	if g.mu.topology == t {
 		return nil
@@ -134,7 +145,8 @@ func (g *group) eachLocked(fn func(*watcher)) {
 
 func (g *group) emptyLocked() bool { return g.mu.active.size == 0 && len(g.mu.futures) == 0 }
 
-// joinLocked adds a watcher whose next is above the group's position, unless it was canceled.
+// joinLocked adds a watcher to the group, unless the watcher was canceled. w.next must be above the
+// last revision that the group has delivered.
 func (g *group) joinLocked(w *watcher) {
 	if w.next <= g.pos.Load() {
 		g.hub.broken(fmt.Errorf("watch %d at revision %d joins a group at %d", w.id, w.next, g.pos.Load()))
@@ -152,12 +164,13 @@ func (g *group) joinLocked(w *watcher) {
 	} else {
 		g.mu.futures.add(w)
 	}
-	// Events that matched no watcher so far may match this one.
+	// Check the undelivered events again. An event that matched no watcher so far may match the new
+	// watcher.
 	clear(g.mu.scanned)
 }
 
-// takeLocked removes a watcher and sets its next field. It returns false if the watcher is not in
-// the group.
+// takeLocked removes a watcher from the group, and leaves in w.next the first revision that the
+// watcher has not received. It returns false if the watcher is not in the group.
 func (g *group) takeLocked(w *watcher) bool {
 	switch {
 	case w.group.Load() != g:
@@ -177,7 +190,8 @@ func (h *Hub) detach(w *watcher) {
 	for {
 		g := w.group.Load()
 		if g == nil {
-			// The watcher is stalled or in transit. The stream or task that holds it will drop it.
+			// The watcher is in no group: it is stalled on its stream, or is being moved between
+			// groups. The stream or task that holds it will see that it is canceled and drop it.
 			return
 		}
 		g.mu.Lock()
@@ -193,7 +207,8 @@ func (h *Hub) detach(w *watcher) {
 	}
 }
 
-// activateLocked activates the future watchers whose start the group has reached.
+// activateLocked starts to deliver events to the watchers that were waiting for their start
+// revision (g.mu.futures), if the group has now reached it.
 func (g *group) activateLocked() {
 	pos := g.pos.Load()
 	for len(g.mu.futures) > 0 && g.mu.futures[0].next <= pos+1 {
@@ -201,7 +216,8 @@ func (g *group) activateLocked() {
 	}
 }
 
-// nearestLocked returns a lower bound on the start revisions of the future watchers.
+// nearestLocked returns the lowest revision at which one of the group's waiting watchers starts, or
+// math.MaxInt64 if no watcher is waiting for its start revision.
 func (g *group) nearestLocked() int64 {
 	if len(g.mu.futures) == 0 {
 		return math.MaxInt64
@@ -209,8 +225,8 @@ func (g *group) nearestLocked() int64 {
 	return g.mu.futures[0].next
 }
 
-// advanceLocked moves the position to rev and returns the streams that waited
-// for that.
+// advanceLocked records that the group has delivered all events up to rev. It returns the streams
+// that were waiting for that revision to send a progress notification.
 func (g *group) advanceLocked(rev int64) (reached []*Stream) {
 	if rev < g.pos.Load() {
 		g.hub.broken(fmt.Errorf("watch group over %v would go back from revision %d to %d", g.span, g.pos.Load(), rev))
@@ -253,9 +269,10 @@ func (g *group) await(rev int64, s *Stream) bool {
 	return true
 }
 
-// deliverLocked passes entries to the active watchers. The entries are all events up to upto, in
-// order. Watchers that cannot take them leave the group first. They are returned as refused if
-// their stream is full, and as blind if their previous values cannot be read.
+// deliverLocked passes entries to the active watchers. The entries are all events up to revision
+// upto, in order. A watcher that cannot receive them is removed from the group and returned: in
+// refused if its stream's send queue is full, and in blind if the previous values (prev_kv) that it
+// needs cannot be read.
 func (g *group) deliverLocked(entries []*entry, upto int64) (refused, blind []*watcher) {
 	if invariants.Enabled {
 		g.checkDeliveryLocked(entries, upto)
@@ -300,7 +317,8 @@ func (g *group) deliverLocked(entries []*entry, upto int64) (refused, blind []*w
 	return refused, blind
 }
 
-// stallAll parks refused watchers on their streams.
+// stallAll suspends watchers whose send queues were full. Each watcher waits on its stream until
+// the queue has drained.
 func stallAll(refused []*watcher) {
 	for len(refused) > 0 {
 		s, n := refused[0].stream, 1
@@ -312,7 +330,8 @@ func stallAll(refused []*watcher) {
 	}
 }
 
-// retire removes the group if it is empty. Its task may still run, and then sees the dead flag.
+// retire removes the group from the hub if it has no watchers. The group's task may still run
+// afterward, and then returns because g.mu.dead is set.
 func (g *group) retire() {
 	h := g.hub
 	h.groups.Lock()

@@ -3,23 +3,28 @@ package watch
 import "time"
 
 const (
-	// maxHeaderWait limits a headerWait, so that history is delivered even if a shard has no owner.
+	// maxHeaderWait limits how long a new watch's first events are delayed while its shards are
+	// resolved up to the watch's creation (see [headerWait]). History is therefore delivered even
+	// if a shard has no owner.
 	maxHeaderWait = 500 * time.Millisecond
 	headerPoll    = 20 * time.Millisecond
 )
 
-// headerWait delays the first delivery of a new group whose watcher starts in the past, until the
-// segments are resolved up to the watcher's creation. Otherwise the header revision would fall
-// below that of the created response: an idle shard advances only if its owner is queried, and a
-// new feed begins by replaying history.
+// headerWait delays the first events of a new group whose watcher starts at a past revision. The
+// delay ends when the group's segments are resolved up to the revision at which the watcher was
+// created. Otherwise the events' response would have a lower header revision than the earlier
+// "created" response. The segments may lag because an idle shard advances only if its owner is
+// queried, and because a new stream from another member begins by replaying history.
 type headerWait struct {
-	// The watcher starts at first and was created at born, which is zero if the wait is over.
+	// first is the watcher's start revision. born is the cluster's revision when the watcher was
+	// created, or zero once the wait is over.
 	first, born int64
 	until       time.Time
 }
 
-// awaitsHeaderLocked reports whether the group must not deliver up to a resolved revision yet. If
-// so, the group is woken again.
+// awaitsHeaderLocked reports whether the group must delay its delivery, because the resolved
+// revision is still below the revision at which its first watcher was created (see [headerWait]).
+// If so, it arranges for the group to be woken again.
 func (g *group) awaitsHeaderLocked(resolved int64, out *outcome) bool {
 	w := &g.mu.headerWait
 	switch {

@@ -15,7 +15,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// maxRingShares caps the divisor of RingBytes, because many shards are rarely all busy at once.
+// maxRingShares limits into how many equal shares Config.RingBytes is divided. Each segment's ring
+// buffer gets one share. With more segments than this, the shares stop shrinking, because that many
+// shards are rarely all busy at once.
 const maxRingShares = 256
 
 // firstRevision is the revision of an empty store, as in etcd.
@@ -26,31 +28,35 @@ const firstRevision = 1
 type Hub struct {
 	cfg Config
 	log *zap.Logger
-	// live runs the live groups, which use only memory. history runs the cohorts, which read from
-	// disk and from other members.
+	// live schedules the groups that deliver live events, which use only memory. history schedules
+	// the catch-up groups (cohorts), which read from disk and from other members.
 	live, history *scheduler
 
 	topology  atomic.Pointer[topology]
 	ringLimit atomic.Int64
-	// interest counts groups, cohorts and followers. While it is zero, the ring buffers stay empty.
+	// interest counts the consumers of events: the groups of watchers, and the streams that are
+	// served to other members. While it is zero, the ring buffers stay empty.
 	interest atomic.Int64
 	// seen is the highest revision known to this member, and compacted is the highest known
 	// compaction revision.
 	seen, compacted atomic.Int64
-	// feeding is canceled by StopFeeding or Close.
+	// feeding is the context of the event streams that this member serves to other members.
+	// StopFeeding and Close cancel it.
 	feeding     context.Context
 	stopFeeding context.CancelFunc
-	// sourceSerial numbers sources.
+	// sourceSerial is the counter that assigns each new [source] its serial number.
 	sourceSerial atomic.Uint64
 
 	mu struct {
 		sync.Mutex
 		locals map[uint64]*source
-		// rebuilt is closed when the topology is replaced.
+		// rebuilt is closed when the mapping of key ranges to event sources (Hub.topology) is
+		// replaced.
 		rebuilt chan struct{}
 		closed  bool
 	}
-	// background counts goroutines; its lock is a leaf.
+	// background tracks the goroutines that Close waits for. No other lock is acquired while its
+	// lock is held.
 	background struct {
 		sync.Mutex
 		sync.WaitGroup
@@ -72,7 +78,8 @@ type Hub struct {
 	staged    stagedParts
 	feeds     feeds
 	stats     counters
-	// inner counts the streams of internal users (NewInnerStream).
+	// inner holds the statistics of the streams that kvd itself uses (NewInnerStream), separately
+	// from those of clients.
 	inner counters
 
 	ctx    context.Context
@@ -141,7 +148,8 @@ func (h *Hub) spawn(f func()) {
 	}
 }
 
-// after wakes a task after a delay, for conditions that trigger no wakeup.
+// after wakes a task after a delay. It is used to poll for conditions that do not wake the task
+// when they change.
 func (h *Hub) after(d time.Duration, t *task) {
 	if h.cfg.manual {
 		return
@@ -196,7 +204,8 @@ func (h *Hub) open(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevisi
 	src.mu.generation, src.mu.span = desc.Generation, spanOf(desc)
 	src.mu.last = max(src.mu.last, lastRevision)
 	for _, seg := range src.mu.segments {
-		// A replica whose snapshot skipped a split covers only its own half.
+		// Advance only the segments that the replica still covers. If the snapshot skipped a split,
+		// the replica now has only one half of its former keys.
 		if src.mu.span.ContainsSpan(seg.span) {
 			seg.jump(lastRevision)
 		}
@@ -232,16 +241,16 @@ func (h *Hub) Applied(id uint64, applied uint64, events []shard.Event) {
 				h.broken(err, zap.Uint64("shard", id), zap.Uint64("applied", applied))
 			}
 			taken += len(entries)
-			// The source has delivered all events up to last, so even a segment without events is
-			// resolved up to there.
+			// The replica has reported all events up to src.mu.last, so even a segment that
+			// received no events is resolved up to that revision.
 			seg.credit(src.mu.last)
 		}
 		if !keep {
 			raise(&h.revisions.passed, src.mu.last)
 		} else {
 			if taken == len(events) {
-				// Record the revisions before waking the groups, which would otherwise query the
-				// owners.
+				// Record the revisions as complete before waking the groups. Otherwise the groups
+				// would query the shard owners for them.
 				h.revisions.note(events)
 			}
 			for _, seg := range src.mu.segments {
@@ -257,9 +266,10 @@ func (h *Hub) Split(parent, _ *kvdpb.Descriptor, applied uint64, revision int64)
 	h.reshaped(parent, applied, revision)
 }
 
-// Absorbed implements shard.Sink. The absorbed keys continue from their former shard's position,
-// and missing events are read from the store. The shard's own keys are complete up to revision: its
-// owner had no unapplied revision, and requests only larger ones from now on.
+// Absorbed implements shard.Sink. It is called when a shard has taken over a neighbor's keys in a
+// merge. Watches on those keys continue from the revision that the former shard had reached, and
+// read missing events from the store. The shard's own keys are complete up to revision, because its
+// owner had no unapplied revision and requests only larger revisions from now on.
 func (h *Hub) Absorbed(desc *kvdpb.Descriptor, applied uint64, revision int64) {
 	h.reshaped(desc, applied, revision)
 }

@@ -18,8 +18,9 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A watch that joins a cohort during a read, and starts within that chunk, receives its events.
-func TestWatchJoinsCohortDuringRead(t *testing.T) {
+// A watch may join a catch-up group while the group is reading a chunk of history. If the watch
+// starts within that chunk, it must still receive all its events.
+func TestWatchThatJoinsCatchUpDuringReadMissesNoEvents(t *testing.T) {
 	w := newWorld(t, Config{})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -82,8 +83,9 @@ func TestOnlyInternalWatchesReadCompactedHistory(t *testing.T) {
 	require.EqualValues(t, 7, next)
 }
 
-// An unresponsive member delays only its own shards. The next round starts without them.
-func TestStuckOwnerDoesNotBlockNextRound(t *testing.T) {
+// An unresponsive member delays only the watches on its own shards. The next batch of queries to
+// shard owners starts without those shards.
+func TestUnresponsiveOwnerDoesNotBlockQueriesToOtherShards(t *testing.T) {
 	r := &stuckResolver{rounds: make(chan []uint64, 10)}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: &benchResolver{rev: 1}})
 	defer h.Close()
@@ -112,7 +114,7 @@ func (r *stuckResolver) Resolve(ctx context.Context, _ int64, shards []uint64, _
 }
 
 // A failed query for a resolved revision is retried with backoff until it succeeds.
-func TestFailedResolveIsRetried(t *testing.T) {
+func TestFailedQueryForResolvedRevisionIsRetried(t *testing.T) {
 	var mu sync.Mutex
 	asked := 0
 	r := resolveFunc(func(_ context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
@@ -167,7 +169,7 @@ func TestClientThatDoesNotReadGetsBackpressure(t *testing.T) {
 }
 
 // If a send fails, Run returns its error and the queued responses are discarded.
-func TestRunReturnsSendError(t *testing.T) {
+func TestStreamRunReturnsErrorOfFailedSend(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()
@@ -181,7 +183,7 @@ func TestRunReturnsSendError(t *testing.T) {
 	require.NoError(t, s.Run(context.Background(), nil), "a closed stream has nothing to send")
 }
 
-// Stats and States report only the streams of clients.
+// Stats and States report only the streams of clients, not those that kvd itself uses.
 func TestStatsExcludeInternalStreams(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
@@ -259,7 +261,7 @@ func TestWriteBelowResolvedRevisionPanics(t *testing.T) {
 }
 
 // A ring buffer stays within its size limit by dropping whole revisions.
-func TestRingIsBounded(t *testing.T) {
+func TestEventRingBufferDropsOldestRevisionsWhenFull(t *testing.T) {
 	s := newSegment(keyspace.Users(), &source{local: true})
 	value := make([]byte, 100)
 	for rev := int64(1); rev <= 1000; rev++ {
@@ -290,7 +292,7 @@ func testEntry(rev, sub int64, key string, value []byte) *entry {
 	return e
 }
 
-func TestStatsOfSlowWatches(t *testing.T) {
+func TestStatsCountSlowWatchesUntilClientReads(t *testing.T) {
 	w := newWorld(t, Config{StreamBytes: 1})
 	defer w.close()
 	w.addShard(1, "", "")

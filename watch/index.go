@@ -31,7 +31,7 @@ type node struct {
 	at   map[*Stream]*streamSet
 	// prevs counts the watchers that want previous values.
 	prevs int
-	// pending holds the entries of the current delivery that match the node.
+	// pending holds the events that match this node's span, while deliverLocked is delivering them.
 	pending []*entry
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// checkLocked asserts invariant 1 of segment for the newest n entries: they are in the span, in
-// revision order, above the floor and up to the resolved revision.
+// checkLocked asserts that the newest n entries of the ring buffer are in the segment's span, are
+// in revision order, and have revisions in (floor, resolved]. This is invariant 1 of [segment].
 func (s *segment) checkLocked(n int) {
 	last := s.mu.floor + 1
 	for _, e := range s.mu.entries[max(0, len(s.mu.entries)-n):] {
@@ -18,7 +18,9 @@ func (s *segment) checkLocked(n int) {
 	}
 }
 
-// checkChangeLocked asserts invariants 2 and 3 of segment for one change.
+// checkChangeLocked compares the segment with its state before a change. It asserts that the
+// segment's revisions have not decreased, and that a frozen segment has not changed (invariants 2
+// and 3 of [segment]).
 func (s *segment) checkChangeLocked(before contents) {
 	now := s.contentsLocked()
 	invariants.Assert(before.resolved <= now.resolved && before.floor <= now.floor && now.floor <= now.resolved,
@@ -27,8 +29,8 @@ func (s *segment) checkChangeLocked(before contents) {
 		"watch: the ended segment %v changed", s.span)
 }
 
-// checkDeliveryLocked asserts invariant 2 of group: a delivery is in order, starts above the
-// position, and ends at the next position.
+// checkDeliveryLocked asserts that the entries to deliver are in revision order, above the last
+// revision that the group has delivered, and at most upto (invariant 2 of [group]).
 func (g *group) checkDeliveryLocked(entries []*entry, upto int64) {
 	last := g.pos.Load() + 1
 	for _, e := range entries {
@@ -37,7 +39,8 @@ func (g *group) checkDeliveryLocked(entries []*entry, upto int64) {
 	}
 }
 
-// check asserts that the segments cover the user keys without gaps or overlaps, and are live.
+// check asserts that the segments cover the user keys without gaps or overlaps, and that no segment
+// is frozen.
 func (t *topology) check() {
 	at := keyspace.Users().Start
 	for _, s := range t.segments {

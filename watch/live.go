@@ -9,8 +9,9 @@ import (
 // liveRounds limits how many chunks a live group delivers before it yields its worker.
 const liveRounds = 16
 
-// runLive delivers the resolved events, and requests resolution of the segments that hold up a
-// watcher.
+// runLive is the task of a live group. It delivers the events up to the group's resolved revision.
+// If a watcher is waiting for a segment whose resolved revision lags, runLive requests that the
+// segment be advanced.
 func (g *group) runLive() {
 	var out outcome
 	g.mu.Lock()
@@ -38,16 +39,22 @@ func (g *group) runLive() {
 	}
 }
 
-// outcome is the work that a run defers until it has released the group's lock (Hub.dispatch).
+// outcome collects the work that a group's task defers until it has released the group's lock.
+// [Hub.dispatch] performs that work.
 type outcome struct {
-	// movers are attached again. behind and blind (previous values unreadable) go to a cohort, and
-	// refused stall on their streams.
+	// These watchers have left the group. The watchers in movers must be attached to a group again.
+	// Those in behind (whose events are no longer in memory) and in blind (whose previous values
+	// cannot be read) go to a catch-up group. Those in refused are suspended until their stream's
+	// send queue has drained.
 	movers, behind, blind, refused []*watcher
-	// tooLarge are canceled because their next events do not fit in memory.
+	// tooLarge holds the watchers to cancel, because the previous values of their next events do
+	// not fit in memory.
 	tooLarge []*watcher
-	// reached holds the streams that were waiting for the group to reach its new position.
+	// reached holds the streams that can now send a progress notification, because the group has
+	// reached the revision that they were waiting for.
 	reached []*Stream
-	// segments must be resolved up to revision want, unless want is 0.
+	// segments lists the segments whose shard owners must be asked to resolve revision want. want
+	// is 0 if no query is needed.
 	segments []*segment
 	want     int64
 }
@@ -76,7 +83,8 @@ func (h *Hub) dispatch(out *outcome) {
 	}
 }
 
-// stepLiveLocked delivers one chunk, and reports whether there may be more.
+// stepLiveLocked delivers one chunk of a live group's events from memory, and reports whether there
+// may be more.
 func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	held, resolved := g.lookLocked()
 	pos, nearest := g.pos.Load(), g.nearestLocked()
@@ -90,8 +98,9 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	}
 	for _, v := range held {
 		if !v.covers(pos) {
-			// The ring buffer no longer has the events that the active watchers need. They catch up
-			// from disk in cohorts, and the group continues without them.
+			// The ring buffer no longer has the events that the active watchers need. Those
+			// watchers move to catch-up groups, which read from disk, and this group continues
+			// without them.
 			out.behind = append(out.behind, g.takeActiveLocked()...)
 			out.reached = append(out.reached, g.advanceLocked(to)...)
 			return true
@@ -109,7 +118,8 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 func (g *group) lookLocked() (held []contents, resolved int64) {
 	upto := int64(0)
 	if len(g.mu.segments) > 1 || len(g.mu.waiters) > 0 {
-		// Query the tracker first, so that the contents read below include all that it reports.
+		// Ask the revision tracker which revisions are complete before reading the segments, so
+		// that their contents include all events of those revisions.
 		upto = g.hub.revisions.end(minResolved(g.mu.segments))
 	}
 	held, resolved = make([]contents, len(g.mu.segments)), math.MaxInt64
@@ -120,8 +130,9 @@ func (g *group) lookLocked() (held []contents, resolved int64) {
 	return held, resolved
 }
 
-// wantMoreLocked arranges for the segments that block the group to be resolved, either by the next
-// events or by their owners.
+// wantMoreLocked is called when the group has delivered all that it can. If a watcher or a progress
+// notification is waiting for a segment whose resolved revision lags, it either waits for the
+// missing revision to be applied locally, or asks the shard owners.
 func (g *group) wantMoreLocked(out *outcome) {
 	want := g.wantLocked()
 	if want == 0 {
@@ -134,8 +145,9 @@ func (g *group) wantMoreLocked(out *outcome) {
 			g.mu.awaited = missing
 			return
 		case here:
-			// A segment that cannot use the tracker's result needs a response from its owner.
-			// So does a group in a headerWait, which has set out.want: waking it would only spin.
+			// The missing revision is complete, so run again if that advances the segments.
+			// Otherwise query the owners below. Also query them if the group is delaying its first
+			// events (headerWait has set out.want), because waking it would only spin.
 			if _, resolved := g.lookLocked(); resolved >= missing && out.want == 0 {
 				g.task.wake()
 				return
@@ -154,8 +166,9 @@ func (g *group) takeActiveLocked() []*watcher {
 	return ws
 }
 
-// nextEntries merges the segments' entries in (pos, to] by revision. It stops early, at upto, after
-// the revision in which keys and values reach maxBytes.
+// nextEntries returns the segments' entries with revisions in (pos, to], merged in revision order.
+// It stops early after the revision in which the keys and values reach maxBytes. upto is the last
+// revision that the result covers.
 func nextEntries(held []contents, pos, to int64, maxBytes int) (entries []*entry, upto int64) {
 	lists := make([][]*entry, 0, len(held))
 	for _, v := range held {
@@ -180,7 +193,8 @@ func nextEntries(held []contents, pos, to int64, maxBytes int) (entries []*entry
 	return entries, to
 }
 
-// merge merges lists that are in order. The result may alias the only list.
+// merge combines lists of entries that are each sorted by revision into one sorted list. If there
+// is only one list, it returns that list without copying it.
 func merge(lists [][]*entry) []*entry {
 	switch len(lists) {
 	case 0:
@@ -194,8 +208,8 @@ func merge(lists [][]*entry) []*entry {
 	return out
 }
 
-// wantLocked returns the revision up to which the segments must be resolved for a watched event or
-// a waiting stream, or 0 if nothing is blocked.
+// wantLocked returns the revision up to which the group's segments must be resolved so that it can
+// deliver a pending event or progress notification. It returns 0 if nothing is pending.
 func (g *group) wantLocked() int64 {
 	want := int64(0)
 	if len(g.mu.segments) > 1 {
@@ -210,8 +224,8 @@ func (g *group) wantLocked() int64 {
 	return want
 }
 
-// pendingLocked returns the largest revision beyond the position that matches a watcher of the
-// group. It examines each event only once.
+// pendingLocked returns the highest revision of any buffered, undelivered event that matches a
+// watcher of the group. It examines each event only once.
 func (g *group) pendingLocked() int64 {
 	pos := g.pos.Load()
 	for i, s := range g.mu.segments {
@@ -221,11 +235,13 @@ func (g *group) pendingLocked() int64 {
 			continue
 		}
 		if !v.covers(from) {
-			// Some events have left the ring buffer, so assume that they match.
+			// Some events have left the ring buffer and cannot be checked, so assume that they
+			// match a watcher.
 			g.mu.pending = max(g.mu.pending, v.resolved)
 		}
 		for _, e := range v.between(from, v.resolved) {
-			// Future watchers are not indexed, but they exist only briefly.
+			// Watchers that have not reached their start revision are not in the index, so assume
+			// that every event matches them. Such watchers exist only briefly.
 			if len(g.mu.futures) > 0 || g.mu.active.concerns(e.key) {
 				g.mu.pending = max(g.mu.pending, e.rev)
 			}

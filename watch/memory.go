@@ -6,14 +6,16 @@ import (
 	"github.com/kvd-io/kvd/internal/room"
 )
 
-// This file charges a tenant's watches and queued events to its budget (Config.Memory).
+// This file charges a tenant's watches and queued events to its memory budget (Config.Memory).
 //
-// While half of the budget for events is used, a stream that has a backlog takes no more events.
-// While all of it is used, the other streams take only small batches and batches that are held
-// already. Their watches stall as they do behind a slow client, and lose nothing.
+// Once half of the budget for events is used, a stream that has a backlog accepts no more events.
+// Once all of it is used, the other streams accept only small batches, and batches that another
+// queue already holds. The affected watches stall as they do behind a slow client, and lose no
+// events.
 
 const (
-	// watchBytes is the memory of a watch without its keys, and eventBytes that of an event.
+	// watchBytes is the memory that is charged for a watch, in addition to its keys. eventBytes is
+	// the memory that is charged for an event, in addition to its key and value.
 	watchBytes = 768
 	eventBytes = 256
 	// smallBacklog is the queue size in bytes that a stream may reach even when memory is short.
@@ -40,8 +42,8 @@ func (s *Stream) releaseWatch(w *watcher) {
 	}
 }
 
-// chargeQueued charges a queue item and its batch, which may be nil, to the budget. A batch counts
-// once, however many queues hold it.
+// chargeQueued charges the memory of a queued response to the tenant's budget: the given bytes,
+// plus the batch b unless it is nil. A batch is charged only once, however many queues hold it.
 func (s *Stream) chargeQueued(b *Batch, bytes int64) {
 	if s.budget == nil {
 		return
@@ -52,7 +54,8 @@ func (s *Stream) chargeQueued(b *Batch, bytes int64) {
 	s.budget.Events.Add(bytes)
 }
 
-// releaseQueued releases an item that was sent or dropped.
+// releaseQueued returns the memory of a queued response to the tenant's budget, after the response
+// was sent or dropped.
 func (s *Stream) releaseQueued(it *item) {
 	if s.budget == nil {
 		return

@@ -21,7 +21,8 @@ func tenantWorld(t *testing.T) (*world, *room.Budget) {
 	return w, budget
 }
 
-// Clients that do not read hold no more than the budget, and lose no event.
+// The events queued for clients that do not read must stay within the tenant's memory budget, and
+// no event may be lost.
 func TestQueuedEventsStayWithinMemoryBudget(t *testing.T) {
 	const streams, last = 20, 60
 	w, budget := tenantWorld(t)

@@ -5,22 +5,26 @@ import (
 	"math"
 )
 
-// This file bounds the memory of a tenant's previous values. A deletion is small, but its previous
-// value can be large, so neither the size of a ring buffer nor that of a window limits them.
+// This file limits the memory that a tenant's previous values (prev_kv) use. A delete event is
+// small, but its previous value can be large. The byte limits of the ring buffers and of catch-up
+// reads therefore do not bound the previous values.
 
 const (
-	// sharedPrevBytes is by how much a previous value may exceed its event and still be kept in a
-	// ring buffer.
+	// sharedPrevBytes decides whether an event's previous value (prev_kv) is cached with the event
+	// in the shared ring buffer. The value is cached only if it is at most this many bytes larger
+	// than the event.
 	sharedPrevBytes = 1 << 10
-	// maxLivePrevBytes bounds the previous values of one live delivery. Beyond it, the watches
-	// continue in a cohort, which reads them window by window.
+	// maxLivePrevBytes limits the size of the previous values (prev_kv) in one delivery of live
+	// events. Beyond it, the watches move to a catch-up group, which reads the values in smaller
+	// chunks.
 	maxLivePrevBytes = 4 << 20
 )
 
 var errPrevsTooLarge = errors.New(
 	"kvd: the previous values of one revision exceed the tenant's share of this member's memory: watch without prev_kv")
 
-// maxRevisionBytes bounds the previous values of one revision, which cannot be split.
+// maxRevisionBytes returns the limit on the total size of one revision's previous values (prev_kv).
+// A revision is always delivered as a whole, so its values must fit in memory together.
 func (h *Hub) maxRevisionBytes() int {
 	if h.cfg.Memory == nil {
 		return math.MaxInt

@@ -5,8 +5,9 @@ import (
 	"math"
 )
 
-// maxRaises limits how often a stream-wide progress revision is raised because some watches ran
-// ahead. After that, each watch gets its own notification.
+// maxRaises limits the attempts to send one progress notification for a whole stream. An attempt
+// fails if some watch has already received later events, and the target revision is then raised.
+// After this many attempts, each watch gets its own notification.
 const maxRaises = 8
 
 // Progress handles a client's progress request. Once every watch of the stream has all events up to
@@ -71,8 +72,9 @@ func (s *Stream) wantsTick() bool {
 	return false
 }
 
-// checkProgress queues the notifications that are due, and registers with the groups that are still
-// behind. A watch that has caught up triggers it again. The caller must not hold a group's lock.
+// checkProgress queues the progress notifications that are due. For the others, it asks the groups
+// that are still behind to call it again when they reach the required revision. A watch that
+// finishes catching up also triggers a call. The caller must not hold a group's lock.
 func (s *Stream) checkProgress() {
 	for again := true; again && s.asked.Load(); {
 		again = false
@@ -84,8 +86,8 @@ func (s *Stream) checkProgress() {
 	}
 }
 
-// report queues the progress notifications that are due. It returns the groups that block the
-// others, each with the revision that it must reach.
+// report queues the progress notifications that are due. It returns the groups that the remaining
+// notifications are waiting for, each with the revision that the group must reach.
 func (s *Stream) report() map[*group]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,9 +138,10 @@ func (s *Stream) report() map[*group]int64 {
 	return waits
 }
 
-// broadcastLocked notifies all watches at once of progress up to lowest, unless one of them has
-// received a later event. A client would take the notification as that watch's position and go
-// back.
+// broadcastLocked queues one progress notification, at revision lowest, for all watches of the
+// stream. If a watch has already received a later event, the client would move that watch's
+// position backward. In that case broadcastLocked raises the target revision and waits, or
+// eventually notifies each watch separately.
 func (s *Stream) broadcastLocked(lowest int64, waits map[*group]int64) {
 	if lowest >= s.mu.newest {
 		s.enqueueLocked(item{kind: itemProgress, id: InvalidWatchID, revision: lowest})
@@ -165,8 +168,8 @@ func (s *Stream) broadcastLocked(lowest int64, waits map[*group]int64) {
 	}
 }
 
-// tellLocked reports one watch's progress. The reported revision never falls, even if the watch has
-// moved to a group that is further behind.
+// tellLocked queues a progress notification for one watch. The reported revision never decreases,
+// even if the watch has moved to a group that is further behind.
 func (s *Stream) tellLocked(w *watcher, pos int64) {
 	w.last = max(w.last, pos)
 	s.mu.newest = max(s.mu.newest, w.last)

@@ -1,14 +1,16 @@
 package watch
 
-// itemCost is the approximate size of an item without its events, in bytes. mergeCost is the same
-// for a batch that is merged into an item.
+// itemCost is the approximate size of a queued response without its events, in bytes. mergeCost is
+// the corresponding overhead of each further batch that is merged into the response.
 const (
 	itemCost  = 128
 	mergeCost = 16
-	// mergeBytes and mergeEvents bound what is merged into one response.
+	// mergeBytes and mergeEvents limit the size and the number of events of a response that is
+	// built by merging queued batches.
 	mergeBytes  = 256 << 10
 	mergeEvents = 1000
-	// keepItems is the largest capacity that a mostly empty queue retains.
+	// keepItems is the largest capacity, in items, that a mostly empty send queue keeps for reuse.
+	// A larger array is freed.
 	keepItems = 1024
 )
 
@@ -28,12 +30,13 @@ type item struct {
 	kind     itemKind
 	fragment bool
 	id       int64
-	// revision of the header.
+	// revision is the revision in the response's header.
 	revision  int64
 	compacted int64
 	reason    string
 	batch     *Batch
-	// more holds the batches that were merged in after batch.
+	// more holds further batches of events that were merged into this response while it was queued.
+	// They follow batch.
 	more   []*Batch
 	bytes  int
 	events int
@@ -44,12 +47,13 @@ type item struct {
 // new events can be merged into a watch's last item while it is still queued.
 type queue struct {
 	items []item
-	// spare is the array that was sent last, kept for reuse.
+	// spare is the array of the items that were sent last. It is kept to be reused for items.
 	spare []item
-	// first is the number of items[0].
+	// first is the sequence number of items[0].
 	first uint64
-	// barrier is the number of the last progress notification. Events must not be merged across it,
-	// because it covers exactly the events before it.
+	// barrier is the sequence number of the last progress notification. New events must not be
+	// merged into an item that precedes the notification, because the notification covers exactly
+	// the events before it.
 	barrier uint64
 }
 
@@ -70,7 +74,7 @@ func (q *queue) push(it item) (seq uint64) {
 	return seq
 }
 
-// at returns a queued item by its number.
+// at returns the queued item with the given sequence number.
 func (q *queue) at(seq uint64) *item { return &q.items[seq-q.first] }
 
 // merge adds a batch to the watch's last item, and sets its header revision. It returns false if

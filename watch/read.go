@@ -17,17 +17,19 @@ import (
 const (
 	// readTimeout limits the read of one chunk of history.
 	readTimeout = 10 * time.Second
-	// minRead is the minimum size in bytes of each segment's share of a read.
+	// minRead is the minimum number of bytes to read from each segment, when the byte limit of one
+	// history read is divided among several segments.
 	minRead = 32 << 10
 )
 
-// errMoved means that a segment has ended, so its source's store may no longer hold its keys. The
-// current topology has the new source.
+// errMoved means that a segment has been replaced by a split, merge or replica move, so its
+// source's store may no longer hold its keys. The current topology has the new source.
 var errMoved = errors.New("watch: the keys have moved")
 
-// readMerged reads the events of span in [from, to] from memory, disk or another member, merged by
-// revision. It returns whole revisions up to upto, which is below to if maxBytes or a lagging
-// source stopped the read.
+// readMerged reads the events of span with revisions in [from, to] from memory, disk or another
+// member, merged in revision order. It returns whole revisions. upto is the last revision that the
+// result covers. It is less than the requested end if maxBytes or a lagging replica stopped the
+// read.
 func (h *Hub) readMerged(ctx context.Context, segs []*segment, span keyspace.Span, from, to int64, maxBytes int) (entries []*entry, upto int64, err error) {
 	if len(segs) == 0 {
 		return nil, from - 1, errMoved
@@ -62,7 +64,9 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 	v := s.contents()
 	if v.covers(from - 1) {
 		es, upto := nextEntries([]contents{v}, from-1, min(to, v.resolved), maxBytes)
-		// Entries from a removed local replica may lack previous values. A feed includes them.
+		// Use the buffered entries, unless they lack previous values that can no longer be read
+		// locally. That happens if they came from a local replica that has been removed. Another
+		// member's response includes the previous values.
 		if s.source.local || complete(es) {
 			return within(es, span, s.span), upto + 1, nil
 		}
@@ -88,7 +92,8 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 		return nil, from, err
 	}
 	if next > sn.LastRevision() {
-		// The store has no later events, and is known to be complete up to revision to.
+		// The store has no later events, and is known to be complete up to the end of the requested
+		// range, so the whole range has been read.
 		next = to + 1
 	}
 	return entries, next, nil
@@ -117,8 +122,9 @@ func within(es []*entry, span, all keyspace.Span) []*entry {
 	return out
 }
 
-// snapshot opens a snapshot of the store that feeds a segment. If the segment has not ended by
-// then, the store cannot have dropped any of the segment's keys.
+// snapshot opens a snapshot of the local store that supplies a segment's events. It fails with
+// errMoved if the segment has been replaced. If the segment is still current once the snapshot is
+// open, the store cannot have dropped any of the segment's keys.
 func (h *Hub) snapshot(s *segment) (Snapshot, error) {
 	sn, err := h.cfg.Stores.Snapshot(s.source.shard)
 	if err != nil {
@@ -136,18 +142,21 @@ type prevReader struct {
 	hub       *Hub
 	topology  *topology
 	snapshots map[*segment]bounded
-	// copies and copied are the private entries of a tenant, and the size of their previous values.
+	// copies maps shared entries to private copies that hold large previous values. It is used only
+	// in a tenant. copied is the total size of those values.
 	copies map[*entry]*entry
 	copied int
 }
 
-// bounded is a snapshot that is known to hold the previous values of all events up to have.
+// bounded is a store snapshot, together with the revision (have) up to which the snapshot is known
+// to be complete for reading previous values.
 type bounded struct {
 	Snapshot
 	have int64
 }
 
-// errLags means that a source has not yet applied the events that the previous source delivered.
+// errLags means that the replica that now supplies a segment's events has not yet applied the
+// events that an earlier replica supplied.
 var errLags = errors.New("watch: the replica lags behind what watches have seen")
 
 func (r *prevReader) close() {
@@ -187,8 +196,8 @@ func (r *prevReader) read(e *entry) error {
 	sn, open := r.snapshots[s]
 	if !open {
 		if !s.source.local {
-			// Events from a feed include their previous value. This one came from a local replica
-			// that has since been removed.
+			// The previous value cannot be read locally. Events from another member include their
+			// previous value, so this event came from a local replica that has since been removed.
 			return errMoved
 		}
 		v := s.contents()
@@ -215,9 +224,10 @@ func (r *prevReader) read(e *entry) error {
 	return nil
 }
 
-// fillPrevs returns the entries with the previous values that watchers of the group want. For a
-// tenant it stops after the revision that fills a window, and rest is the first revision left out.
-// Otherwise rest is 0. The group's lock is held.
+// fillPrevs reads the previous values (prev_kv) that the group's watchers need, and returns the
+// entries with those values. In a tenant, it stops after the revision in which the large previous
+// values exceed Config.WindowBytes. rest is then the first revision that was left out, and is
+// otherwise 0. The caller holds the group's lock.
 func fillPrevs(h *Hub, entries []*entry, g *group) (filled []*entry, rest int64, err error) {
 	reader := prevReader{hub: h}
 	defer reader.close()

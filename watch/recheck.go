@@ -3,7 +3,8 @@ package watch
 import "github.com/kvd-io/kvd/mvcc/keyspace"
 
 // Recheck cancels the watches of the stream that the client is no longer permitted to have. It
-// calls permit with each watch's key and range end, in etcd's form. The error is the cancel reason.
+// calls permit with each watch's key and range end, in etcd's form. If permit returns an error, the
+// watch is canceled with that error as the reason.
 func (s *Stream) Recheck(permit func(key, rangeEnd []byte) error) {
 	type judged struct {
 		id   int64
@@ -29,7 +30,8 @@ func (s *Stream) Recheck(permit func(key, rangeEnd []byte) error) {
 func rangeOf(span keyspace.Span) (key, rangeEnd []byte) {
 	key, _ = keyspace.UserKey(span.Start)
 	if len(key) == 0 {
-		// No user key sorts before this one.
+		// The span starts at the beginning of the key space. Use "\x00", the smallest key that a
+		// client can name.
 		key = []byte{0}
 	}
 	if span.IsKey() {

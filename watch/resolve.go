@@ -11,48 +11,53 @@ import (
 )
 
 const (
-	// roundTimeout limits a round of queries.
+	// roundTimeout limits how long one batch of queries to shard owners (a [round]) may take.
 	roundTimeout = 2 * time.Second
-	// roundOverlapAfter is how long a round blocks the next one. After that, only the shards that
-	// have not responded wait for it, so that a dead member does not delay watches on other shards.
+	// roundOverlapAfter is how long one batch of queries to shard owners (a [round]) delays the
+	// next batch. After that, the next batch starts without the shards that have not responded, so
+	// that a dead member does not delay watches on other shards.
 	roundOverlapAfter = 20 * time.Millisecond
-	// A query without a usable response is retried, because the shard's ownership is changing. Each
-	// delay is 25% longer than the last, and at least minRetryStep longer, up to maxRetryDelay. A
-	// watch therefore stalls about 25% longer than its shard has no owner.
+	// A query to a shard's owner that gets no usable response is retried, because the shard's
+	// ownership is changing. Each delay is 25% longer than the last, and at least minRetryStep
+	// longer, up to maxRetryDelay. A watch therefore stalls about 25% longer than the time for
+	// which its shard has no owner.
 	minRetryStep  = 2 * time.Millisecond
 	maxRetryDelay = 250 * time.Millisecond
 )
 
-// resolver queries the owners of shards that block a watch for their resolved revision. Requests
-// that arrive during a round are batched into the next round. An idle resolver sends nothing.
+// resolver asks shard owners for their resolved revision when a watch is waiting for those shards.
+// It sends the queries in batches (rounds). Requests that arrive during a round go into the next
+// round. An idle resolver sends nothing.
 type resolver struct {
 	hub *Hub
 	mu  struct {
 		sync.Mutex
 		wanted map[*segment]*want
-		// current is the running round that blocks the next one, if any.
+		// current is the batch of queries that is in progress and delays the next batch, or nil.
 		current *round
 		timer   *time.Timer
 		closed  bool
 	}
 }
 
-// want is a segment that has to be resolved up to rev.
+// want is a pending request to advance one segment's resolved revision to rev.
 type want struct {
 	rev int64
-	// asked is the round that is querying the segment.
+	// asked is the batch of queries that is currently asking the segment's owner, or nil.
 	asked *round
-	// again is the earliest time of the next query, and delay the last backoff.
+	// again is the earliest time of the next query to the owner. delay is the most recent backoff
+	// delay.
 	again time.Time
 	delay time.Duration
 }
 
-// round is one call of Config.Resolver.
+// round is one batch of queries to shard owners, sent with a single call of Config.Resolver.
 type round struct {
 	// rev is the revision that the owners are asked to resolve.
 	rev      int64
 	segments []*segment
-	// byShard maps a shard to its segments. There is only one, except while the topology changes.
+	// byShard maps each queried shard to its segments. A shard has only one segment, except while
+	// the topology changes.
 	byShard map[uint64][]*segment
 	overlap *time.Timer
 }
@@ -68,7 +73,7 @@ func (r *resolver) init(h *Hub) {
 	r.mu.wanted = map[*segment]*want{}
 }
 
-// close stops the timers. Rounds end with the hub's context.
+// close stops the resolver's timers. Queries in progress end when the hub's context is canceled.
 func (r *resolver) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,8 +86,8 @@ func (r *resolver) close() {
 	}
 }
 
-// want requests that segments be resolved up to rev, which is already assigned. It never blocks.
-// The responses advance the segments.
+// want requests that the segments' resolved revision be advanced to rev, which the sequencer must
+// already have assigned. It never blocks: the segments advance when their shard owners respond.
 func (r *resolver) want(segments []*segment, rev int64) {
 	segments = r.try(segments, rev)
 	if len(segments) == 0 {
@@ -101,8 +106,8 @@ func (r *resolver) want(segments []*segment, rev int64) {
 	r.startLocked()
 }
 
-// try uses the non-blocking fast path, and returns the segments that are still not resolved up to
-// rev.
+// try attempts to resolve the segments up to rev without blocking, which works for idle shards that
+// this member owns. It returns the segments that still need a query.
 func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
 	var shards []uint64
 	for _, s := range segments {
@@ -128,8 +133,9 @@ func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
 	return slices.DeleteFunc(left, func(s *segment) bool { return s.readable() >= rev || s.source.awaits(s, rev) })
 }
 
-// startLocked starts a round if one is needed and none is in progress. The round collects its
-// queries when it runs, so that concurrent groups share it.
+// startLocked starts a batch of queries to shard owners (a round) if one is needed and none is in
+// progress. The batch collects its queries only when its goroutine runs, so that concurrent groups
+// share it.
 func (r *resolver) startLocked() {
 	if r.mu.current != nil || r.mu.closed || len(r.mu.wanted) == 0 {
 		return
@@ -139,7 +145,8 @@ func (r *resolver) startLocked() {
 	r.hub.spawn(func() { r.run(rd) })
 }
 
-// gather adds to a round the segments that need a query and are not backing off.
+// gather adds to rd the segments whose owners must be queried and that are not backing off. It
+// returns the shards to query and the revision to request.
 func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -153,8 +160,9 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 		case w.asked != nil:
 			continue
 		case s.source.shard == 0, s.source.awaits(s, w.rev):
-			// The shard is unknown, or a response is waiting for the replica to apply its index. A
-			// change in either wakes the groups, which call want again.
+			// No query is useful now: either the segment's shard is unknown, or the owner has
+			// already responded and the replica has not yet applied the response's Raft index. When
+			// that changes, the groups are woken and repeat their request.
 			delete(r.mu.wanted, s)
 			continue
 		case now.Before(w.again):
@@ -190,7 +198,7 @@ func (r *resolver) startAtLocked(d time.Duration) {
 	})
 }
 
-// release allows the next round to start.
+// release allows the next batch of queries to start, even though rd has not finished.
 func (r *resolver) release(rd *round) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,7 +239,8 @@ func (r *resolver) answer(rd *round, res shard.Resolved) {
 	}
 }
 
-// answeredLocked completes a round's query for a segment, and reports whether another is needed.
+// answeredLocked ends rd's query for a segment, and reports whether the segment's owner must be
+// queried again.
 func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
 	w := r.mu.wanted[s]
 	if w == nil || w.asked != rd {
@@ -244,7 +253,8 @@ func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
 		delete(r.mu.wanted, s)
 		return false
 	case reaches(rd.rev):
-		// A higher revision was requested during the round.
+		// The query succeeded, but a higher revision was requested while it was in progress. Query
+		// again without backoff.
 		w.delay, w.again = 0, time.Time{}
 	case !r.hub.cfg.manual:
 		w.delay = min(w.delay+max(w.delay/4, minRetryStep), maxRetryDelay)
@@ -253,7 +263,8 @@ func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
 	return true
 }
 
-// finish ends a round. Failed queries are retried after a delay, and new ones start immediately.
+// finish ends a batch of queries to shard owners. Failed queries are retried after a delay, and new
+// queries start immediately.
 func (r *resolver) finish(rd *round) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -267,8 +278,9 @@ func (r *resolver) finish(rd *round) {
 	r.nextLocked()
 }
 
-// nextLocked starts the next round now or when the earliest backoff ends. If a round is current,
-// its end calls nextLocked again.
+// nextLocked starts the next batch of queries, either now or when the earliest backoff ends. It
+// does nothing while another batch is in progress, because nextLocked is called again when that
+// batch ends.
 func (r *resolver) nextLocked() {
 	if r.mu.current != nil {
 		return

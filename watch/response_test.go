@@ -16,7 +16,8 @@ func kvOf(key string, value []byte, rev int64) *mvccpb.KeyValue {
 	return &mvccpb.KeyValue{Key: keyspace.User([]byte(key)), Value: value, ModRevision: rev, CreateRevision: 1, Version: rev}
 }
 
-// The envelope followed by the encoded batches decodes to the same message as Response.Message.
+// The output of AppendEnvelope, followed by the encoded batches, decodes to the same message as
+// Response.Message returns.
 func TestEncodedResponseDecodesToSameMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := &Response{

@@ -29,19 +29,24 @@ type segment struct {
 		entries []*entry
 		bytes   int
 		floor   int64
-		// resolved is the highest revision that watches may have seen.
+		// resolved is the revision up to which all events of the span are known. It is the highest
+		// revision that watches may have seen.
 		resolved int64
-		// have is the revision up to which the source's store is complete. It is below resolved
-		// while the source lags behind the previous source, or behind staged events.
+		// have is the revision up to which the store of the segment's source replica is complete.
+		// It is below resolved while that replica lags behind the previous source, or has not yet
+		// stored events that were delivered early (see [stagedParts]).
 		have int64
-		// inherited is the segment's initial resolved revision, or that of the last staged event.
-		// Events at or below it from the source are duplicates.
+		// inherited is the revision up to which events from the source are duplicates and must be
+		// skipped. It starts as the resolved revision of the segments that this segment replaced,
+		// and rises when events are delivered early (see [stagedParts]).
 		inherited int64
-		// staged is the revision of the last staged event while the store lacks it, and otherwise
-		// 0.
+		// staged is the revision of the last event that was delivered early, from a cross-shard
+		// transaction that the store has not applied yet (see [stagedParts]). It is 0 once the
+		// store has that event.
 		staged int64
-		// since is the highest resolved revision of any former segment of these keys. Events up to
-		// it may be delivered again, so the revision tracker does not apply below it.
+		// since is the highest resolved revision of any earlier segment for these keys. The source
+		// may deliver events up to that revision again, so the [revisionTracker] may advance this
+		// segment only once it has reached since.
 		since  int64
 		frozen bool
 		subs   map[*task]struct{}
@@ -75,9 +80,9 @@ func (s *segment) contentsLocked() contents {
 	return contents{entries: m.entries, floor: m.floor, resolved: m.resolved, have: m.have, staged: m.staged, since: m.since, frozen: m.frozen}
 }
 
-// contentsUpTo is like contents, but first advances the segment to rev, up to which the revision
-// tracker has found all revisions complete. It wakes no task, because each waiting group consults
-// the tracker itself.
+// contentsUpTo is like contents, but first raises the segment's resolved revision to rev. The
+// caller has learned from the [revisionTracker] that all events up to rev have arrived.
+// contentsUpTo wakes no task, because each waiting group consults the tracker itself.
 func (s *segment) contentsUpTo(rev int64) contents {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,11 +111,12 @@ func (v contents) between(pos, to int64) []*entry {
 	return es[:sort.Search(len(es), func(i int) bool { return es[i].rev > to })]
 }
 
-// append adds the events of whole revisions from the source. limit is the ring buffer's size in
-// bytes. The caller wakes the subscribers.
+// append adds events from the segment's source to the ring buffer. The events must be whole
+// revisions. limit is the ring buffer's size in bytes. The caller wakes the subscribers.
 //
-// An event at or below the resolved revision that was not inherited means that an owner resolved
-// too early or the source is faulty. append then returns an error and ignores the remaining events.
+// Events up to s.mu.inherited are duplicates and are skipped. Any other event at or below the
+// resolved revision means that an owner resolved too early or the source is faulty. append then
+// returns an error and ignores the remaining events.
 func (s *segment) append(entries []*entry, limit int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,8 +153,9 @@ func (s *segment) append(entries []*entry, limit int) error {
 	return nil
 }
 
-// appendStaged adds the events of a parallel commit before the source's store has them (see
-// stagedParts). It does nothing and returns false if another source has delivered some of them.
+// appendStaged adds the events of a cross-shard transaction (parallel commit) before the source's
+// store has them (see [stagedParts]). It does nothing and returns false if another source has
+// already delivered some of them.
 func (s *segment) appendStaged(entries []*entry, limit int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,12 +183,15 @@ func (s *segment) appendStaged(entries []*entry, limit int) bool {
 func (s *segment) storedLocked(rev int64) {
 	s.mu.have = max(s.mu.have, rev)
 	if s.mu.staged != 0 && rev >= s.mu.staged {
-		// Only the revision tracker has resolved anything since, and it passes no missing event.
+		// The store now has the events that were delivered early, so it is complete up to the
+		// resolved revision. Since that delivery, only the revision tracker has raised the resolved
+		// revision, and the tracker never skips a missing event.
 		s.mu.have, s.mu.staged = max(s.mu.have, s.mu.resolved), 0
 	}
 }
 
-// pass advances the segment to rev while there are no watchers, and empties the ring buffer.
+// pass advances the segment to rev without buffering the events, and empties the ring buffer. It is
+// used while there are no watchers.
 func (s *segment) pass(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,8 +229,9 @@ func (s *segment) trimLocked(limit int) {
 	s.mu.entries = s.mu.entries[drop:]
 }
 
-// credit records that the owner has resolved rev, and that the source has applied all events up to
-// it.
+// credit raises the segment's resolved revision to rev, and wakes the subscribers if that is
+// progress. The shard's owner must have resolved rev, and the segment's source must have applied
+// all events up to rev.
 func (s *segment) credit(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -240,7 +251,9 @@ func (s *segment) credit(rev int64) {
 	s.wakeLocked()
 }
 
-// jump records that the source's store is complete up to rev, but that some events were skipped.
+// jump advances the segment to rev when its source has skipped events, for example by installing a
+// Raft snapshot. The source's store is complete up to rev, so watchers read the skipped events from
+// there.
 func (s *segment) jump(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -258,7 +271,8 @@ func (s *segment) jump(rev int64) {
 	s.wakeLocked()
 }
 
-// freeze ends the segment and returns its final contents.
+// freeze makes the segment immutable, because a new topology replaces it, and returns its final
+// contents.
 func (s *segment) freeze() contents {
 	s.mu.Lock()
 	defer s.mu.Unlock()

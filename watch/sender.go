@@ -12,7 +12,8 @@ import (
 // is closed or send fails. It returns nil if the stream was closed.
 func (s *Stream) Run(ctx context.Context, send func(*Response) error) error {
 	interval := s.hub.cfg.ProgressInterval
-	// Add jitter, so that streams that started together, as after a restart, do not tick together.
+	// Add jitter, so that streams that started together, as after a restart, do not send their
+	// progress notifications at the same time.
 	interval += time.Duration(rand.Int64N(int64(interval)/10 + 1))
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -59,7 +60,8 @@ func (s *Stream) flush(send func(*Response) error) (sent bool, err error) {
 	r := &s.response
 	for i := range items {
 		it := &items[i]
-		// After a failure or Close, items are dropped but still released.
+		// After a failed send or Close, skip the remaining responses, but still release their
+		// memory below.
 		if err == nil && !s.isClosed() {
 			err = it.send(r, s.hub.cfg.MaxResponseBytes, send)
 			s.stats.events.Add(int64(it.events))
@@ -106,7 +108,8 @@ func (it *item) send(r *Response, maxBytes int, send func(*Response) error) erro
 	return send(r)
 }
 
-// stall parks watchers that the full queue rejected until it has drained. Their next is set.
+// stall suspends watchers whose events did not fit into the full send queue, until the queue has
+// drained. Each watcher's next field must hold the revision at which it resumes.
 func (s *Stream) stall(ws []*watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +122,8 @@ func (s *Stream) stall(ws []*watcher) {
 			s.stats.slow.Add(1)
 		}
 	}
-	// The sender may have emptied the queue between the refusal and now.
+	// Wake the sender, which resumes stalled watchers. It may already have emptied the queue since
+	// these watchers were rejected.
 	s.signal()
 }
 

@@ -8,18 +8,20 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// source feeds segments with a shard's log, from a local replica or from another member's feed.
+// source is where a shard's events come from: either a local replica, or a stream from another
+// member. It supplies the events to the shard's segments.
 type source struct {
 	shard uint64
 	// local is set if the replica is on this member, so that its store can be read.
 	local bool
-	// serial orders the locks of sources of one shard.
+	// serial is a unique number. It defines the lock order among sources of the same shard.
 	serial uint64
 
 	mu struct {
 		sync.Mutex
-		// generation and span come from the replica's descriptor. For a local source, they and
-		// segments change only with Hub.mu also held, so either lock suffices for reading.
+		// generation and span come from the replica's descriptor. For a local source, generation,
+		// span and segments change only while Hub.mu is held too, so either lock suffices for
+		// reading them.
 		generation uint64
 		span       keyspace.Span
 		segments   []*segment
@@ -27,20 +29,24 @@ type source struct {
 		applied uint64
 		// last is the largest revision known to be applied.
 		last int64
-		// answers holds the owner's responses whose raft index has not been applied yet.
+		// answers queues the resolved revisions that the shard's owner has reported, until this
+		// source has applied the Raft index in each report.
 		answers []shard.Resolved
-		// followers are woken when applied advances, even without events, because other members
-		// wait for raft indexes.
+		// followers holds the tasks that stream this source's events to other members. They are
+		// woken whenever the applied index advances, even without events, because those members
+		// wait for Raft indexes.
 		followers map[*task]struct{}
 	}
 }
 
-// maxAnswers limits the queued responses. When the queue is full, the oldest is dropped.
+// maxAnswers limits how many responses from a shard's owner a source queues until it has applied
+// their Raft index. When the queue is full, the oldest response is dropped.
 const maxAnswers = 4
 
-// answer processes an owner's resolved revision. It counts only for the span that the owner named,
-// only if owner and source have the same generation, and only once the source has applied the
-// owner's index. waiting means that the response was queued for that index.
+// answer processes a resolved revision that the shard's owner has reported. The report applies only
+// to the span that it names, only if the owner and this source have the same descriptor generation,
+// and only once this source has applied the Raft index in the report. waiting is true if the report
+// was queued until then.
 func (s *source) answer(r shard.Resolved) (waiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,8 +69,8 @@ func (s *source) creditLocked(r shard.Resolved) {
 		invariants.Assert(r.Applied <= s.mu.applied, "watch: a response for index %d is used at index %d", r.Applied, s.mu.applied)
 	}
 	if r.Generation != s.mu.generation {
-		// The response is for a different span of the shard. Wake the groups so that they query
-		// again.
+		// The owner's response has a different descriptor generation, so it may describe a
+		// different key range. Ignore it, and wake the groups so that they query again.
 		for _, seg := range s.mu.segments {
 			seg.wake()
 		}
@@ -92,7 +98,8 @@ func (s *source) unfollow(t *task) {
 	delete(s.mu.followers, t)
 }
 
-// reachLocked advances the applied index, and processes the responses that were waiting for it.
+// reachLocked advances the source's applied Raft index, and processes the owner's responses that
+// were queued until that index was applied.
 func (s *source) reachLocked(applied uint64) {
 	if applied > s.mu.applied {
 		s.mu.applied = applied
@@ -114,9 +121,9 @@ func (s *source) reachLocked(applied uint64) {
 	s.mu.answers = waiting
 }
 
-// awaits reports whether a queued response will resolve the segment up to rev. A response from a
-// newer generation also counts: it covers the segments that replace this one once the source has
-// applied the split.
+// awaits reports whether a queued response from the shard's owner will resolve the segment up to
+// rev, once its Raft index is applied. A response with a newer descriptor generation also counts:
+// it covers the segments that replace this segment once the source has applied the split.
 func (s *source) awaits(seg *segment, rev int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

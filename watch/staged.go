@@ -8,9 +8,11 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// stagedParts has the undecided parts of parallel commits that local replicas have applied, at most
-// one per shard. A commit group is committed exactly when all of its parts are in their logs. So
-// the hub delivers a group's events once it has all parts, one round of Raft before the decisions.
+// stagedParts lets the hub deliver the events of cross-shard transactions early. A parallel commit
+// writes one part to the log of each shard of a commit group, and later writes the decision. The
+// group is committed exactly when all of its parts are in their logs. stagedParts holds the
+// undecided parts that local replicas have applied, at most one per shard. The hub delivers a
+// group's events once it has all parts, one Raft round trip before the decisions.
 //
 // # Rules
 //
@@ -34,8 +36,10 @@ type stagedPart struct {
 	events func() ([]shard.Event, error)
 }
 
-// Staged is called by a local replica that has applied its part of a commit group with the given
-// number of parts. A call with nil events withdraws the shard's part.
+// Staged is called by the local replica of shard id when it has applied its part of a cross-shard
+// parallel commit. group identifies the commit, and parts is its total number of parts. Once all
+// parts are present, the hub delivers their events without waiting for the commit decision. A call
+// with nil events withdraws the shard's part.
 func (h *Hub) Staged(id uint64, group string, parts int, events func() ([]shard.Event, error)) {
 	if events != nil && h.interest.Load() == 0 {
 		return
@@ -63,7 +67,8 @@ func (h *Hub) Staged(id uint64, group string, parts int, events func() ([]shard.
 	}
 }
 
-// deliverStaged appends the events of all parts of a group to their segments.
+// deliverStaged appends the events of all parts of a cross-shard parallel commit to their segments,
+// before the stores have them.
 func (h *Hub) deliverStaged(parts []stagedPart) {
 	var revisions []shard.Event
 	var appended []*segment
@@ -72,7 +77,8 @@ func (h *Hub) deliverStaged(parts []stagedPart) {
 		src := h.local(p.shard)
 		events, err := p.events()
 		if src == nil || err != nil {
-			// A replica that cannot decode its part fails when it applies the decision.
+			// Skip this part. If the replica cannot decode it, the replica reports that failure
+			// when it applies the commit decision.
 			complete = false
 			continue
 		}

@@ -16,8 +16,8 @@ type Stats struct {
 	PendingEvents int64
 	// Cohorts counts the groups of watches that are catching up.
 	Cohorts int64
-	// Events counts the events delivered so far, once per watch. Rounds counts the rounds of
-	// queries to shard owners.
+	// Events counts the events delivered so far, once per watch. Rounds counts the batches of
+	// queries that asked shard owners for their resolved revision.
 	Events, Rounds int64
 }
 

@@ -17,33 +17,33 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// TestScriptedInterleavings runs the data-driven scenarios in testdata, which script difficult
-// interleavings. Commands:
+// TestScriptedWatchScenariosProduceExpectedResponses runs the data-driven scenarios in testdata,
+// which script difficult interleavings. Commands:
 //
-//	shard id=N span=a-m [local]            make a shard over [a, m)
+//	shard id=N span=a-m [local]            create a shard for the keys [a, m)
 //	open id=N [applied=I]                  start the local replica
-//	write rev=R k=v k2=v2 -k3              a transaction, into the logs
-//	split key=K child=N                    a split, into the log of the parent
-//	apply id=N [n=I]                       the local replica applies entries (all)
-//	stage id=N                             it offers its next entry as the part of a parallel commit
-//	restore id=N                           it jumps to the end of its log by a snapshot
-//	close id=N                             it goes away
-//	compact rev=R                          Compact, applied by all stores
-//	break id=N / mend id=N                 its disk cannot be read / can
+//	write rev=R k=v k2=v2 -k3              append a transaction to the shards' logs
+//	split key=K child=N                    append a split to the parent's log
+//	apply id=N [n=I]                       the local replica applies entries (default: all)
+//	stage id=N                             the replica stages its part of a parallel commit
+//	restore id=N                           the replica skips to its log's end by a snapshot
+//	close id=N                             stop the local replica
+//	compact rev=R                          compact all stores
+//	break id=N / mend id=N                 make the store unreadable / readable
 //	watch s=S id=N key=K [end=E] [rev=R] [prev] [fragment] [progress] [noput] [nodelete]
 //	cancel s=S id=N
 //	progress s=S / tick s=S
-//	block s=S / unblock s=S                the client does not read / does
-//	answer id=N [rev=R applied=I gen=G span=a-m]   the owner answers the open round
-//	end                                    the open round ends
+//	block s=S / unblock s=S                the client stops / resumes reading
+//	answer id=N [rev=R applied=I gen=G span=a-m]   the owner responds to the pending query
+//	end                                    end the pending batch of queries to owners
 //	sequencer down|up
 //	owner                                  this member owns all shards from now on
-//	sole                                   shards tell which revisions are theirs alone
-//	late                                   what was waited for has not come in time
-//	state                                  the topology
+//	sole                                   shards flag single-shard transactions
+//	late                                   time out the waits for missing revisions
+//	state                                  print the segments and the number of groups
 //
 // After each command the hub runs until it is idle, and its output is printed.
-func TestScriptedInterleavings(t *testing.T) {
+func TestScriptedWatchScenariosProduceExpectedResponses(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var st *story
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

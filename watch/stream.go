@@ -38,7 +38,8 @@ type Stream struct {
 	hub *Hub
 	// stats points to Hub.stats for a client's stream, and to Hub.inner for an internal one.
 	stats *counters
-	// budget is nil unless the stream belongs to a client of a tenant.
+	// budget is the tenant's memory budget. It is nil unless the stream belongs to a client of a
+	// tenant.
 	budget *room.Budget
 	// opened is when the stream was created.
 	opened time.Time
@@ -54,8 +55,9 @@ type Stream struct {
 		stalled []*watcher
 		// newest is the highest revision of any event queued on the stream.
 		newest int64
-		// progress is the revision of the pending progress request, or 0. raised counts how often
-		// it was raised.
+		// progress is the revision that the response to a pending progress request must reach, or 0
+		// if no request is pending. raised counts how often that revision was raised because a
+		// watch had already received later events.
 		progress int64
 		raised   int
 		closed   bool
@@ -66,7 +68,8 @@ type Stream struct {
 	asked atomic.Bool
 	// response is reused for every send.
 	response Response
-	// wakec wakes the sender, and drainedc the receiver in waitForQueue.
+	// wakec wakes the goroutine that sends responses. drainedc wakes the goroutine that handles
+	// requests, when it is blocked in waitForQueue.
 	wakec, drainedc chan struct{}
 	done            chan struct{}
 }
@@ -74,7 +77,8 @@ type Stream struct {
 // NewStream returns a new stream, which the caller must close.
 func (h *Hub) NewStream() *Stream { return h.newStream(&h.stats) }
 
-// NewInnerStream is NewStream for internal users, which Stats and States do not report.
+// NewInnerStream is like NewStream, but for watches that kvd itself uses. Stats and States do not
+// report such streams.
 func (h *Hub) NewInnerStream() *Stream { return h.newStream(&h.inner) }
 
 func (h *Hub) newStream(stats *counters) *Stream {
@@ -105,8 +109,8 @@ func (s *Stream) Create(ctx context.Context, req *pb.WatchCreateRequest) error {
 	return s.create(ctx, req, math.MaxInt64)
 }
 
-// CreatePast is Create for internal users, which may read compacted history that the replicas still
-// retain, from revision oldest on.
+// CreatePast is like Create, but for watches that kvd itself uses. Such a watch may start below the
+// compaction revision, at revision oldest or later, where the replicas still retain the history.
 func (s *Stream) CreatePast(ctx context.Context, req *pb.WatchCreateRequest, oldest int64) error {
 	return s.create(ctx, req, oldest)
 }
@@ -141,7 +145,8 @@ func (s *Stream) create(ctx context.Context, req *pb.WatchCreateRequest, oldest 
 	if w.start == 0 {
 		w.next = now.revision + 1
 	}
-	// Invariant 2 of group: nothing below next is delivered.
+	// No revision below w.next may be delivered (invariant 2 of [group]). Stream.deliver checks
+	// that against w.last.
 	w.last = w.next - 1
 	if err := s.chargeWatch(w); err != nil {
 		return s.refuse(now.revision, status.Convert(err).Message())
@@ -304,8 +309,9 @@ func (s *Stream) Close() {
 	s.stats.streams.Add(-1)
 }
 
-// limitLocked returns the size limit of the queue. It grows with the number of watches, so that
-// each watch can queue one shared event.
+// limitLocked returns the size limit of the send queue in bytes, for live events or for catch-up
+// events. The limit grows with the number of watches, so that each watch can queue one shared
+// event.
 func (s *Stream) limitLocked(live bool) int64 {
 	limit := int64(s.hub.cfg.StreamBytes) + int64(len(s.mu.watchers))*itemCost
 	if !live {
@@ -322,8 +328,9 @@ func (s *Stream) acceptsHistory() bool {
 	return s.cost.Load() < s.limitLocked(false) && s.hasMemory(nil)
 }
 
-// deliver queues a delivery that brings the watchers of one span up to upto. It returns the
-// watchers that the full queue rejected, which received none of it.
+// deliver queues the events in b for the watchers ws, which all watch the same span. b holds all
+// their events up to revision upto. deliver returns the watchers that were rejected because the
+// send queue was full. Those watchers received none of the events.
 func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refused []*watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -350,9 +357,9 @@ func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refu
 		if batch.first <= w.last {
 			s.hub.broken(fmt.Errorf("watch %d over %v would go back from revision %d to %d", w.id, w.span, w.last, batch.first))
 		}
-		// As in etcd, a live event's header has the event's revision, and a late event's header has
-		// the revision that the store has reached. Unlike in etcd, all events up to the header have
-		// been sent.
+		// Choose the header revision. As in etcd, it is the event's own revision for a live event,
+		// and the revision that the store has reached for an event from history. Unlike in etcd,
+		// all events up to the header revision have been sent.
 		revision := batch.last
 		if !live || revision <= w.born {
 			revision = upto

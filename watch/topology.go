@@ -41,8 +41,9 @@ func (t *topology) extent(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{Start: segs[0].span.Start, End: segs[len(segs)-1].span.End}
 }
 
-// claim names a candidate source for a span. If two local sources cover a key, the higher
-// generation wins, because the other has not applied the split yet.
+// claim is a candidate source of events for a span: a local replica, or a shard on other members.
+// If two local replicas cover a key, the one with the higher descriptor generation wins, because
+// the other has not applied the split yet.
 type claim struct {
 	span       keyspace.Span
 	generation uint64
@@ -52,8 +53,8 @@ type claim struct {
 
 func (c claim) sameFeeder(o claim) bool { return c.local == o.local && c.remote == o.remote }
 
-// cut assigns the user key space to sources: a local replica if there is one, otherwise the shard
-// in the range map, otherwise none.
+// cut divides the user key space into spans and chooses the source of events for each: a local
+// replica if there is one, otherwise the shard in the range map, otherwise none.
 func cut(locals []claim, remotes []claim) []claim {
 	users := keyspace.Users()
 	bounds := [][]byte{users.Start, users.End}
@@ -85,8 +86,9 @@ func cut(locals []claim, remotes []claim) []claim {
 	return out
 }
 
-// advance moves the claims that begin at or below key from waiting to active and
-// drops the active ones that end there.
+// advance is one step of a sweep over the key space. It moves the candidate sources whose spans
+// begin at or before key from waiting to active, and removes from active those whose spans end at
+// or before key.
 func advance(active, waiting []claim, key []byte) ([]claim, []claim) {
 	for len(waiting) > 0 && bytes.Compare(waiting[0].span.Start, key) <= 0 {
 		active = append(active, waiting[0])
@@ -114,8 +116,9 @@ func (c claim) shard() uint64 {
 	return c.remote
 }
 
-// rebuildLocked updates the topology from the local sources and the range map, and wakes all groups
-// if it changed. The caller holds Hub.mu.
+// rebuildLocked recomputes which source supplies the events of each key range (the topology), from
+// the local replicas and the range map. If the result has changed, it wakes all groups. The caller
+// holds Hub.mu.
 func (h *Hub) rebuildLocked() {
 	old := h.topology.Load()
 	claims := cut(h.localClaimsLocked(), h.remoteClaims())
@@ -185,7 +188,7 @@ func (h *Hub) nextTopology() <-chan struct{} {
 	return h.mu.rebuilt
 }
 
-// findSegment returns the existing segment with the claim's span and source, or nil.
+// findSegment returns the existing segment that has the same span and source as c, or nil.
 func (t *topology) findSegment(c claim) *segment {
 	covering := t.covering(c.span)
 	if len(covering) == 0 {
@@ -199,7 +202,8 @@ func (t *topology) findSegment(c claim) *segment {
 	return nil
 }
 
-// touched returns the sources of the segments that end or begin, in lock order.
+// touched returns the sources of the segments that a topology change removes or adds, sorted in
+// lock order.
 func touched(old, fresh []*segment, kept map[*segment]bool) []*source {
 	set := map[*source]bool{}
 	for _, seg := range old {
@@ -240,7 +244,8 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 		}
 	}
 	if !s.source.local {
-		// The member that serves the feed checks how far its own store is complete.
+		// The source is another member, which checks for itself how far its store is complete. No
+		// limit is needed here.
 		s.mu.have = math.MaxInt64
 		return
 	}

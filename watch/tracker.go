@@ -8,17 +8,17 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// revisionTracker records for recent revisions whether the hub has received all their events. This
-// avoids most queries to owners. Revisions are dense and each belongs to one transaction, so if all
-// of (a, b] are complete, a segment that is resolved up to a is resolved up to b.
+// revisionTracker records which recent revisions are complete, meaning that the hub has received
+// all their events. This avoids most queries to shard owners. Revisions are consecutive and each
+// belongs to one transaction. So if all revisions in (a, b] are complete, a segment that is
+// resolved up to a is also resolved up to b.
 //
 // # Why that is true
 //
 // A revision is recorded after all its events were appended to segments, and only if its
-// transaction is within one shard, or all of its parts were appended together (stagedParts).
-// No other transaction has that revision, so no event of it can
-// appear in another span. The segments handle events that a restarted source repeats
-// (segment.since).
+// transaction is within one shard, or all of its parts were appended together (stagedParts). No
+// other transaction has that revision, so no event of it can appear in another span. The segments
+// handle events that a restarted source repeats (segment.since).
 //
 // # Gaps
 //
@@ -28,24 +28,27 @@ import (
 // groups query the owners immediately for gapCooldown. If some keys have no local replica, groups
 // never wait.
 type revisionTracker struct {
-	// timeout is how long a group waits for a gap. cooldown is how long none waits after a timeout.
+	// timeout is how long a group waits for a missing revision to be applied locally, before it
+	// queries the shard owners. After such a timeout, groups query the owners without waiting for
+	// the duration cooldown.
 	timeout, cooldown time.Duration
-	// manual disables the timer, for tests that call expire themselves.
+	// manual disables the timer, for tests that call [revisionTracker.expire] themselves.
 	manual bool
-	// passed is the largest revision that was not recorded, because there were no watchers or a
-	// replica skipped it. Groups do not wait for revisions up to it.
+	// passed is the highest revision that the tracker did not record, because there were no
+	// watchers or a replica skipped the revision. Groups do not wait for revisions at or below it.
 	passed atomic.Int64
 
 	mu struct {
 		sync.Mutex
-		// slots holds at r % trackedRevisions the value r if revision r is complete, and -r if
-		// other shards may have events of it. It is allocated on first use, because most tenants
-		// have no watches.
+		// slots is a ring indexed by revision modulo trackedRevisions. The slot of revision r holds
+		// r if all events of r have arrived, and -r if other shards may have further events of r.
+		// The array is allocated on first use, because most tenants have no watches.
 		slots *[trackedRevisions]int64
-		// waiting are the groups that wait for a revision.
+		// waiting maps each missing revision to the groups that are waiting for it.
 		waiting map[int64]*gap
 		armed   bool
-		// cooldownUntil is when gaps are waited for again.
+		// cooldownUntil is the time until which groups do not wait for missing revisions, because
+		// an earlier wait timed out.
 		cooldownUntil time.Time
 	}
 }
@@ -56,10 +59,11 @@ type gap struct {
 }
 
 const (
-	// trackedRevisions covers what the busiest cluster writes while a group is delayed for a
-	// fraction of a second.
+	// trackedRevisions is how many recent revisions the tracker remembers. That is enough for the
+	// writes of the busiest cluster while a group is delayed for a fraction of a second.
 	trackedRevisions = 1 << 14
-	// gapTimeout is longer than a write takes on a disk that is not overloaded.
+	// gapTimeout is how long a group waits for a missing revision before it queries the shard
+	// owners. It is longer than a write takes on a disk that is not overloaded.
 	gapTimeout  = 30 * time.Millisecond
 	gapCooldown = time.Second
 )
@@ -72,8 +76,9 @@ func (l *revisionTracker) init(manual bool) {
 	l.mu.waiting = map[int64]*gap{}
 }
 
-// note records the revisions of events that were appended to their segments. The events are whole
-// revisions. A revision that is complete stays complete.
+// note records the revisions of events that were appended to their segments, and wakes the groups
+// that wait for those revisions. events must hold whole revisions. Once a revision is recorded as
+// complete, a later call does not undo that.
 func (l *revisionTracker) note(events []shard.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,7 +117,8 @@ func (g *gap) wake() {
 	}
 }
 
-// end returns the largest revision such that all of (from, end] are complete.
+// end returns the highest revision R such that all events of the revisions in (from, R] have
+// arrived. It returns from if the next revision is incomplete.
 func (l *revisionTracker) end(from int64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,19 +128,23 @@ func (l *revisionTracker) end(from int64) int64 {
 	return from
 }
 
-// revisionState is the state of a revision that a group is missing.
+// revisionState tells a group how to proceed with a revision that it needs and has not delivered
+// yet.
 type revisionState uint8
 
 const (
-	// here means that the revision is complete.
+	// here means that all events of the revision have arrived.
 	here revisionState = iota
-	// coming means that the task will be woken when the revision arrives or times out.
+	// coming means that the group should wait. Its task will be woken when the revision arrives or
+	// the wait times out.
 	coming
-	// unknown means that the group must query the owners.
+	// unknown means that the tracker cannot tell whether the revision is complete, so the group
+	// must query the shard owners.
 	unknown
 )
 
-// await returns the state of a revision. again means that the task has already waited for it.
+// await reports whether all events of revision rev have arrived. If they are worth waiting for, it
+// registers t to be woken. again means that t has already waited for this revision.
 func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -171,7 +181,8 @@ func (l *revisionTracker) armLocked(d time.Duration) {
 	}
 }
 
-// expire ends the waits that have timed out.
+// expire wakes the groups that have waited too long for a missing revision, so that they query the
+// shard owners instead.
 func (l *revisionTracker) expire(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,7 @@ type twin struct {
 	// stale holds outdated responses from owners.
 	stale []shard.Resolved
 	child uint64
-	// compactMax is the largest compaction so far.
+	// compactMax is the highest compaction revision so far.
 	compactMax int64
 	// dense is set if no revision is skipped and most transactions use a single shard.
 	dense bool
@@ -54,7 +54,7 @@ type twinWatch struct {
 	canceled bool
 	// lost is set if a compaction has canceled the watch.
 	lost bool
-	// got counts the events received so far in that fragmented response.
+	// got counts the events received so far in the unfinished fragmented response.
 	got int
 	// revision is the largest header revision so far.
 	revision int64
@@ -240,7 +240,8 @@ func (tw *twin) write() {
 	}
 }
 
-// stage lets most replicas apply up to their next cross-shard transaction, and offer its part.
+// stage lets most replicas apply their logs up to the next cross-shard transaction, and report
+// their part of that transaction to [Hub.Staged].
 func (tw *twin) stage() {
 	for _, id := range slices.Sorted(maps.Keys(tw.w.shards)) {
 		s := tw.w.shards[id]
@@ -400,8 +401,8 @@ func (tw *twin) step() {
 	}
 }
 
-// answer gives each shard of an open round a current response, a stale one or none. Every response
-// is correct for the raft index that it names.
+// answer responds to a pending batch of queries to shard owners. Each shard gets a current
+// response, a stale response or none. Every response is correct for the Raft index that it names.
 func (tw *twin) answer() {
 	if len(tw.w.open) == 0 {
 		return
@@ -625,7 +626,8 @@ func (tw *twin) heal() {
 	}
 }
 
-// answerRounds ends the wait for missing revisions, and has the live shards answer all open rounds.
+// answerRounds ends the hub's waits for missing revisions, and answers all pending queries to shard
+// owners, except for shards that were merged away.
 func (tw *twin) answerRounds() {
 	tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 	tw.step()
@@ -641,8 +643,8 @@ func (tw *twin) answerRounds() {
 	}
 }
 
-// TestIndexMatchesModel compares the index of watchers with a list of them.
-func TestIndexMatchesModel(t *testing.T) {
+// TestWatcherIndexMatchesLinearSearch compares the index of watchers with a list of them.
+func TestWatcherIndexMatchesLinearSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := newIndex()
 		var list []*watcher

@@ -9,9 +9,9 @@ import (
 
 // watcher is one watch of a stream.
 //
-// A watcher is in exactly one place: in a live group, in a cohort, stalled on its stream, or with
-// the task that moves it between them. next is its position: the stream has received exactly the
-// events below it.
+// A watcher is in exactly one place: in a live group, in a catch-up group (cohort), stalled on its
+// stream, or with the task that moves it between them. next is its position: the stream has
+// received exactly the events below that revision.
 type watcher struct {
 	stream *Stream
 	id     int64
@@ -25,13 +25,15 @@ type watcher struct {
 	fragment bool
 	progress bool
 
-	// group is nil while the watcher is in transit or stalled. canceled is set before the watcher
-	// is removed, so that a task that is moving it drops it.
+	// group is the watcher's group, or nil while the watcher is stalled or being moved between
+	// groups. canceled is set before the watcher is removed, so that a task that is moving the
+	// watcher drops it.
 	group    atomic.Pointer[group]
 	canceled atomic.Bool
 
-	// next is owned by the group, stream or task that holds the watcher. It is not updated while
-	// the watcher is active in a group, whose position replaces it.
+	// next is the first revision that the watcher has not received. Only the group, stream or task
+	// that holds the watcher may access it. It is not updated while the watcher is active in a
+	// group, because the group's position applies then.
 	next int64
 	// slot is the watcher's index in streamSet.watchers, and future its index in the futures heap.
 	// The group's lock guards both.
@@ -42,7 +44,8 @@ type watcher struct {
 
 	// last is the largest revision queued for this watch, in events or in a progress notification.
 	last int64
-	// tail is the sequence number of the last queued item with events.
+	// tail is the sequence number, in the stream's send queue, of this watch's last response with
+	// events.
 	tail uint64
 	// quiet is set if the watch has had no events since the last periodic progress tick.
 	quiet bool
@@ -53,8 +56,8 @@ type watcher struct {
 	compacted bool
 }
 
-// futures is a min-heap, ordered by next, of the watchers that start ahead of their group's
-// position.
+// futures holds the watchers whose start revision their group has not reached yet. It is a
+// min-heap, ordered by watcher.next.
 type futures []*watcher
 
 func (f futures) Len() int           { return len(f) }

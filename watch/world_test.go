@@ -33,13 +33,13 @@ type logEntry struct {
 	changes []change
 	// parts is the number of shards that the transaction writes.
 	parts int
-	// child is set in a split.
+	// child and parent are the resulting descriptors if the entry is a split, and otherwise nil.
 	child, parent *kvdpb.Descriptor
-	// whole is the merged descriptor if the entry absorbs the right neighbor, and absorbed is that
-	// neighbor's history.
+	// whole is the merged descriptor if the entry merges the right neighbor into this shard.
+	// absorbed is that neighbor's history.
 	whole    *kvdpb.Descriptor
 	absorbed []change
-	// before is the descriptor that a split or a merge changed.
+	// before is the shard's descriptor before the entry, if the entry is a split or a merge.
 	before *kvdpb.Descriptor
 }
 
@@ -79,7 +79,8 @@ type simShard struct {
 	// responds.
 	dead bool
 
-	// The local replica.
+	// opened and applied are the state of the local replica: whether it is running, and its applied
+	// Raft index.
 	opened  bool
 	applied uint64
 	// compacted is the compaction revision of the store.
@@ -88,14 +89,16 @@ type simShard struct {
 	broken bool
 }
 
-// simStream is a client.
+// simStream is a simulated client with one watch stream. It reads no responses while blocked is
+// set.
 type simStream struct {
 	s       *Stream
 	blocked bool
 	got     []Response
 }
 
-// simRound is a round of queries to the owners.
+// simRound is one pending call of Resolve: a batch of queries to shard owners, which the test
+// answers.
 type simRound struct {
 	rev    int64
 	shards []uint64
@@ -151,8 +154,8 @@ func (w *world) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{First: w.rev, Stamp: ownership.Stamp{CompactRevision: w.compacted}}, !w.down
 }
 
-// dispatch runs the hub's tasks until they need responses from owners, and collects the rounds of
-// queries that they start.
+// dispatch runs the hub's tasks and delivers its responses until the hub is idle. The queries to
+// shard owners that the hub starts are collected in w.open.
 func (w *world) dispatch() {
 	for {
 		for n := 0; w.hub.live.drain(100000) || w.hub.history.drain(100000); n++ {
@@ -175,8 +178,8 @@ func (w *world) dispatch() {
 	}
 }
 
-// collectRounds runs each goroutine that the hub has spawned until it returns or starts a round. A
-// round stays open until the test ends it.
+// collectRounds runs each goroutine that the hub has spawned until it returns or calls Resolve.
+// Such a call stays pending in w.open until the test ends it.
 func (w *world) collectRounds() {
 	for len(w.spawned) > 0 {
 		f := w.spawned[0]
@@ -195,7 +198,7 @@ func (w *world) collectRounds() {
 	}
 }
 
-// endRound ends a round. The hub retries the queries that got no response.
+// endRound lets a pending call of Resolve return. The hub retries the queries that got no response.
 func (w *world) endRound(r *simRound) {
 	close(r.end)
 	<-r.done
@@ -424,8 +427,8 @@ func (w *world) apply(id uint64, n int) {
 	}
 }
 
-// stage makes the local replica offer its next entry as the part of a parallel commit, if that
-// entry belongs to a cross-shard transaction.
+// stage makes the local replica report its next log entry to [Hub.Staged], as its part of a
+// parallel commit. It does nothing unless that entry belongs to a cross-shard transaction.
 func (w *world) stage(id uint64) {
 	s := w.shards[id]
 	if !s.opened || int(s.applied) == len(s.log) || s.log[s.applied].parts < 2 {
@@ -465,8 +468,8 @@ func (w *world) resolved(id uint64) shard.Resolved {
 	return w.resolvedIn(id, spanOf(w.shards[id].desc))
 }
 
-// resolvedIn returns the response of an owner that serves only part of its span, as during a split.
-// The response is valid only for that part.
+// resolvedIn returns the response of an owner that serves only a subrange of its shard, as during a
+// split. The response is valid only for that subrange.
 func (w *world) resolvedIn(id uint64, span keyspace.Span) shard.Resolved {
 	s := w.shards[id]
 	rev := w.rev
@@ -538,7 +541,7 @@ func (sn *simSnapshot) Events(_ context.Context, span keyspace.Span, from, to in
 	return to + 1, nil
 }
 
-// show renders a response as stories print it.
+// show formats a response as it appears in the expected output of the scripts in testdata.
 func show(r *Response) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "watch %d @%d", r.WatchID, r.Revision)
