@@ -14,38 +14,47 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Deleter deletes keys after a check that runs while they are latched. Package router provides one.
+// Deleter deletes the keys of a lease, provided that a check succeeds. The check runs while the
+// keys are latched, so they cannot change between the check and the deletion. Package router
+// implements it.
 type Deleter interface {
 	// TxnIf runs a transaction unless check fails, and returns its revision.
 	TxnIf(ctx context.Context, req *pb.TxnRequest, check func(context.Context) error) (int64, error)
-	// CanDeleteLeased reports whether the cluster's level allows DeleteLeased.
+	// CanDeleteLeased reports whether the cluster compatibility level is high enough for
+	// DeleteLeased.
 	CanDeleteLeased() bool
-	// DeleteLeased deletes a lease's keys in sorted, disjoint spans, in one revision, unless check
-	// fails.
+	// DeleteLeased deletes the keys in spans that are attached to a lease, all in one revision,
+	// unless check fails. spans must be sorted and disjoint.
 	DeleteLeased(ctx context.Context, lease int64, spans []keyspace.Span, check func(context.Context) error) (int64, error)
 }
 
-// A lease with more keys than this, or more bytes of keys, is deleted by span instead of by name.
+// If a lease has more than maxNamedKeys keys, or more than maxNamedBytes bytes of keys, the
+// transaction that deletes them names key ranges instead of listing each key.
 const (
 	maxNamedKeys  = 1024
 	maxNamedBytes = 256 << 10
 )
 
-// errKeysChanged means that a key was written between the fence and the deletion.
+// errKeysChanged means that one of a lease's keys was written after the keys were listed and before
+// they could be deleted.
 var errKeysChanged = errors.New("a key of the lease was written meanwhile")
 
-// fenced describes the keys that fence found attached to a lease.
+// fenced is the result of [Manager.fence]: the keys that are attached to a lease, after further
+// attachments have been blocked.
 type fenced struct {
-	// keys are all of the encoded keys, in order, unless bySpan is set.
+	// keys holds all of the lease's encoded keys, in order. If there are too many to list, bySpan
+	// is set and keys is nil.
 	keys   [][]byte
 	bySpan bool
-	// spans contain all keys.
+	// spans are sorted, disjoint key ranges that together contain all of the lease's keys.
 	spans []keyspace.Span
-	// revision was current after the fence had passed every span.
+	// revision is a cluster revision that was current after new attachments had been blocked in
+	// every span.
 	revision int64
 }
 
-// fence stops puts from attaching keys to a marked lease, and finds the keys that are attached.
+// fence stops puts from attaching more keys to a lease that is marked as being revoked, and returns
+// the keys that are already attached.
 func (m *Manager) fence(ctx context.Context, info Info) (fenced, error) {
 	var f fenced
 	size, canSpan := 0, m.cfg.Deleter != nil && m.cfg.Deleter.CanDeleteLeased()
@@ -85,8 +94,8 @@ func disjoint(spans []keyspace.Span) (merged []keyspace.Span) {
 	return merged
 }
 
-// deleteKeys deletes all keys of a marked lease in one revision and returns it, or 0 if there are
-// none.
+// deleteKeys deletes all keys of a lease that is marked as being revoked, in one revision. It
+// returns that revision, or 0 if the lease has no keys.
 //
 // This member may stall for so long that another member ends the lease and a client grants the same
 // ID again. The keys of that later lease must stay, so every deletion verifies that the original
@@ -120,17 +129,20 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 		return err
 	}
 	defer func() {
-		// The Deleter turns errors into those of the client API.
+		// Restore errEnded, because the Deleter converts the check's error into an error of the
+		// client API.
 		if ended {
 			err = errEnded
 		}
 	}()
 	if f.bySpan {
-		// If the record exists while the spans are latched, their keys belong to this lease.
+		// sameLease runs while the spans are latched. If the original lease still exists then, the
+		// attached keys belong to it and not to a later lease with the same ID.
 		return m.cfg.Deleter.DeleteLeased(ctx, info.ID, f.spans, sameLease)
 	}
-	// If the record exists after the fence, a later lease can only have keys written after the
-	// fence.
+	// Check that the original lease still exists now that its keys have been listed. A later lease
+	// with the same ID can then only have keys written after f.revision, and the transaction's
+	// compares fail for such keys.
 	if err := sameLease(ctx); err != nil {
 		return 0, err
 	}
@@ -142,11 +154,14 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 	case m.cfg.Deleter == nil:
 		return 0, errKeysChanged
 	}
-	// A key that keeps being written, as with ignore_lease, must not keep the lease from ending.
+	// A key was written since the keys were listed. Delete them without the revision compares, and
+	// check the lease under the latches instead. Otherwise a key that keeps being written, as with
+	// ignore_lease, would keep the lease from ending.
 	return m.cfg.Deleter.TxnIf(ctx, deletes, sameLease)
 }
 
-// unchangedSince returns compares that hold if none of the encoded keys was put after a revision.
+// unchangedSince returns transaction compares that succeed if none of the encoded keys was put
+// after the given revision.
 func unchangedSince(revision int64, keys [][]byte) []*pb.Compare {
 	compares := make([]*pb.Compare, 0, len(keys))
 	for _, encoded := range keys {
@@ -159,8 +174,8 @@ func unchangedSince(revision int64, keys [][]byte) []*pb.Compare {
 	return compares
 }
 
-// deleteAttached returns the transaction that deletes those of the encoded keys that are still
-// attached to a lease.
+// deleteAttached returns a transaction that deletes each of the encoded keys if the key is still
+// attached to the lease id.
 func deleteAttached(id int64, keys [][]byte) *pb.TxnRequest {
 	txn := &pb.TxnRequest{Success: make([]*pb.RequestOp, 0, len(keys))}
 	for _, encoded := range keys {

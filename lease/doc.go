@@ -5,20 +5,22 @@
 //
 // A lease is a record in the internal key space (keyspace.Lease). The owner of the shard that holds
 // the record runs its timer (package lessor). Keys in any shard can be attached to the lease (see
-// attachments in package shard). This package handles everything that involves more than one shard:
+// attachments in package shard), once their key range is registered in the record. This package
+// handles everything that involves more than one shard:
 //
 //   - Grant, keep-alive, time-to-live and revoke requests go to the record's owner. Each step is
 //     idempotent, so a lost response is not an error: the step is retried at the record's current
 //     owner.
 //   - Listing leases queries every shard that holds lease records.
-//   - Ending a lease starts when the record's owner marks it, which blocks new registrations, and
-//     notifies this member (Manager.Revoke). A fence then passes over every registered span and
-//     returns the attached keys. No key can be attached after that. One transaction deletes all
-//     keys that are still attached, at a single revision across all shards. From level 5 on, the
-//     transaction of a lease with many keys names only their spans (Deleter). Finally the record is
-//     deleted. A revocation returns without waiting for that last step.
+//   - Ending a lease starts when the record's owner marks it as being revoked, which blocks new
+//     registrations, and notifies this member (Shards.Revoke). A fence request then visits every
+//     registered span and returns the attached keys. No key can be attached after that. One
+//     transaction deletes all keys that are still attached, at a single revision across all shards.
+//     From cluster compatibility level 5 on, the transaction of a lease with many keys names only
+//     their spans (Deleter). Finally the record is deleted. A revocation returns without waiting
+//     for that last step.
 //   - If a client revokes a lease with few keys that are all in the record's shard, the owner runs
-//     these steps itself, and the mark and the deletion share one round of Raft (package lessor).
+//     these steps itself, and the mark and the deletion share one Raft round trip (package lessor).
 //   - The first call of a grant or revocation carries the client's auth version, which the owner
 //     compares with the sequencer's before it changes anything.
 //
@@ -29,8 +31,8 @@
 //   - All keys of a lease are deleted at one revision. If the outcome of that transaction is lost,
 //     it is retried for the remaining keys. Each delete is conditional on the key still being
 //     attached, so repeating it has no effect.
-//   - A marked lease is ended no matter which members fail. Every new owner of a marked record
-//     restarts the process when it begins to serve.
+//   - A lease that is marked as being revoked is ended no matter which members fail. Every new
+//     owner of a marked record restarts the process when it begins to serve.
 //   - When many leases end together, only a few are processed at a time, so that other writes are
 //     not delayed.
 //

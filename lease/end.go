@@ -18,29 +18,34 @@ import (
 )
 
 const (
-	// maxWorkers limits how many leases a member ends concurrently. Ending one takes about three
-	// raft round trips, so 1,000 leases per second need many workers if the log is slow. If it is
-	// fast, the limit is the rate at which owners mark leases.
+	// maxWorkers limits how many expired or revoked leases a member deletes concurrently. Deleting
+	// one takes about three Raft round trips, so 1,000 leases per second need many workers if the
+	// Raft log is slow. If the log is fast, the bottleneck is the rate at which shard owners mark
+	// leases as expired.
 	maxWorkers = 128
-	// endRetryFirst and endRetryMax bound the backoff after a failed attempt.
+	// endRetryFirst and endRetryMax are the first and the longest delay before retrying a failed
+	// attempt to delete a lease and its keys.
 	endRetryFirst = 20 * time.Millisecond
 	endRetryMax   = time.Second
-	// warnAfter is how long a lease fails to end before a warning is logged, and warnInterval the
-	// least time between warnings.
+	// warnAfter is how long the deletion of a lease must keep failing before a warning is logged.
+	// warnInterval is the minimum time between such warnings.
 	warnAfter    = 5 * time.Second
 	warnInterval = 10 * time.Second
 )
 
-// revocation is a queued lease, with the state of its earlier attempts.
+// revocation is an expired or revoked lease that is queued for deletion, with the state of the
+// earlier attempts to delete it.
 type revocation struct {
 	id int64
-	// deleted carries the revision over from an attempt that failed after deleting the keys.
+	// deleted is the revision at which an earlier attempt deleted the lease's keys before it
+	// failed, or 0.
 	deleted  int64
 	attempts int
 	began    time.Time
 }
 
-// revoke ends a lease whose record is marked.
+// revoke queues a lease whose record is marked as being revoked, so that a worker deletes its keys
+// and then its record. It does not block.
 func (m *Manager) revoke(id int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -64,11 +69,13 @@ func (s Shards) Revoke(id int64) { s.revoke(id) }
 // Expired counts an expired lease.
 func (s Shards) Expired() { s.stats.expired.Add(1) }
 
-// Memory returns Config.Memory, which package shard passes to the lessor.
+// Memory returns the tenant's memory budget (Config.Memory). Package shard passes the budget to the
+// lessor.
 func (s Shards) Memory() *room.Budget { return s.cfg.Memory }
 
-// work ends leases until the queue is empty. A lease that fails returns to the end of the queue, so
-// that the leases of an unavailable shard cannot keep all other leases from expiring.
+// work deletes queued leases and their keys until the queue is empty. If an attempt fails, the
+// lease returns to the end of the queue, so that the leases of an unavailable shard cannot keep all
+// other leases from expiring.
 func (m *Manager) work() {
 	for {
 		m.mu.Lock()
@@ -91,7 +98,8 @@ func (m *Manager) work() {
 		case !done:
 			m.mu.queue = append(m.mu.queue, r)
 		case m.mu.ending[r.id]:
-			// The report may be about a later lease with the same ID.
+			// revoke was called for this ID again during the attempt. That call may be about a
+			// later lease with the same ID, so queue the ID again.
 			m.mu.queue = append(m.mu.queue, revocation{id: r.id})
 		default:
 			delete(m.mu.ending, r.id)
@@ -116,8 +124,9 @@ func (m *Manager) tryEnd(r *revocation) (done bool) {
 	return !pause.For(m.ctx, backoff.Delay(endRetryFirst, endRetryMax, r.attempts-1))
 }
 
-// logFailure logs a failed attempt. A failure that outlasts a failover is a warning. Warnings are
-// rate limited over all leases, because one unavailable shard can block thousands of them.
+// logFailure logs a failed attempt to delete a lease. It logs at debug level, or as a warning once
+// the failures have lasted longer than a failover takes. Warnings are rate limited over all leases,
+// because one unavailable shard can block thousands of leases.
 func (m *Manager) logFailure(id int64, attempt int, elapsed time.Duration, err error) {
 	level := zap.DebugLevel
 	m.mu.Lock()
@@ -134,7 +143,8 @@ func (m *Manager) logFailure(id int64, attempt int, elapsed time.Duration, err e
 // errEnded means that the lease no longer exists. Its ID may have been reused by a later lease.
 var errEnded = errors.New("the lease has already ended")
 
-// inspect reads a lease's record, also if it is marked. It fails with errEnded if there is none.
+// inspect reads a lease's record, even if the lease is marked as being revoked. It fails with
+// errEnded if the record does not exist.
 func (m *Manager) inspect(ctx context.Context, id int64) (Info, error) {
 	answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Inspect{Inspect: id}})
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {

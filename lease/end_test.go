@@ -86,9 +86,9 @@ func TestRevocationKeepsKeysMovedToAnotherLease(t *testing.T) {
 	})
 }
 
-// A late notification must not end a lease that is not marked as revoking, such as a new lease with
-// the same ID.
-func TestRevocationIgnoresUnmarkedLease(t *testing.T) {
+// A late call of Shards.Revoke must not delete a lease that is not marked as being revoked, such as
+// a new lease with the same ID.
+func TestLateRevokeNotificationLeavesLiveLeaseAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		_, err := f.m.Grant(t.Context(), 7, 60)
@@ -103,8 +103,8 @@ func TestRevocationIgnoresUnmarkedLease(t *testing.T) {
 	})
 }
 
-// At most maxWorkers leases are revoked at a time. Each lease is revoked exactly once, even if it
-// is reported twice.
+// At most maxWorkers leases are revoked at a time. Each lease is revoked exactly once, even if
+// Shards.Revoke is called twice for it.
 func TestConcurrentRevocationsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
@@ -133,7 +133,8 @@ func TestConcurrentRevocationsAreBounded(t *testing.T) {
 	})
 }
 
-// Close stops the retries. The next owners of the records resume the unfinished revocations.
+// Close stops retrying failed revocations. In a real cluster, the next owners of the lease records
+// resume them.
 func TestCloseStopsRevocationWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
@@ -160,7 +161,8 @@ func TestRevocationOfMissingLeaseSucceeds(t *testing.T) {
 	require.ErrorIs(t, err, rpctypes.ErrGRPCLeaseNotFound)
 }
 
-// markedLease grants lease 7 with n keys on both sides of "k5", and marks it.
+// markedLease grants lease 7, attaches n keys on both sides of "k5", and marks the lease as being
+// revoked.
 func markedLease(t *testing.T, f *fakeRouter, n int) {
 	_, err := f.m.Grant(t.Context(), 7, 60)
 	require.NoError(t, err)
@@ -173,7 +175,7 @@ func markedLease(t *testing.T, f *fakeRouter, n int) {
 	})
 }
 
-func TestLargeLeaseIsDeletedBySpan(t *testing.T) {
+func TestLeaseWithManyKeysIsDeletedByKeyRange(t *testing.T) {
 	f := newFake(t, "k5")
 	f.bySpan, f.page = true, maxNamedKeys+1
 	markedLease(t, f, 5*maxNamedKeys)
@@ -185,8 +187,8 @@ func TestLargeLeaseIsDeletedBySpan(t *testing.T) {
 	require.Equal(t, int64(2), f.deleted)
 }
 
-// A member that stalls while it ends a lease must not delete the keys of a later lease with that
-// id.
+// A member that stalls while it revokes a lease must not delete the keys of a later lease with the
+// same ID.
 func TestStalledRevocationKeepsKeysOfRegrantedLease(t *testing.T) {
 	for _, keys := range []int{2, 2 * maxNamedKeys} {
 		synctest.Test(t, func(t *testing.T) {
@@ -211,8 +213,9 @@ func TestStalledRevocationKeepsKeysOfRegrantedLease(t *testing.T) {
 	}
 }
 
-// A put with ignore_lease changes a key after the fence and keeps it attached.
-func TestKeyWrittenAfterTheFenceIsDeleted(t *testing.T) {
+// A put with ignore_lease can change a key after the revocation has listed the lease's keys. The
+// key stays attached, and must still be deleted.
+func TestKeyUpdatedDuringRevocationIsStillDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		f.gate = make(chan struct{})
@@ -227,7 +230,7 @@ func TestKeyWrittenAfterTheFenceIsDeleted(t *testing.T) {
 	})
 }
 
-func TestPersistentFailureIsLogged(t *testing.T) {
+func TestPersistentRevocationFailureLogsOneWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		core, logs := observer.New(zap.WarnLevel)
@@ -246,7 +249,7 @@ func TestPersistentFailureIsLogged(t *testing.T) {
 }
 
 // Leases with keys in a shard without quorum must not occupy all workers forever.
-func TestFailingLeasesDoNotStarveOthers(t *testing.T) {
+func TestFailingRevocationsDoNotStarveOtherLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		f.fail = func(step string) error {

@@ -27,10 +27,12 @@ type fakeRouter struct {
 	attached map[string]int64
 	// mod holds the revisions of keys that were written by put.
 	mod map[string]int64
-	// bySpan allows DeleteLeased.
+	// bySpan is the result of CanDeleteLeased. It lets the Manager delete a lease's keys by key
+	// range.
 	bySpan   bool
 	revision int64
-	// deleted is the deletion revision in the last drop call.
+	// deleted is the revision of the key deletion, as reported by the last call that removed a
+	// lease record.
 	deleted int64
 	page    int
 	// steps records the names of the calls, and txns the keys that each transaction deleted.
@@ -39,7 +41,8 @@ type fakeRouter struct {
 	// fail and lose inject errors into calls and transactions ("txn"). fail runs before the step
 	// takes effect. lose runs afterward, to simulate a lost response.
 	fail, lose func(step string) error
-	// repeated has the steps whose result is that of a second attempt.
+	// repeated names the calls for which the fake reports that an earlier attempt may have been
+	// applied.
 	repeated map[string]bool
 	// checked records the names of the calls that carried an auth version.
 	checked []string
@@ -71,10 +74,10 @@ func (f *fakeRouter) shardEnd(key []byte) []byte {
 	return keyspace.Max()
 }
 
-// cut adds a shard that begins at a lease's record.
+// cut adds a shard that begins at the key of the record of lease id.
 func (f *fakeRouter) cut(id int64) { f.cuts = append(f.cuts, keyspace.Lease(id)) }
 
-// attach attaches keys to a lease, and registers the shards that hold them.
+// attach attaches keys to a lease, and adds the key ranges that contain them to the lease's record.
 func (f *fakeRouter) attach(id int64, keys ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -260,8 +263,8 @@ func (f *fakeRouter) DeleteLeased(ctx context.Context, id int64, spans []keyspac
 	return f.TxnIf(ctx, deleteAttached(id, keys), check)
 }
 
-// waitAtGate blocks until f.gate is closed, if there is one, and counts the caller as working
-// meanwhile.
+// waitAtGate blocks a transaction until f.gate is closed, unless f.gate is nil. The transaction
+// counts toward f.working while it waits.
 func (f *fakeRouter) waitAtGate(ctx context.Context) {
 	f.mu.Lock()
 	f.working++

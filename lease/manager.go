@@ -38,16 +38,16 @@ type Config struct {
 	Router Router
 	// Deleter is optional. Without it, all keys of a lease must fit into one transaction.
 	Deleter Deleter
-	// Observer is optional. It is called after this member has granted or ended a lease, and must
-	// not block.
+	// Observer is optional. Its LeasesChanged method is called after this member has granted or
+	// ended a lease, and must not block.
 	Observer interface{ LeasesChanged() }
 	// MinTTL is the minimum TTL, to which shorter TTLs are raised. etcd uses 1.5 election timeouts.
 	MinTTL time.Duration
 	// RequestTimeout bounds one attempt to end a lease.
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
-	// Memory is the budget of a tenant, to which the owners of lease records charge them. It may be
-	// nil.
+	// Memory is a tenant's memory budget. Each lease is charged to it on the member that owns the
+	// lease's record. It may be nil.
 	Memory *room.Budget
 }
 
@@ -64,8 +64,8 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// ending holds the leases that are queued or being ended. The value is true if a lease was
-		// reported again during an attempt.
+		// ending holds the IDs of the leases that are queued for deletion or being deleted. The
+		// value is true if revoke was called for the ID again during the current attempt.
 		ending map[int64]bool
 		queue  []revocation
 		// workers is the number of running workers.
@@ -103,7 +103,8 @@ type Info struct {
 	TTL int64
 	// Remaining is negative if the lease has expired.
 	Remaining time.Duration
-	// Revision was current during the call.
+	// Revision is a cluster revision that was current at some time during the call that returned
+	// this Info.
 	Revision int64
 	// spans are the key ranges that may contain attached keys.
 	spans    []*kvdpb.LeaseSpan
@@ -149,7 +150,8 @@ func (m *Manager) callChecked(ctx context.Context, id int64, call *kvdpb.LeaseCa
 	call.Auth = &version
 	answer, unsure, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), call)
 	if unsure && auth.IsOld(err) {
-		// The caller would run the request again, but an earlier attempt may have been applied.
+		// Do not return the "outdated auth version" error. The caller would run the request again,
+		// but an earlier attempt may already have been applied.
 		err = rpctypes.ErrGRPCTimeoutDueToConnectionLost
 	}
 	return answer, unsure, err
@@ -242,7 +244,8 @@ func (m *Manager) Register(ctx context.Context, id int64, span keyspace.Span) er
 }
 
 // pages calls fn with each page of the encoded keys that are attached to a lease. If fn returns
-// false, the rest of that shard is skipped. With fence, no key can be attached afterward.
+// false, the remaining keys in that page's shard are skipped. If fence is true, the shards also
+// reject any further attachment of a key to the lease.
 func (m *Manager) pages(ctx context.Context, info Info, fence bool, fn func(*kvdpb.LeaseAnswer) (restOfShard bool)) error {
 	for _, s := range info.spans {
 		for at := s.Start; bytes.Compare(at, s.End) < 0; {
@@ -264,7 +267,8 @@ func (m *Manager) pages(ctx context.Context, info Info, fence bool, fn func(*kvd
 	return nil
 }
 
-// sortedKeys sorts keys and removes the duplicates that overlapping registrations cause.
+// sortedKeys sorts keys and removes duplicates. A key is listed twice if the spans that are
+// registered for its lease overlap.
 func sortedKeys(keys [][]byte) [][]byte {
 	slices.SortFunc(keys, bytes.Compare)
 	return slices.CompactFunc(keys, bytes.Equal)

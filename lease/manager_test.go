@@ -19,7 +19,7 @@ func allUserKeys() *kvdpb.LeaseSpan {
 	return &kvdpb.LeaseSpan{Start: keyspace.Users().Start, End: keyspace.Users().End}
 }
 
-func TestGrant(t *testing.T) {
+func TestGrantRejectsDuplicateIDAndEnforcesTTLLimits(t *testing.T) {
 	f := newFake(t)
 	ctx := t.Context()
 	l, err := f.m.Grant(ctx, 7, 60)
@@ -59,7 +59,7 @@ func TestGrantRetriesIfRandomIDExists(t *testing.T) {
 	require.Len(t, f.records, 1)
 }
 
-func TestKeepAliveAndDescribe(t *testing.T) {
+func TestKeepAliveAndDescribeReturnLeaseInfoOrNotFound(t *testing.T) {
 	f := newFake(t)
 	_, err := f.m.Grant(t.Context(), 7, 60)
 	require.NoError(t, err)
@@ -78,7 +78,7 @@ func TestKeepAliveAndDescribe(t *testing.T) {
 	require.Equal(t, uint64(1), f.m.Stats().Renewed)
 }
 
-func TestListReadsAllShardsAndPages(t *testing.T) {
+func TestListReturnsLeasesOfAllShardsInExpiryOrder(t *testing.T) {
 	f := newFake(t)
 	f.cut(20)
 	f.cut(40)
@@ -102,7 +102,7 @@ func TestListReadsAllShardsAndPages(t *testing.T) {
 	require.Equal(t, int64(-5), all[30].ID)
 }
 
-func TestKeysReadsAllSpansAndPages(t *testing.T) {
+func TestKeysListsEachAttachedKeyOnceAcrossShards(t *testing.T) {
 	f := newFake(t, "c", "f")
 	_, err := f.m.Grant(t.Context(), 7, 60)
 	require.NoError(t, err)
@@ -130,8 +130,8 @@ func TestStatsHaveHistogramOfGrantedTTLs(t *testing.T) {
 	require.Equal(t, uint64(5), s.TTL[ttlBuckets])
 }
 
-// A lease's keys in several shards are deleted by one transaction, after all fences and before the
-// record is dropped.
+// A lease's keys in several shards are deleted by one transaction. It runs after every shard has
+// blocked new attachments, and before the lease's record is removed.
 func TestRevokeDeletesKeysInOneRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, "c", "f")

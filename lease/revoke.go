@@ -12,9 +12,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A revocation may be sent twice, so it names the record's nonce and cannot end a later lease with
-// the same ID. A generated ID is its own nonce, which saves reading the record first. Generated IDs
-// have a fixed top byte, so that other IDs rarely cost a wrong guess.
+// A revocation may be sent twice. It therefore carries the nonce of the lease's record, so that it
+// cannot end a later lease with the same ID. For an ID that kvd generates, the nonce equals the ID,
+// so Revoke need not read the record first. Generated IDs have a fixed top byte (generatedTag), so
+// that Revoke rarely mistakes a client-chosen ID for a generated one.
 const (
 	generatedTag  = 0x6b
 	generatedBits = 56
@@ -36,7 +37,8 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 		answer, unsure, err = m.inspectAndRevoke(ctx, id, unsure)
 	}
 	if unsure && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
-		// An earlier attempt was applied.
+		// The lease is gone because an earlier attempt of this revocation was applied, so report
+		// success.
 		err = nil
 	}
 	if err == nil {
@@ -46,12 +48,13 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 	return answer.GetRevision(), err
 }
 
-// inspectAndRevoke revokes a lease whose nonce is unknown. guessed means that a revocation with a
-// guessed nonce may have been applied.
+// inspectAndRevoke reads a lease's record to learn its nonce, and then revokes the lease. guessed
+// means that an earlier revocation, which guessed the nonce from the ID, may have been applied.
 func (m *Manager) inspectAndRevoke(ctx context.Context, id int64, guessed bool) (_ *kvdpb.LeaseAnswer, unsure bool, _ error) {
 	inspect := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Inspect{Inspect: id}}
 	if !looksGenerated(id) {
-		// This is the request's first call.
+		// This is the request's first call to the record's owner, so it must carry the client's
+		// auth version.
 		version := auth.Version(ctx)
 		inspect.Auth = &version
 	}
@@ -63,8 +66,9 @@ func (m *Manager) inspectAndRevoke(ctx context.Context, id int64, guessed bool) 
 	if err != nil {
 		return nil, guessed, err
 	}
-	// Records that were restored or copied to a standby have no nonce. Any other record may have
-	// been granted after the guess had ended its predecessor.
+	// The earlier revocation with a guessed nonce may have ended the lease, and this record may be
+	// a new grant of the same ID. The outcome is then unknown. A record without a nonce is exempt,
+	// because it was restored or copied to a standby, not granted.
 	if guessed && info.nonce != 0 && info.nonce != uint64(id) {
 		return nil, true, rpctypes.ErrGRPCTimeoutDueToConnectionLost
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-func TestRevokeGuessesNonceOfGeneratedID(t *testing.T) {
+func TestRevokeSkipsLeaseLookupForServerGeneratedID(t *testing.T) {
 	generated := generateID()
 	for name, c := range map[string]struct {
 		id       int64
@@ -45,7 +45,7 @@ func TestRevokeGuessesNonceOfGeneratedID(t *testing.T) {
 	}
 }
 
-func TestGeneratedIDIsItsNonce(t *testing.T) {
+func TestGrantUsesGeneratedLeaseIDAsNonce(t *testing.T) {
 	f := newFake(t)
 	l, err := f.m.Grant(t.Context(), 0, 60)
 	require.NoError(t, err)
@@ -54,8 +54,9 @@ func TestGeneratedIDIsItsNonce(t *testing.T) {
 	require.Equal(t, []string{"grant"}, f.checked)
 }
 
-// After ErrOldAuth the request runs again, so that error must not hide an attempt that was applied.
-func TestOldAuthAfterLostResponseIsUnknownOutcome(t *testing.T) {
+// After ErrOldAuth, the caller runs the request again. If an earlier attempt may have been applied,
+// Grant must therefore report an unknown outcome instead of ErrOldAuth.
+func TestGrantReportsUnknownOutcomeIfAuthChangesAfterLostResponse(t *testing.T) {
 	f := newFake(t)
 	f.lose = func(string) error { return ownership.ErrOldAuth }
 	_, err := f.m.Grant(t.Context(), 7, 60)
@@ -65,9 +66,9 @@ func TestOldAuthAfterLostResponseIsUnknownOutcome(t *testing.T) {
 	require.ErrorIs(t, err, ownership.ErrOldAuth)
 }
 
-// A worker holds an ID until its drop has returned. The next lease with that ID may be marked
-// first.
-func TestLeaseMarkedDuringDropOfItsPredecessorEnds(t *testing.T) {
+// A worker keeps a lease ID in its pending set until the call that removes the record has returned.
+// A new lease with the same ID may be revoked before then, and must be deleted too.
+func TestReusedLeaseIDIsRevokedWhileOldLeaseIsBeingDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		f.records[7] = &kvdpb.LeaseRecord{Id: 7, Nonce: 1, Revoking: true}

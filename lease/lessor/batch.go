@@ -10,23 +10,28 @@ import (
 )
 
 const (
-	// maxInFlight limits the batches in flight. The first unpacedBatches of them are sent at once.
+	// maxInFlight limits how many batches of lease changes may be proposed to Raft and not yet
+	// applied. The first unpacedBatches of them are proposed without delay.
 	maxInFlight    = 8
 	unpacedBatches = 2
-	// minBatchInterval keeps batches large where commits are fast.
+	// minBatchInterval is the minimum time between paced batches of lease changes. It keeps the
+	// batches large when commits are fast.
 	minBatchInterval = time.Millisecond
 )
 
-// pace spreads the batches in flight evenly over the duration of a commit. Otherwise a burst would
-// use up maxInFlight, and later changes would wait for a whole commit.
+// pace holds the state that spaces out Raft proposals of lease changes evenly over the duration of
+// a commit. Otherwise a burst would use up maxInFlight, and later changes would wait for a whole
+// commit.
 type pace struct {
-	// sent is when the last batch was sent, and commit how long the last finished one took.
+	// sent is when the last batch was proposed. commit is how long the most recently finished batch
+	// took to commit.
 	sent   time.Time
 	commit time.Duration
 	timer  *time.Timer
 }
 
-// submit queues a change and reports whether it did. Its done function is always called.
+// submit queues a change of a lease record, and reports whether it was accepted. The change's done
+// callback is always called, even if the change is rejected.
 func (s *Lessor) submit(d *leaseChange) bool {
 	s.mu.Lock()
 	var err error
@@ -53,7 +58,8 @@ func (d *leaseChange) end(err error) {
 	}
 }
 
-// next decides and proposes one batch of queued changes. It returns false if none can be sent now.
+// next evaluates one batch of queued lease changes and proposes it to Raft. It returns false if no
+// batch can be proposed now.
 func (s *Lessor) next() bool {
 	batch := s.takeBatch()
 	if len(batch) == 0 {
@@ -85,8 +91,8 @@ func (s *Lessor) next() bool {
 	return true
 }
 
-// takeBatch removes the next batch from the queue. Changes of a lease that has a batch in flight
-// stay queued, in their order (rule 1).
+// takeBatch removes the next batch of changes from the queue. If a lease already has a change in
+// flight, its other changes stay queued, in order (rule 1 in the package doc).
 func (s *Lessor) takeBatch() (batch []*leaseChange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +119,8 @@ func (s *Lessor) takeBatch() (batch []*leaseChange) {
 	return batch
 }
 
-// maySendLocked reports whether another batch may be sent now. If not, the lessor is woken later.
+// maySendLocked reports whether another batch of lease changes may be proposed now. If not, a timer
+// or the completion of a batch wakes the lessor later.
 func (s *Lessor) maySendLocked() bool {
 	if s.mu.inFlight < unpacedBatches || s.mu.inFlight >= maxInFlight {
 		return s.mu.inFlight < unpacedBatches
@@ -156,7 +163,9 @@ func (s *Lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRec
 	return changed, errs
 }
 
-// finish completes a batch. err is the result of its command, and errs are those of decide.
+// finish completes a batch of lease changes: it installs the new records in memory if the Raft
+// command succeeded, and calls the changes' callbacks. err is the result of the command, and errs
+// holds the per-change errors from [Lessor.decide].
 func (s *Lessor) finish(batch []*leaseChange, changed map[int64]*kvdpb.LeaseRecord, errs []error, err error) {
 	s.mu.Lock()
 	if err == nil {
@@ -184,7 +193,7 @@ func (s *Lessor) finish(batch []*leaseChange, changed map[int64]*kvdpb.LeaseReco
 	s.mu.inFlight--
 }
 
-// abandon fails the queued changes when the tenure ends.
+// abandon fails all queued changes, and rejects new ones, when this replica stops owning the shard.
 func (s *Lessor) abandon() {
 	s.mu.Lock()
 	s.mu.stopped = true

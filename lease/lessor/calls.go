@@ -55,7 +55,7 @@ func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAns
 	return nil, status.Error(codes.InvalidArgument, "kvd: step about leases that this version does not know")
 }
 
-// Ready waits until the records are loaded.
+// Ready waits until the lessor has loaded the shard's lease records.
 func (s *Lessor) Ready(ctx context.Context) error {
 	select {
 	case <-s.loaded:
@@ -81,7 +81,8 @@ func (s *Lessor) runConfirmed(ctx context.Context, id int64, step func() (*kvdpb
 
 func recordSpans(id int64) []keyspace.Span { return []keyspace.Span{keyspace.Key(keyspace.Lease(id))} }
 
-// serves waits until the records are loaded, and fails unless the lease's record belongs here.
+// serves returns an error unless this shard serves the record of lease id. It then waits until the
+// lease records are loaded.
 func (s *Lessor) serves(ctx context.Context, id int64) error {
 	if id == 0 {
 		return rpctypes.ErrGRPCLeaseNotFound
@@ -92,12 +93,14 @@ func (s *Lessor) serves(ctx context.Context, id int64) error {
 	return s.Ready(ctx)
 }
 
-// confirmResult returns the result of a step once the ownership is confirmed.
+// confirmResult confirms that this replica still owns the shard, and then returns the given
+// response and error of a lease operation.
 func (s *Lessor) confirmResult(ctx context.Context, id int64, answer *kvdpb.LeaseAnswer, failure error) (*kvdpb.LeaseAnswer, error) {
 	if failure != nil && status.Code(failure) == codes.Unknown {
 		return nil, failure
 	}
-	// "Lease not found" must be confirmed like any other result.
+	// Confirm the ownership even if the operation failed. A deposed owner could wrongly report
+	// "lease not found".
 	if answer == nil {
 		answer = &kvdpb.LeaseAnswer{}
 	}
@@ -107,8 +110,9 @@ func (s *Lessor) confirmResult(ctx context.Context, id int64, answer *kvdpb.Leas
 	return answer, failure
 }
 
-// runNonIdempotent is like runConfirmed, for a step that is not idempotent. If the step ran but
-// cannot be confirmed, the error is ambiguous.
+// runNonIdempotent is like runConfirmed, for an operation that is not idempotent. If the operation
+// succeeded but the shard's ownership cannot be confirmed, it returns an error that means "outcome
+// unknown".
 func (s *Lessor) runNonIdempotent(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
 	done := false
 	answer, err := s.runConfirmed(ctx, id, func() (*kvdpb.LeaseAnswer, error) {
@@ -122,7 +126,8 @@ func (s *Lessor) runNonIdempotent(ctx context.Context, id int64, step func() (*k
 	return answer, err
 }
 
-// Confirm checks that no other replica owned the shard when the response was built.
+// Confirm checks that no other replica owned the shard when answer was built, and that the shard
+// still serves spans. It sets the response's revision to the current revision.
 func (s *Lessor) Confirm(ctx context.Context, spans []keyspace.Span, answer *kvdpb.LeaseAnswer) error {
 	g, err := s.env.Confirmed(ctx)
 	if err != nil {
@@ -140,7 +145,8 @@ func (s *Lessor) submitAndWait(ctx context.Context, d *leaseChange) error {
 	return s.await(ctx, done)
 }
 
-// await waits for the result of a change. It arrives at the latest when the tenure ends.
+// await waits for the result of a submitted change. The result arrives at the latest when this
+// replica stops owning the shard.
 func (s *Lessor) await(ctx context.Context, done <-chan error) error {
 	select {
 	case err := <-done:
@@ -182,7 +188,8 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 				return nil, rpctypes.ErrGRPCLeaseNotFound
 			}
 			if !l.ending {
-				// A checkpoint later in this batch must count from the renewal.
+				// Renew the lease now, so that a checkpoint later in this batch records the
+				// remaining time after the renewal.
 				s.extendLocked(l)
 			}
 			if record.RemainingMs == 0 {
@@ -200,14 +207,15 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 		},
 	})
 	if err == nil && answer == nil {
-		// The lease expired first.
+		// The lease expired before the renewal was applied.
 		return nil, s.awaitGone(ctx, l)
 	}
 	return answer, err
 }
 
-// alive checks that a renewed lease was not marked before the revision in the response. Otherwise
-// the client could see a renewal that follows the deletion of its keys.
+// alive checks, after a keep-alive response has received its revision, that the lease has not been
+// marked as being revoked. Otherwise the client could see a successful renewal at a revision after
+// the deletion of the lease's keys.
 func (s *Lessor) alive(ctx context.Context, id int64) error {
 	s.mu.Lock()
 	l := s.mu.leases[id]
@@ -298,12 +306,12 @@ func (s *Lessor) list(ctx context.Context, after []byte) (*kvdpb.LeaseAnswer, er
 	return answer, s.Confirm(ctx, []keyspace.Span{span}, answer)
 }
 
-// State is a lease as it is in memory.
+// State is a copy of a lease's in-memory state: its record and its remaining time.
 type State struct {
 	Record *kvdpb.LeaseRecord
 	Left   time.Duration
-	// Due means that an expiry or checkpoint is due, Checkpointing that the remaining time is being
-	// written to the record, and Ending that the lease can no longer be renewed.
+	// Due means that an expiry or checkpoint is due. Checkpointing means that the remaining time is
+	// being written to the record. Ending means that the lease can no longer be renewed.
 	Due, Checkpointing, Ending bool
 }
 

@@ -20,7 +20,7 @@ type Env struct {
 	Ctx     context.Context
 	Records Records
 	Endings Endings
-	// Memory is the tenant's budget, to which the leases are charged. It is nil in the host
+	// Memory is the tenant's memory budget, to which the leases are charged. It is nil in the host
 	// cluster.
 	Memory *room.Budget
 	// Standby reports whether lease expiry is suspended.
@@ -29,22 +29,25 @@ type Env struct {
 	Log     *zap.Logger
 }
 
-// Tenure is one period in which the local replica owns the shard.
+// Tenure is the lessor's interface to its shard during one period in which the local replica owns
+// the shard.
 type Tenure interface {
-	// Served returns the span that the tenure serves. Serveable returns an error unless it serves
-	// all of the spans.
+	// Served returns the key range that this owner serves. Serveable returns an error unless this
+	// owner serves all of the given spans.
 	Served() keyspace.Span
 	Serveable([]keyspace.Span) error
-	// Confirm requests a new sequencer reading, which proves that no other replica owned the shard
-	// at that time. Confirmed does the same synchronously.
+	// Confirm sends a new request to the sequencer, and calls done with the response. Success
+	// proves that no other replica owned the shard at that time. Confirmed does the same
+	// synchronously.
 	Confirm(ctx context.Context, done func(ownership.Grant, error))
 	Confirmed(ctx context.Context) (ownership.Grant, error)
 	// Exclude latches a span exclusively until release is called.
 	Exclude(ctx context.Context, span keyspace.Span) (release func(), err error)
 	// Level returns the compatibility level of the shard's log.
 	Level() version.Level
-	// NotOwner returns the error for an operation that had no effect, Ambiguous for one that may
-	// have had one, and ReadError for a failed read.
+	// These methods build the errors that the lessor returns. NotOwner is for an operation that had
+	// no effect, because this replica does not own the shard. Ambiguous is for an operation that
+	// may have taken effect. ReadError is for a failed read.
 	NotOwner() error
 	Ambiguous(cause error) error
 	ReadError(cause error) error
@@ -53,26 +56,31 @@ type Tenure interface {
 // Records stores the leases in the shard's log. Only the lessor's goroutine calls it.
 type Records interface {
 	Scan(each func(record []byte) error) error
-	// Change returns once the records are applied. A nil record deletes the lease.
+	// Change writes lease records, keyed by lease ID, and returns once they are applied. A nil
+	// record deletes the lease.
 	Change(map[int64]*kvdpb.LeaseRecord) error
 }
 
-// localShard extends Records, which is released and cannot gain methods.
+// localShard holds optional methods that an implementation of Records may also have. They are a
+// separate interface because Records is part of a released API and cannot gain methods.
 type localShard interface {
-	// Start proposes changes behind all earlier ones. wait must be called, and returns what Change
-	// would.
+	// Start proposes changes of lease records, ordered after all earlier proposals, and does not
+	// wait for them. The caller must call wait, which returns the same result as Records.Change.
 	//
-	// lead asks for a command that leads the shard's writes: a write that is evaluated after Start
-	// applies only if the command has applied before it. leads reports whether that holds.
+	// If lead is true, Start tries to order the command ahead of the shard's later writes: a write
+	// that is evaluated after Start then applies only if the command has applied before it. leads
+	// reports whether that guarantee holds.
 	Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool)
-	// DeleteKeys fences a marked lease whose spans are all in this shard, and deletes its keys in
-	// one write. It returns the write's revision, or 0 if there are no keys. current reports
-	// whether the lease still exists. After an error, the keys may or may not have been deleted.
+	// DeleteKeys deletes, in one write, the keys of a lease that is marked as being revoked and
+	// whose spans are all in this shard. It first blocks further attachments to the lease. It
+	// returns the write's revision, or 0 if there are no keys. The callback current reports whether
+	// the lease still exists. After an error, the keys may or may not have been deleted.
 	DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (revision int64, err error)
 }
 
-// Endings is notified of each marked lease, so that its keys are deleted, and of each expiry. Its
-// methods must not block.
+// Endings receives the lessor's notifications. Revoke is called for a lease that is marked as being
+// revoked, so that its keys are deleted. Expired is called for each lease that expires. The methods
+// must not block.
 type Endings interface {
 	Revoke(lease int64)
 	Expired()

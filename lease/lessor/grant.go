@@ -16,15 +16,17 @@ import (
 const (
 	// maxLeaseSpans is the maximum number of key spans registered for one lease.
 	maxLeaseSpans = 1 << 14
-	// maxGrantedSpanBytes limits the span that every new record repeats.
+	// maxGrantedSpanBytes limits the size of the shard's start and end keys that a grant copies
+	// into every new lease record. If the keys are longer, the grant registers no span.
 	maxGrantedSpanBytes = 256
 )
 
-// errStillEnding means that a marked lease has the ID of a grant.
+// errStillEnding means that a grant's ID still belongs to an earlier lease, which is being revoked.
 var errStillEnding = errors.New("the previous lease with this ID has not been dropped yet")
 
-// runGrant executes a grant. If the call has an auth version, the caller has just checked it
-// against a sequencer reading, and sets that reading's revision in a response that has none.
+// runGrant executes a grant. If the call has an auth version, the caller has just checked that
+// version with the sequencer. The response then needs no revision, because the caller fills in the
+// revision from that check.
 func (s *Lessor) runGrant(ctx context.Context, g *kvdpb.LeaseGrant, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	if err := s.serves(ctx, g.GetId()); err != nil {
 		return nil, err
@@ -36,7 +38,8 @@ func (s *Lessor) runGrant(ctx context.Context, g *kvdpb.LeaseGrant, call *kvdpb.
 		}
 	}
 	if created && call.Auth != nil {
-		// The log has accepted the command, which proves the ownership.
+		// No further confirmation is needed. The Raft log has accepted the command, which proves
+		// that this replica owns the shard.
 		return &kvdpb.LeaseAnswer{}, nil
 	}
 	answer, err := s.confirmResult(ctx, g.Id, nil, failure)
@@ -46,7 +49,8 @@ func (s *Lessor) runGrant(ctx context.Context, g *kvdpb.LeaseGrant, call *kvdpb.
 	return answer, err
 }
 
-// grant creates a record, unless an earlier attempt of the same grant has.
+// grant creates a lease record, unless an earlier attempt of the same grant has already created it.
+// repeated is true if there may have been such an attempt.
 func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) (created bool, err error) {
 	var fresh *kvdpb.LeaseRecord
 	err = s.submitAndWait(ctx, &leaseChange{
@@ -54,7 +58,9 @@ func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) 
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
 			switch {
 			case record != nil && record.Nonce == g.Nonce && record.Ttl == g.Ttl && !record.Revoking && (repeated || g.ClientId):
-				// The nonce of a generated ID is the ID, so it matches on a collision too.
+				// An earlier attempt of this grant created the record. For a generated ID, this is
+				// assumed only on a retry: its nonce equals the ID, so the nonce would also match
+				// if two grants chose the same ID.
 				return record, nil
 			case repeated && g.ClientId:
 				// The earlier attempt may have granted a lease that has ended since.
@@ -79,8 +85,9 @@ func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) 
 	return err == nil && fresh != nil, err
 }
 
-// grantedSpans returns the spans that a grant registers: the user keys of this shard. Spans of
-// other shards would keep the lease from ending while those shards are unavailable.
+// grantedSpans returns the spans in which keys may be attached to a new lease without a further
+// registration: the user keys of this shard. Including spans of other shards would keep the lease
+// from ending while those shards are unavailable.
 func (s *Lessor) grantedSpans() []*kvdpb.LeaseSpan {
 	span := s.env.Served().Intersect(keyspace.Users())
 	if span.Empty() || len(span.Start)+len(span.End) > maxGrantedSpanBytes {
@@ -89,7 +96,8 @@ func (s *Lessor) grantedSpans() []*kvdpb.LeaseSpan {
 	return []*kvdpb.LeaseSpan{{Start: span.Start, End: span.End}}
 }
 
-// awaitDrop waits until no marked lease has the ID. Its revocation may have returned already.
+// awaitDrop waits until the record of lease id is removed, if that lease is being revoked. The
+// record can outlive the client's revoke call.
 func (s *Lessor) awaitDrop(ctx context.Context, id int64) error {
 	s.mu.Lock()
 	l := s.mu.leases[id]
@@ -108,7 +116,8 @@ func (s *Lessor) awaitDrop(ctx context.Context, id int64) error {
 	}
 }
 
-// register adds a span to a lease that is not marked. It waits only for the raft log.
+// register records that keys in a span may be attached to a lease. It fails if the lease is being
+// revoked. It waits only for the Raft log.
 func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.LeaseAnswer, error) {
 	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
@@ -135,12 +144,14 @@ func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.L
 				return nil, rpctypes.ErrGRPCRequestTooManyRequests
 			}
 			next := cloneRecord(record)
-			// The first registration replaces the granted span, which then needs no fence.
+			// The first registration replaces the span that the grant registered. That span has no
+			// keys of this lease, so a revocation need not visit it.
 			next.Spans = slices.DeleteFunc(next.Spans, func(o *kvdpb.LeaseSpan) bool { return first || span.ContainsSpan(spanOf(o)) })
 			next.Spans = append(next.Spans, &kvdpb.LeaseSpan{Start: span.Start, End: span.End})
 			return next, nil
 		},
-		// The grant may be in the same batch.
+		// Clear the unused flag again after the batch is applied, because the lease's grant, which
+		// sets the flag, may be in the same batch.
 		applied: func(l *lease) {
 			if l != nil {
 				l.unused = false
@@ -149,8 +160,9 @@ func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.L
 	})
 }
 
-// registerInMemory accepts a registration that the applied record covers, unless the lease is
-// marked or a change in flight may mark it, drop it or remove the span.
+// registerInMemory accepts the registration of a span without a Raft command, if the lease's
+// applied record already covers the span. It returns false if the lease is being revoked, or if a
+// change in flight might revoke the lease, delete it or remove the span.
 func (s *Lessor) registerInMemory(l *lease, span keyspace.Span) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Drain checkpoints the leases as Note does, so that the next owner continues their countdown, and
-// then rejects further changes.
+// Drain prepares for a transfer of the shard's ownership. It checkpoints the leases' remaining time
+// as [Lessor.Note] does, so that the next owner continues their countdown, and then rejects further
+// changes.
 func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (maxExcess time.Duration, err error) {
 	if maxExcess, err = s.Note(ctx, slack); err != nil {
 		return maxExcess, err
@@ -28,8 +29,9 @@ func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (maxExcess time
 	return maxExcess, s.awaitIdle(ctx)
 }
 
-// Note checkpoints the remaining time of each lease. It skips leases whose record overstates that
-// time by less than slack, and returns the largest such overstatement as maxExcess.
+// Note writes the remaining time of each lease to its record (a checkpoint). It skips a lease if
+// the record already exceeds the true remaining time by less than slack. maxExcess is the largest
+// such difference among the skipped leases.
 func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.Duration, err error) {
 	select {
 	case <-s.loaded:
@@ -54,7 +56,8 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.
 	}
 	s.mu.Unlock()
 	for some := range slices.Chunk(all, MaxChanges) {
-		// Mark only this chunk, because the tenure may continue after an error.
+		// Set the checkpointing flag only for this chunk. After an error the remaining chunks are
+		// not checkpointed, and this replica may continue to own the shard.
 		s.mu.Lock()
 		for _, l := range some {
 			l.checkpointing = true

@@ -17,14 +17,18 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Lessor runs the leases of one shard, for one tenure.
+// Lessor manages the leases whose records one shard holds, for one period in which the local
+// replica owns the shard (a [Tenure]).
 type Lessor struct {
 	env Env
-	// shard is nil if Env.Records does not implement it. Commands then run one at a time.
+	// shard is Env.Records if that also implements localShard, and otherwise nil. Without it, Raft
+	// commands run one at a time.
 	shard localShard
-	// memory is nil unless the cluster is a tenant.
+	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
+	// cluster is a tenant.
 	memory *room.Hold
-	// begun is closed when the tenure starts serving, and loaded when the records have been read.
+	// begun is closed when this replica starts to serve as the shard's owner. loaded is closed when
+	// the lease records have been read.
 	begun, loaded chan struct{}
 	// loadFailed is closed instead of loaded if reading the records fails. loadErr is the error.
 	loadFailed chan struct{}
@@ -41,13 +45,14 @@ type Lessor struct {
 		queue   []*leaseChange
 		// marked counts the leases that are marked as revoking and not yet dropped.
 		marked int
-		// standby is the last result of Env.Standby. heldAt is when hold last renewed all leases.
+		// standby is the last result of Env.Standby. heldAt is when [Lessor.hold] last renewed all
+		// leases because the cluster is a standby.
 		standby bool
 		heldAt  time.Time
 		// idle is not nil while awaitIdle waits for the queue to drain.
 		idle chan struct{}
-		// busy has the IDs of the leases in the batches in flight, and inFlight counts those
-		// batches.
+		// busy holds the IDs of the leases that have a change in a proposed but unfinished batch.
+		// inFlight counts those batches.
 		busy     map[int64]bool
 		inFlight int
 		pace     pace
@@ -66,14 +71,17 @@ type lease struct {
 	// checkpointing means that a checkpoint is in flight. ending means that the lease has expired
 	// or is being revoked, and can no longer be renewed.
 	checkpointing, ending bool
-	// unused means that this tenure granted the lease and has seen no registration for it, so it
-	// has no keys.
+	// unused means that the lease has no keys: this Lessor granted it, and has not seen a request
+	// to register a key range for it since.
 	unused bool
-	// markLeads means that the keys may be deleted before record shows the mark (rule 8).
+	// markLeads means that the command which marks the lease as being revoked has been proposed
+	// ahead of the deletion of its keys. The keys may then be deleted before record shows the mark
+	// (rule 8 in the package doc).
 	markLeads bool
 	// deleted is the revision at which the lease's keys were deleted, 0 for none.
 	deleted int64
-	// emptied is closed when the keys are deleted and the drop is queued. It is created on demand.
+	// emptied is closed when the lease's keys are deleted and the removal of its record is queued.
+	// It is created on demand.
 	emptied chan struct{}
 	// gone is closed when the record is dropped.
 	gone chan struct{}
@@ -82,14 +90,15 @@ type lease struct {
 // marked reports whether the lease must be treated as being revoked.
 func (l *lease) marked() bool { return l.record.Revoking || l.markLeads }
 
-// leaseChange is a queued change of a record, which Run executes.
+// leaseChange is a queued change of a lease record. The goroutine in [Lessor.Run] executes it.
 type leaseChange struct {
 	id int64
 	// change computes the new record from the current one, which may be nil and must not be
 	// modified. It returns the same record for no change, and nil to drop the lease.
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
-	// onLead may be set by change. It asks for a command that leads the shard's writes, and is
-	// called if the command does (localShard.Start).
+	// onLead may be set by the change function. It requests that the Raft command be ordered ahead
+	// of the shard's later writes, and is called if that order is guaranteed (see
+	// localShard.Start).
 	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
@@ -98,14 +107,15 @@ type leaseChange struct {
 }
 
 const (
-	// maxQueuedChanges limits the queue, and MaxChanges the changes in one raft command.
+	// maxQueuedChanges limits the number of queued lease changes. MaxChanges limits the number of
+	// changes in one Raft command.
 	maxQueuedChanges = 16384
 	MaxChanges       = 512
 	// tickInterval is how often the lessor checks for due leases.
 	tickInterval = 100 * time.Millisecond
-	// maxExpiriesPerTick limits the leases that expire in one tick, and maxMarked those that are
-	// being revoked at a time. At most 1,500 leases expire per second, which delays expiry by under
-	// a second per 1,000 leases and leaves capacity for other writes.
+	// maxExpiriesPerTick limits the leases that expire in one tick. maxMarked limits the leases
+	// that are being revoked at a time. At most 1,500 leases expire per second, which delays expiry
+	// by under a second per 1,000 leases and leaves capacity for other writes.
 	maxExpiriesPerTick = 150
 	maxMarked          = 1024
 	// maxCheckpoints limits the checkpoints in one tick, as in etcd.
@@ -115,11 +125,12 @@ const (
 	checkpointFraction    = 8
 	minCheckpointInterval = 2 * time.Second
 	maxCheckpointInterval = 5 * time.Minute
-	// confirmTimeout limits the wait for the sequencer reading that precedes an expiry.
+	// confirmTimeout limits how long the lessor waits for the sequencer to confirm its ownership of
+	// the shard before it expires leases.
 	confirmTimeout = 2 * time.Second
 )
 
-// New returns a lessor, which does nothing before Run and Begin.
+// New returns a lessor. The lessor does nothing until both Run and Begin have been called.
 func New(env Env) *Lessor {
 	s := &Lessor{env: env, begun: make(chan struct{}), loaded: make(chan struct{}), loadFailed: make(chan struct{}), wake: make(chan struct{}, 1)}
 	if env.Memory != nil {
@@ -130,14 +141,16 @@ func New(env Env) *Lessor {
 	return s
 }
 
-// Begin is called when the tenure starts serving.
+// Begin tells the lessor that this replica has started to serve as the shard's owner. Run then
+// loads the lease records.
 func (s *Lessor) Begin() { close(s.begun) }
 
 func (s *Lessor) now() time.Time { return s.env.Now() }
 
 func (s *Lessor) kick() { notify.Wake(s.wake) }
 
-// Run is the lessor's goroutine; it ends with the tenure.
+// Run is the lessor's main loop: it proposes queued changes, and expires and checkpoints leases. It
+// returns when this replica stops owning the shard.
 func (s *Lessor) Run() {
 	defer s.background.Wait()
 	defer s.abandon()
@@ -261,8 +274,8 @@ func (s *Lessor) scheduleLocked(l *lease, checkpoint time.Duration) {
 	}
 }
 
-// extendLocked renews a lease for its full TTL. Clients renew about three times per TTL, so a
-// checkpoint after half of it is rarely reached.
+// extendLocked renews a lease for its full TTL, and schedules its next checkpoint after half of the
+// TTL. Clients renew about three times per TTL, so that checkpoint is rarely needed.
 func (s *Lessor) extendLocked(l *lease) {
 	ttl := ttlOf(l.record)
 	l.end = s.now().Add(ttl)
@@ -321,7 +334,8 @@ func (s *Lessor) checkpoint(leases []*lease) {
 				if !s.isLiveLocked(l, record) {
 					return record, nil
 				}
-				// An earlier checkpoint may have cleared the flag since this one was queued.
+				// Set the flag again, because an earlier checkpoint may have cleared it since this
+				// checkpoint was queued.
 				l.checkpointing = true
 				next := cloneRecord(record)
 				next.RemainingMs = max((l.end.Sub(s.now()) + time.Millisecond - 1).Milliseconds(), 1) // rounded up
@@ -345,7 +359,8 @@ func (s *Lessor) checkpoint(leases []*lease) {
 	}
 }
 
-// expire marks expired leases as revoking, after confirming the read lease.
+// expire marks expired leases as being revoked, after the sequencer has confirmed that this replica
+// still owns the shard.
 func (s *Lessor) expire(leases []*lease) {
 	if len(leases) == 0 {
 		return
@@ -363,7 +378,7 @@ func (s *Lessor) expire(leases []*lease) {
 	})
 }
 
-// resume reschedules a lease whose expiry failed.
+// resume reschedules a lease that could not be marked as expired, so that its expiry is retried.
 func (s *Lessor) resume(l *lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ const (
 	testTTL   = time.Minute
 )
 
-// slowLog is a log whose commands take a second.
+// slowLog is a fake Raft log in which each change of lease records takes one second.
 type slowLog struct{ Records }
 
 func (slowLog) Change(map[int64]*kvdpb.LeaseRecord) error {
@@ -23,15 +23,16 @@ func (slowLog) Change(map[int64]*kvdpb.LeaseRecord) error {
 	return nil
 }
 
-// agedLease returns a lessor whose only lease has a checkpoint with 10 seconds left. The test runs
-// each batch by calling next.
+// agedLease returns a lessor with one lease, whose record shows 10 seconds remaining. The lessor is
+// not running, so the test processes each batch of changes by calling [Lessor.next].
 func agedLease(t *testing.T) (*Lessor, *lease) {
 	s := New(Env{Ctx: t.Context(), Now: time.Now, Records: slowLog{}})
 	record := &kvdpb.LeaseRecord{Id: testLease, Ttl: int64(testTTL.Seconds()), RemainingMs: 10_000}
 	return s, s.addLocked(record, time.Now().Add(remaining(record)))
 }
 
-// startKeepAlive returns when a keep-alive has either finished or queued its change.
+// startKeepAlive starts a keep-alive in the background, and returns once it has either finished or
+// queued its change. The channel receives its result.
 func startKeepAlive(t *testing.T, s *Lessor) <-chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -42,7 +43,7 @@ func startKeepAlive(t *testing.T, s *Lessor) <-chan error {
 	return done
 }
 
-func TestCheckpointIncludesKeepAliveOfSameBatch(t *testing.T) {
+func TestCheckpointRecordsFullTTLAfterKeepAliveInSameBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, l := agedLease(t)
 		renewed := startKeepAlive(t, s)
@@ -53,7 +54,7 @@ func TestCheckpointIncludesKeepAliveOfSameBatch(t *testing.T) {
 	})
 }
 
-func TestKeepAliveWaitsForSecondCheckpoint(t *testing.T) {
+func TestKeepAliveRestoresFullTTLDespiteOverlappingCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, l := agedLease(t)
 		s.checkpoint([]*lease{l})
@@ -74,7 +75,7 @@ func TestKeepAliveWaitsForSecondCheckpoint(t *testing.T) {
 	})
 }
 
-func TestLeaseGrantedAgainInSameBatchStartsFresh(t *testing.T) {
+func TestLeaseDeletedAndRegrantedInOneBatchGetsFullTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, old := agedLease(t)
 		old.ending = true

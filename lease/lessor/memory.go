@@ -2,11 +2,13 @@ package lessor
 
 import "github.com/kvd-io/kvd/internal/room"
 
-// leaseBytes is the memory that is charged for one lease on its owner.
+// leaseBytes is the number of bytes that one lease is charged to the tenant's memory budget, on the
+// member that owns its record.
 const leaseBytes = 512
 
-// admit returns an error if the tenant has no memory for another lease. Leases that exist are never
-// dropped, even if a new owner has less memory for them.
+// admit charges a new lease to the tenant's memory budget, and returns an error if the budget is
+// exhausted. Existing leases are never dropped, even if a new owner of the shard has less memory
+// for them.
 func (s *Lessor) admit() error {
 	if s.memory == nil {
 		return nil

@@ -13,16 +13,19 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// localDeleteTimeout is how long endLocally tries to delete the keys before Endings takes over.
+// localDeleteTimeout is how long a shard's owner tries to delete a revoked lease's keys itself
+// (endLocally). After that, it hands the lease to Env.Endings.
 const localDeleteTimeout = 5 * time.Second
 
-// isForOtherLease reports whether a call is about another lease with the record's id.
+// isForOtherLease reports whether a call is meant for a different lease that had the same ID as
+// record. The nonce distinguishes such leases.
 func isForOtherLease(call *kvdpb.LeaseCall, record *kvdpb.LeaseRecord) bool {
 	return record != nil && call.Nonce != nil && call.GetNonce() != record.Nonce
 }
 
-// mark returns the record of a lease that is being revoked. revoker is nil for an expiry. The
-// result is nil for a lease that never had keys, which is dropped immediately.
+// mark returns a copy of record that is marked as being revoked. revoker identifies the revoking
+// client, and is nil for an expiry. mark returns nil for a lease that never had keys, so that its
+// record is deleted immediately.
 func (s *Lessor) mark(record *kvdpb.LeaseRecord, revoker []byte) *kvdpb.LeaseRecord {
 	switch {
 	case record == nil || len(record.Spans) == 0:
@@ -74,8 +77,8 @@ func (s *Lessor) expiry(l *lease) *leaseChange {
 	}
 }
 
-// handOver passes a marked lease to Endings, which deletes its keys. It does nothing if the lease
-// was dropped.
+// handOver passes a lease that is marked as being revoked to Env.Endings, which deletes its keys.
+// It does nothing if the lease's record has already been removed.
 func (s *Lessor) handOver(l *lease) {
 	if s.find(l.id) == l {
 		s.env.Endings.Revoke(l.id)
@@ -88,7 +91,8 @@ type revocation struct {
 	l      *lease
 	call   *kvdpb.LeaseCall
 	change leaseChange
-	// late means that the lease was marked already, and local that endLocally deletes the keys.
+	// late means that the lease was already being revoked when this request was evaluated. local
+	// means that this owner deletes the keys itself, in endLocally.
 	late, local bool
 	// err is the result of the change, which is set before done is closed.
 	err  error
@@ -169,15 +173,16 @@ func (r *revocation) finish(err error) {
 	close(r.done)
 }
 
-// endLocally deletes the keys while the mark is still in flight, and then drops the record (rule
-// 8).
+// endLocally deletes a revoked lease's keys while the command that marks the lease as being revoked
+// is still in flight, and then removes the record. See rule 8 in the package doc.
 func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 	s := r.s
 	ctx, cancel := context.WithTimeout(s.env.Ctx, localDeleteTimeout)
 	defer cancel()
 	deleted, err := s.shard.DeleteKeys(ctx, record, func() bool { return s.find(record.Id) == r.l })
 	if <-r.done; r.err != nil {
-		// The tenure is ending. If the mark was applied, the next owner continues.
+		// This replica is losing its ownership of the shard. If the lease was marked as being
+		// revoked, the next owner completes the revocation.
 		return
 	}
 	if err == nil {
@@ -188,8 +193,8 @@ func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 	}
 }
 
-// drop removes the record of a marked lease whose keys are deleted. Revocations return as soon as
-// the change is queued (rule 9).
+// drop removes the record of a lease that is being revoked and whose keys are deleted. Waiting
+// revoke calls return as soon as the removal is queued (rule 9 in the package doc).
 func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	s.mu.Lock()
 	l := s.mu.leases[id]
@@ -224,7 +229,9 @@ func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kv
 	return nil, s.await(ctx, done)
 }
 
-// awaitLeadingMarks waits until the records show the marks of all leases whose keys may be gone.
+// awaitLeadingMarks waits for the in-flight commands that mark a lease as being revoked while its
+// keys are already being deleted. Afterward, every lease whose keys may be gone has a marked
+// record.
 func (s *Lessor) awaitLeadingMarks(ctx context.Context) error {
 	var ids []int64
 	s.mu.Lock()

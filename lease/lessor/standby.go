@@ -9,14 +9,17 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// On a standby, the source cluster expires leases and deletes their keys. Their countdown is
-// suspended here and restarts at the cutover, so no lease expires earlier than on the source.
+// A standby cluster does not expire leases: the migration's source cluster expires them and deletes
+// their keys. The leases' countdown is suspended on the standby and restarts at the cutover, so no
+// lease expires earlier than on the source.
 
 // holdInterval is how often a standby renews all leases, so that their reported TTL stays
 // plausible.
 const holdInterval = time.Second
 
-// hold reports whether the cluster is a standby. If it is or just was one, hold renews all leases.
+// hold reports whether the cluster is a standby, in which case leases must not expire. It resets
+// all leases to their full TTL when the cluster becomes a standby, every holdInterval while it is
+// one, and when it stops being one.
 func (s *Lessor) hold(now time.Time) bool {
 	standby := s.env.Standby()
 	s.mu.Lock()
@@ -35,8 +38,9 @@ func (s *Lessor) hold(now time.Time) bool {
 	return standby
 }
 
-// take copies a lease from the source. Like Replica.History it belongs to a standby session, so it
-// holds a latch until it is applied, which makes the end of the session wait for it.
+// take copies a lease from a migration's source cluster to this standby. Like Replica.History, the
+// call belongs to the standby's session. It holds a latch until the change is applied, so that
+// ending the session waits for the change.
 func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	release, err := s.env.Exclude(ctx, keyspace.Key(keyspace.Lease(c.Id)))
 	if err != nil {
@@ -65,7 +69,8 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 			case record != nil && record.Ttl == c.Ttl && !record.Revoking:
 				return record, nil
 			}
-			// Copied keys are not registered, so they may be in any span.
+			// The keys that a migration copies are not registered with their lease, so the record
+			// must cover all user keys.
 			users := keyspace.Users()
 			return &kvdpb.LeaseRecord{Id: c.Id, Ttl: c.Ttl, Spans: []*kvdpb.LeaseSpan{{Start: users.Start, End: users.End}}}, nil
 		},
