@@ -6,8 +6,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// lostAfter is how long a member must be disconnected before the addition of replicas to it is
-// abandoned.
+// lostAfter is how long a member must be disconnected before the scheduler cancels the replicas
+// that are being added to that member.
 const lostAfter = time.Minute
 
 // absences maps each disconnected member to the time at which it was first seen disconnected.
@@ -40,7 +40,8 @@ func (n *Node) Absences() map[uint64]time.Time {
 	a.Lock()
 	defer a.Unlock()
 	if n.cfg.Alive != nil {
-		// Refresh first, because the scheduler may not have noticed a disconnect or reconnect yet.
+		// Update the absences first, because the scheduler may not have noticed a disconnect or
+		// reconnect yet.
 		was := len(a.absences)
 		if a.absences.observeMembers(members, n.cfg.Alive, time.Now()); len(a.absences) > was {
 			n.scheduler.lost.signal()
@@ -49,7 +50,7 @@ func (n *Node) Absences() map[uint64]time.Time {
 	return a.absences.among(members)
 }
 
-// among returns the absences of the given members.
+// among returns the disconnect time of each of the given members that is disconnected.
 func (a absences) among(members []*kvdpb.Member) map[uint64]time.Time {
 	missed := map[uint64]time.Time{}
 	for _, m := range members {

@@ -7,7 +7,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// RaiseAlarm activates an alarm on all members. When it returns, this member has applied it.
+// RaiseAlarm activates an alarm on all members. It returns after this member has applied the alarm.
 func (n *Node) RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error {
 	return n.updates.updateAndWait(ctx, &kvdpb.RaiseAlarm{Alarm: a})
 }

@@ -10,11 +10,12 @@ import (
 )
 
 // ChangeAuth applies a change of users and roles. It returns etcd's error if the change is
-// rejected, and ErrGRPCAuthOldRevision if users or roles changed after the caller was checked. When
-// it returns nil, the change is in force for every request that starts later.
+// rejected, and ErrGRPCAuthOldRevision if users or roles changed after the caller's permissions
+// were checked. When it returns nil, the change is in force for every request that starts later.
 //
-// The command's id makes it apply at most once. After a lost response the command is sent again
-// only while the state would still recognize that id; otherwise the outcome is reported as unknown.
+// The auth state remembers the IDs of recent commands, so a command applies at most once. After a
+// lost response, ChangeAuth resends the command only while the state would still recognize the
+// command's ID. Otherwise it reports that the outcome is unknown.
 func (n *Node) ChangeAuth(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
@@ -40,5 +41,5 @@ func (n *Node) ChangeAuth(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 	return err
 }
 
-// Auth returns users and roles as this member has applied them.
+// Auth returns the users and roles from this member's applied cluster state.
 func (n *Node) Auth() *authstate.State { return n.View().Auth }

@@ -15,13 +15,15 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// OnLeader reports that the group's leader may have changed. It does not block.
+// OnLeader notifies the node that the placement group's raft leader may have changed. It does not
+// block.
 func (n *Node) OnLeader() {
 	n.leader.checkLeader()
 	n.claimant.leaderChanged()
 }
 
-// leaderChanged cancels the wait for a proposal whose raft term has ended.
+// leaderChanged wakes the ownership loop after a raft leader change. If a proposal from a term that
+// has ended is still pending, it also cancels the wait for that proposal.
 func (c *claimant) leaderChanged() {
 	if st := c.pending.Load(); st != nil {
 		if leader, term := c.cfg.Raft.Leader(); leader != c.cfg.Replica || term != st.term {
@@ -31,43 +33,48 @@ func (c *claimant) leaderChanged() {
 	c.checkOwnership.signal()
 }
 
-// termProposal is a proposal made as the leader of a term. Once the term is over, its outcome may
-// stay unknown for long, so the wait is canceled.
+// termProposal is a pending proposal, together with the raft term in which this member proposed it
+// as the leader. After the term ends, the outcome may stay unknown for a long time, so
+// leaderChanged calls cancel to stop waiting.
 type termProposal struct {
 	term   uint64
 	cancel context.CancelFunc
 }
 
-// claimant makes this member the sequencer when it is the raft leader, and releases the role
-// gracefully.
+// claimant makes this member the sequencer while it is the placement group's raft leader, by
+// proposing an ownership claim. It also gives up the role gracefully.
 type claimant struct {
 	*local
 	seq     *sequencer.Sequencer
 	leaving *leaving
 	// checkOwnership wakes runOwnership. checkYield wakes runYield, which checks whether a majority
-	// is stopping.
+	// of the members is shutting down.
 	checkOwnership, checkYield wake
-	// hold suspends claims while leadership is being handed to another member.
+	// hold is true while this member must not claim ownership, because it is handing the sequencer
+	// role to another member or a majority of the members is shutting down.
 	hold atomic.Bool
-	// takeOver is the released epoch that this member was asked to succeed.
+	// takeOver is set when the previous sequencer asks this member to take over. It holds the epoch
+	// that the previous sequencer released.
 	takeOver atomic.Uint64
 	// pending is the proposal that proposeInTerm is waiting for, if any.
 	pending atomic.Pointer[termProposal]
-	// told is the last epoch for which logServing has logged a message.
+	// told is the last epoch for which logServing has logged that this member is the sequencer.
 	told uint64
-	// campaigns counts the elections that this member has started to take over a released epoch.
+	// campaigns counts the raft elections that this member has started in order to take over from
+	// the sequencer that released the given epoch.
 	campaigns struct {
 		epoch uint64
 		count int
 	}
 }
 
-// runOwnership makes this member the owner of the group whenever its replica is the leader, and
-// advances the ownership from its claim to Serving.
+// runOwnership makes this member the owner of the placement group whenever its replica is the raft
+// leader. It proposes an ownership claim, waits for the previous owner's lease to expire, and then
+// proposes the Serving entry.
 //
-// Each step rereads the applied state and Raft's leader, so it does not depend on earlier steps.
-// That covers a claim with an unknown outcome, a former leader's late claim, and a claim that lost
-// to another.
+// Each step rereads the applied state and the raft leader, so a step does not depend on earlier
+// steps. The loop therefore also handles a claim with an unknown outcome, a former leader's late
+// claim, and a claim that lost to another member's claim.
 func (c *claimant) runOwnership() {
 	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
@@ -95,8 +102,9 @@ func (c *claimant) runOwnership() {
 	}
 }
 
-// step takes the next step of the ownership. It returns the delay before the next one, or zero to
-// wait for a change.
+// step takes the next action toward serving as the sequencer, such as proposing an ownership claim
+// or the Serving entry. It returns the delay before the next step, or zero if the caller should
+// wait for a state change.
 func (c *claimant) step() (time.Duration, error) {
 	v := c.View()
 	own := v.Ownership
@@ -108,18 +116,20 @@ func (c *claimant) step() (time.Duration, error) {
 		case ph == sequencer.Claimed:
 			return 0, c.serve(v)
 		case ph == sequencer.Serving:
-			c.logServing(v) // its entry may have applied after serve stopped waiting
+			c.logServing(v) // the Serving entry may have been applied after c.serve stopped waiting for it
 			if own.ReadLeaseMillis >= c.leaseMillis(v) || !c.mayClaim() {
 				return 0, nil
 			}
-			// The claim predates the level that allows a longer lease. The next claim follows
-			// directly, so it needs no wait and skips no revision.
+			// This member claimed ownership before the cluster reached the compatibility level that
+			// allows a longer read lease. Close the epoch and claim again. The new epoch directly
+			// follows this process's own, so it needs no wait and skips no revision.
 			c.seq.Close()
 		case ph != sequencer.Closed:
 			return 0, nil
 		}
-		// The epoch is closed, for example because of a release that was never committed. This
-		// process may serve again only in a new epoch.
+		// This process still owns the epoch, but its sequencer has closed that epoch, for example
+		// for a release that was never committed. The process can serve again only by claiming a
+		// new epoch.
 	}
 	if c.leaving.stage() != sequencer.Staying || c.hold.Load() {
 		return 0, nil
@@ -129,8 +139,9 @@ func (c *claimant) step() (time.Duration, error) {
 	case leader == c.cfg.Replica:
 		return 0, c.claim(v)
 	case own.Released && own.Epoch != 0 && c.takeOver.Load() == own.Epoch:
-		// The previous owner has asked this member to lead, and its release is now applied here.
-		// Raft would have ignored a leadership transfer before that.
+		// The previous owner has asked this member to become the leader, and this member has now
+		// applied that owner's Release entry. Until the entry was applied, Raft would have ignored
+		// a leadership transfer.
 		if err := c.cfg.Raft.Campaign(); err != nil {
 			return 0, fmt.Errorf("campaign: %w", err)
 		}
@@ -139,27 +150,31 @@ func (c *claimant) step() (time.Duration, error) {
 	return 0, nil
 }
 
-// mayClaim reports whether this member leads the group and is not about to give that up.
+// mayClaim reports whether this member may claim ownership of the placement group: it is the raft
+// leader, is not shutting down and is not giving up the sequencer role.
 func (c *claimant) mayClaim() bool {
 	leader, _ := c.cfg.Raft.Leader()
 	return leader == c.cfg.Replica && c.leaving.stage() == sequencer.Staying && !c.hold.Load()
 }
 
-// leaseMillis is the lease duration that this member declares in its claims.
+// leaseMillis returns the read lease duration, in milliseconds, that this member declares when it
+// claims ownership of the placement group.
 func (c *claimant) leaseMillis(v *clusterstate.View) uint32 {
 	return ownership.LeaseMillis(c.cfg.Election, v.Level())
 }
 
 const (
-	// firstCampaign is the timeout of the first campaign, which Raft ignores until it knows that
-	// all committed entries are applied. Later campaigns get longer timeouts, because a campaign
-	// that is repeated before the votes arrive is canceled.
+	// firstCampaign is how long to wait for the first election attempt (campaign) during a
+	// sequencer handover. It is short, because Raft ignores a campaign until it knows that all
+	// committed entries are applied. Later attempts wait longer, because starting a new campaign
+	// before the votes arrive cancels the previous campaign.
 	firstCampaign = 3 * time.Millisecond
 	maxCampaigns  = 7
 )
 
-// campaigned counts a campaign to take over a released epoch. It returns how long to wait for the
-// outcome, or zero after more than maxCampaigns attempts.
+// campaigned records that this member started a raft election to take over from the sequencer that
+// released epoch. It returns how long to wait for the outcome, or zero after more than maxCampaigns
+// attempts.
 func (c *claimant) campaigned(epoch uint64) time.Duration {
 	if c.campaigns.epoch != epoch {
 		c.campaigns.epoch, c.campaigns.count = epoch, 0
@@ -197,7 +212,8 @@ func (c *claimant) claim(v *clusterstate.View) error {
 	return nil
 }
 
-// serve commits the Serving entry. The revision window stays empty until a revision is requested.
+// serve commits the Serving entry, which lets this member start working as the sequencer. The entry
+// reserves no revisions: the revision window stays empty until a caller requests a revision.
 func (c *claimant) serve(v *clusterstate.View) error {
 	begin := c.cfg.Clock()
 	out := c.proposeInTerm(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))

@@ -35,14 +35,15 @@ type cluster struct {
 	mu    struct {
 		sync.Mutex
 		nodes map[uint64]*Node
-		// severed pairs exchange no frames.
+		// severed holds the pairs of members between which the network is cut.
 		severed map[[2]uint64]bool
 		// drop, if set, reports whether to drop a frame.
 		drop func(from, to uint64) bool
-		// old marks members that act like a release without the Level and Remove RPCs. stamps holds
-		// the level that each data directory is marked with.
+		// old marks the members that act like an older release, which lacks the Level and Remove
+		// RPCs. stamps holds the compatibility level that is recorded in each member's data
+		// directory.
 		old map[uint64]bool
-		// judged lists the members that ran a removal check.
+		// judged lists the members that ran the safety check for a member removal.
 		judged []uint64
 		stamps map[uint64]version.Level
 	}

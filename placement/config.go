@@ -19,10 +19,12 @@ import (
 type ReadMode uint8
 
 const (
-	// ReadLease relies on the sequencer's clock and responds from memory.
+	// ReadLease makes the sequencer rely on a time-based lease, measured by its own clock, so that
+	// it can respond from memory.
 	ReadLease ReadMode = iota
-	// ReadQuorum asks a quorum once per batch of requests and relies on no clock. It is for
-	// machines whose clocks stop while they are paused.
+	// ReadQuorum makes the sequencer confirm its ownership with a quorum once per batch of
+	// requests, without relying on a clock. Use it on machines whose clocks stop while the machine
+	// is paused.
 	ReadQuorum
 )
 
@@ -33,7 +35,7 @@ type Config struct {
 	Member, Replica, Incarnation uint64
 	// Raft is the local replica of the placement group.
 	Raft Raft
-	// Open opens the replica's storage. The state machine calls it.
+	// Open opens the storage of the local placement replica. [Machine.Open] calls it.
 	Open func() (clusterstate.Storage, error)
 	// Init is the first log entry of a new cluster. It is nil except on the initial members.
 	Init *kvdpb.PlacementInit
@@ -42,19 +44,21 @@ type Config struct {
 	Send func(to uint64, frame []byte) error
 	// Conn returns a connection to another member's Placement service.
 	Conn func(to uint64) (grpc.ClientConnInterface, error)
-	// Alive reports whether another member is connected. The scheduler is off without it.
+	// Alive reports whether another member is connected. If Alive is nil, the replica scheduler
+	// does not run.
 	Alive func(member uint64) bool
 	// Accepts reports whether another member is healthy enough to become the sequencer. If Accepts
-	// is nil, every member is.
+	// is nil, every member counts as healthy enough.
 	Accepts func(ctx context.Context, member uint64) bool
 	// Removal returns the reason why a member must not be removed now, or nil. It may take several
 	// seconds. If nil, removals are not checked.
 	Removal func(ctx context.Context, member uint64) (*Refusal, error)
-	// RaiseTo is the highest level that the cluster rises to automatically while this member is the
-	// sequencer.
+	// RaiseTo is the highest compatibility level to which this member automatically raises the
+	// cluster while it is the sequencer.
 	RaiseTo version.Level
-	// Stamp durably marks the member's data directory with a level, so that older builds refuse to
-	// open it. Stamped returns that level. Both are nil if there is no directory.
+	// Stamp durably records a compatibility level in the member's data directory, so that older
+	// builds refuse to open the directory. Stamped returns the recorded level. Both are nil if
+	// there is no data directory.
 	Stamp   func(version.Level) error
 	Stamped func() version.Level
 	// LastWrite is when this member's previous run last wrote to its raft log; zero if unknown.

@@ -11,20 +11,24 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// When the sequencer crashes, the revisions of its last second have no timestamp yet. If the
-// cluster then has no quorum for a while, giving them the time of the recovery would exclude them
-// from a restore or undo to a time during the outage.
+// The sequencer records revision timestamps about once per second. When it crashes, the revisions
+// of its last second have no timestamp yet. If the cluster then has no quorum for a while, those
+// revisions must not get the time of the recovery. A restore or undo to a time during the outage
+// would leave them out.
 //
-// Each acknowledged write is in the raft logs of a majority of its shard's replicas. Each member
-// reports the latest time at which it may have stored a write. That is when it lost the leader or,
-// if it has restarted, when it last wrote to its log. If a majority of every shard responds, the
-// latest of these times is no earlier than any acknowledged write.
+// The next sequencer therefore estimates the time of the crash. Each member reports the latest time
+// at which it may have stored a write. That is when the member lost contact with the leader or, if
+// it has restarted, when it last wrote to its raft log. Each acknowledged write is in the raft logs
+// of a majority of its shard's replicas. So if a majority of every shard responds, the latest
+// reported time is no earlier than any acknowledged write.
 
-// minOutage is the shortest outage for which a running member reports the start time. An ordinary
-// failover is shorter, so its end time is an accurate enough timestamp.
+// minOutage is how long a running member must be without a leader before it reports the start of
+// that outage as its last write time. An ordinary failover is shorter, so the time at which the
+// failover ends is an accurate enough timestamp for the revisions before it.
 const minOutage = 5 * time.Second
 
-// outage is a member's latest period without a leader.
+// outage describes the most recent period in which this member had no contact with a leader of the
+// placement group.
 type outage struct {
 	// began is the start of the outage, or zero if unknown. term is the raft term of the leader
 	// that ended the outage, or 0 while the outage lasts.
@@ -44,7 +48,8 @@ func (o *outage) observe(led bool, term uint64, now time.Time) {
 }
 
 // lastWrite returns the latest time, in Unix milliseconds, at which the member may have stored a
-// write from before the given term. It returns 0 if it knows no bound earlier than the present.
+// write from before the given raft term. It returns 0 if the member cannot rule out a write up to
+// the present.
 func (o *outage) lastWrite(term uint64, now time.Time) int64 {
 	if o.began.IsZero() || o.term != 0 && o.term != term || o.survived && now.Sub(o.began) < minOutage {
 		return 0
@@ -63,9 +68,9 @@ func (w *leaderWatch) lastWrite(term uint64) int64 {
 	return w.outage.lastWrite(term, time.Now())
 }
 
-// timestampBeforeCrash assigns the time of the crash to the revisions that earlier sequencers left
-// without a timestamp, if an outage followed. Otherwise the method keep assigns them the current
-// time.
+// timestampBeforeCrash handles the revisions that earlier sequencers left without a timestamp. If
+// an outage followed those revisions, it records the estimated time of the crash for them.
+// Otherwise [historyKeeper.keep] later records the current time for them.
 func (h *historyKeeper) timestampBeforeCrash() {
 	v, inherited := h.View(), h.sequencing.seq.Inherited()
 	_, term := h.cfg.Raft.Leader()
@@ -78,7 +83,8 @@ func (h *historyKeeper) timestampBeforeCrash() {
 		return
 	}
 	at := crashTime(v.Map.Live(), h.askLastWrites(v, term))
-	// A time outside these bounds comes from a wrong clock or from copied files.
+	// Ignore an unknown or implausible crash time. A time before the newest timestamp or in the
+	// future comes from a wrong clock or from copied files.
 	if at == 0 || at < newest.UnixMillis-timestampInterval.Milliseconds() || at > time.Now().UnixMilli() {
 		return
 	}
@@ -88,7 +94,8 @@ func (h *historyKeeper) timestampBeforeCrash() {
 	}
 }
 
-// askLastWrites returns the last write time of each member that responds.
+// askLastWrites asks each member for the latest time at which it may have stored a write before the
+// given raft term. It returns the times of the members that respond, by member ID.
 func (h *historyKeeper) askLastWrites(v *clusterstate.View, term uint64) map[uint64]int64 {
 	answers := map[uint64]int64{h.cfg.Member: h.leader.lastWrite(term)}
 	if answers[h.cfg.Member] == 0 {
@@ -111,8 +118,9 @@ func (h *historyKeeper) askLastWrites(v *clusterstate.View, term uint64) map[uin
 	return answers
 }
 
-// crashTime returns the latest of the members' last write times. It returns 0 if a later write is
-// possible, because a member has no bound or a shard's quorum did not respond.
+// crashTime estimates when the cluster crashed, as the latest of the members' last write times. It
+// returns 0 if a later write is possible, because a member does not know its last write time or
+// because a quorum of some shard did not respond.
 func crashTime(shards []*kvdpb.Descriptor, lastWrites map[uint64]int64) (latest int64) {
 	for _, at := range lastWrites {
 		if at == 0 {

@@ -1,11 +1,13 @@
 // Package placement runs the placement group (raft group 1), of which every member has a replica.
-// The group replicates the list of members, the shard descriptors, the revision window and the
-// compaction revision. Its owner is the sequencer.
+// The group replicates the list of members, the shard descriptors, the revision window (the
+// revisions that are reserved for assignment) and the compaction revision. The group's owner is the
+// sequencer.
 //
-//   - [Node] runs the ownership lifecycle: claim, wait out the predecessor, serve, renew, release.
-//     It also adds members to the group and removes them, raises the cluster compatibility level,
-//     and runs the scheduler.
-//   - [Machine] is the raft state machine. It persists the state and publishes views of it.
+//   - [Node] runs the ownership lifecycle: it claims the group, waits for the previous owner's
+//     lease to expire, serves, renews its lease and releases the group. It also adds and removes
+//     members, raises the cluster compatibility level, and runs the replica scheduler.
+//   - [Machine] is the raft state machine. It persists the state and publishes immutable snapshots
+//     (views) of it.
 //   - Package clusterstate is the state itself. Package sequencer assigns revisions and contains
 //     each member's sequencer client. Packages scheduling and balance decide the cluster's
 //     automatic operations. All four are pure.
@@ -15,13 +17,16 @@
 // A Node consists of components that share the member's replica (local.go) and declare their other
 // dependencies:
 //
-//   - claimant (claim.go, handover.go): the ownership, from claim to handover.
-//   - sequencing (sequencing.go): connects the sequencer and its client to raft and the mesh.
-//   - updater (update.go, removal.go, members.go): changes that members request from the owner.
-//   - groupKeeper (group.go): the group's raft membership.
-//   - leaving (leave.go) and leaderWatch (leader.go): which members are shutting down, and whether
-//     the leader is reachable.
-//   - raiser, scheduler and historyKeeper: the level, replica changes, and revision timestamps.
+//   - claimant (claim.go, handover.go): acquires the ownership and hands it over.
+//   - sequencing (sequencing.go): connects the sequencer and its client to raft and to the other
+//     members.
+//   - updater (update.go, removal.go, members.go): handles the changes that members request from
+//     the owner.
+//   - groupKeeper (group.go): maintains the group's raft membership.
+//   - leaving (leave.go) and leaderWatch (leader.go): track which members are shutting down, and
+//     whether the leader is reachable.
+//   - raiser, scheduler and historyKeeper: raise the compatibility level, start replica changes,
+//     and record revision timestamps.
 //
 // These components sleep until the view changes, a connection is lost or the sequencer gets a
 // request. In a healthy, idle cluster only the sequencer (once a minute) and non-voting members
@@ -30,8 +35,8 @@
 // # Guarantees
 //
 //  1. A new sequencer starts exactly at the applied end of the revision window. A graceful release
-//     first lowers that end to the next revision, so no revision is skipped. An epoch that has
-//     assigned no revision has an empty window, so losing it skips none either.
+//     first lowers that end to the next revision, so no revision is skipped. A sequencer that has
+//     assigned no revision has an empty window, so its failure skips no revision either.
 //  2. Once a change has returned, it is reflected in the sequencer's response to every message sent
 //     afterward.
 //
@@ -39,8 +44,8 @@
 //
 //   - Write to the placement group on the path of a request, except for the first revision of an
 //     epoch, which opens the epoch's window.
-//   - Let any clock but the sequencer's own decide about a lease.
-//   - Assign anything in an epoch after its release was proposed.
+//   - Use any clock other than the sequencer's own to decide whether a lease is valid.
+//   - Assign a revision in an epoch after the release of that epoch was proposed.
 //   - Call raft from inside the state machine.
 //
 // No lock is held while sending a frame, responding to a caller or notifying a subscriber. Views

@@ -88,7 +88,7 @@ func (s *memStorage) crash() {
 	s.mu.now = memRecords{s.mu.synced.applied, maps.Clone(s.mu.synced.records)}
 }
 
-// testInit returns the first entry of a cluster of n members with IDs 1 to n.
+// testInit returns the bootstrap entry of a cluster whose members have the IDs 1 to members.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
 	return clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...)
@@ -304,8 +304,8 @@ func (r *fakeReplica) TransferLeader(to uint64) error {
 
 func (r *fakeReplica) Campaign() error { return r.TransferLeader(r.id) }
 
-// change applies a membership change. It fails on a follower, and for the first three attempts, to
-// exercise retries.
+// change applies a membership change. It fails on a follower. It also fails for the first three
+// attempts, to exercise retries.
 func (r *fakeReplica) change(apply func()) error {
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()

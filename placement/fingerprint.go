@@ -7,12 +7,14 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// Replicas of the group are compared by checksums of their whole state at one raft index. The state
-// changes constantly and replicas lag differently, so each keeps its last few views. Two replicas
-// are compared at the largest index that both still have.
+// To detect divergence, replicas of the placement group are compared by a checksum of their whole
+// state at one raft index. The state changes constantly and replicas lag by different amounts, so
+// each replica keeps its last few state snapshots (views). Two replicas are compared at the largest
+// index for which both still have a view.
 
-// maxRecentViews is the number of views that a node keeps for this comparison. They are cheap,
-// because views share their unchanged parts.
+// maxRecentViews is the number of recent cluster state snapshots (views) that a node keeps, so that
+// replicas can be compared at the same raft index. Keeping them is cheap, because views share their
+// unchanged parts.
 const maxRecentViews = 8
 
 type recentViews struct {
@@ -35,8 +37,8 @@ func (r *recentViews) list() []*clusterstate.View {
 	return slices.Clone(r.views)
 }
 
-// StateIndexes returns the raft indexes of the views that this member still keeps, in ascending
-// order.
+// StateIndexes returns the raft indexes at which this member can still compute a checksum of the
+// cluster state (see StateHash), in ascending order.
 func (n *Node) StateIndexes() []uint64 {
 	var all []uint64
 	for _, v := range n.recent.list() {
@@ -63,6 +65,6 @@ func (n *Node) StateHash(indexes []uint64) (index, hash uint64, err error) {
 	return found.Index, hash, err
 }
 
-// HashScheme is the version of the checksum. Raise it with every change of the hash, so that
-// different builds do not mistake that for divergence.
+// HashScheme is the version of the cluster state checksum. Increment it whenever the computation
+// changes, so that different builds do not mistake their different checksums for diverged replicas.
 const HashScheme = 1

@@ -9,30 +9,31 @@ import (
 )
 
 const (
-	// firstLevelTimeout bounds AwaitFirstLevel.
+	// firstLevelTimeout is the longest time that AwaitFirstLevel waits.
 	firstLevelTimeout = 5 * time.Second
 	// lateMemberTimeout is how long AwaitFirstLevel waits for a member that does not respond yet.
 	lateMemberTimeout = time.Second
 	firstLevelPoll    = 50 * time.Millisecond
 )
 
-// AwaitFirstLevel waits until a new cluster has left level 0, at which it rejects backups, limits
-// and tenants. A member calls it before it serves clients, so that the first requests to a healthy
-// cluster succeed. It returns early if the level is held back, for example by a member of an older
-// release or one that does not start, and after a few seconds in any case.
+// AwaitFirstLevel waits until a new cluster has risen above compatibility level 0. At level 0 the
+// cluster rejects backups, rate limits and tenants. A member calls AwaitFirstLevel before it serves
+// clients, so that the first requests to a healthy cluster succeed. It returns early if something
+// prevents the rise, for example a member of an older release or a member that does not start. It
+// always returns within a few seconds.
 func (n *Node) AwaitFirstLevel(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, firstLevelTimeout)
 	defer cancel()
 	risen := func(v *clusterstate.View) bool { return v.Level() > version.Level0 }
 	for began := time.Now(); ctx.Err() == nil && n.aboutToRise(ctx, time.Since(began) < lateMemberTimeout); {
 		poll, cancel := context.WithTimeout(ctx, firstLevelPoll)
-		_ = n.await(poll, risen) // the loop condition checks the outcome
+		_ = n.await(poll, risen) // ignore the timeout, because the loop condition checks the level again
 		cancel()
 	}
 }
 
-// aboutToRise reports whether the cluster is at level 0 and is expected to leave it soon. If
-// assumeStarting is true, members that block the raise are assumed to be still starting.
+// aboutToRise reports whether the cluster is at compatibility level 0 and is expected to rise above
+// it soon. If assumeStarting is true, members that block the rise are assumed to be still starting.
 func (n *Node) aboutToRise(ctx context.Context, assumeStarting bool) bool {
 	v := n.View()
 	if v.Level() > version.Level0 || n.cfg.RaiseTo == version.Level0 || !clusterstate.RaisesLevel(v.Settings) {

@@ -10,10 +10,10 @@ import (
 )
 
 // A cluster that has permanently lost its quorum can be recreated from one surviving member, as
-// with etcd's --force-new-cluster. While the member is stopped, the removal of all other replicas
-// and a ForceNewCluster entry are appended to this group's log, and matching entries to its shards'
-// logs. As always, the resulting state depends only on the log, so it does not matter when they are
-// applied.
+// with etcd's --force-new-cluster. While the member is stopped, entries are appended directly to
+// the placement group's raft log: the removal of all other replicas, and a ForceNewCluster entry.
+// Matching entries are appended to the logs of the member's shards. The resulting state depends
+// only on the log, so it does not matter when these entries are applied.
 
 // Foreseen is the state that a placement replica will have once it has applied its whole log.
 type Foreseen struct{ state *clusterstate.State }

@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 )
 
-// HandleFrame processes a frame from another member whose first byte is at most FrameKindMax. It
-// does not keep the frame.
+// HandleFrame processes a sequencer message (frame) from another member. The frame's first byte,
+// which is its type, must be at most FrameKindMax. HandleFrame does not retain the slice.
 func (n *Node) HandleFrame(from uint64, frame []byte) {
 	if err := n.handleFrame(from, frame); err != nil {
 		n.stats.Malformed.Add(1)
@@ -57,7 +57,8 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 	return nil
 }
 
-// PeerDown reports that the request connection to a member was lost. Messages in flight are resent.
+// PeerDown notifies the node that the request connection to a member was lost. Sequencer requests
+// that were in flight to that member are resent.
 func (n *Node) PeerDown(member uint64) {
 	n.sequencing.client.PeerDown(member)
 	n.scheduler.lost.signal()

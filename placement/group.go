@@ -13,11 +13,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The group's raft membership follows the members in its state. Every member has a replica, through
-// which it receives the range map. Package clusterstate decides which replicas vote. A new replica
-// starts as non-voting and is promoted only after it reports that it has caught up, so no quorum
-// counts a process that never started. A removed member's replica is removed last, because the
-// member needs the range map until all shards have left it.
+// The placement group's raft membership follows the member list in the cluster state. Every member
+// has a replica, through which it receives the map of key ranges to shards. Package clusterstate
+// decides which replicas vote. A new replica starts as non-voting and is promoted only after it
+// reports that it has caught up, so no quorum counts a process that never started. A removed
+// member's placement replica is removed last, because the member needs the map until all its shard
+// replicas have moved away.
 
 // groupAction is a kind of change to the placement group's membership.
 type groupAction string
@@ -26,8 +27,8 @@ const (
 	groupAdd     groupAction = "add"
 	groupPromote groupAction = "promote"
 	groupRemove  groupAction = "remove"
-	// groupHandOver transfers the ownership, because this member owns the group and is being
-	// removed.
+	// groupHandOver transfers the ownership of the placement group to another member, because this
+	// member is the owner and is being removed.
 	groupHandOver groupAction = "hand over"
 	groupForget   groupAction = "forget"
 	// groupRemovePlaceholder removes a leftover placeholder member (see spent_replica_ids.go).
@@ -42,8 +43,9 @@ type groupStep struct {
 	member *kvdpb.Member
 }
 
-// nextGroupStep decides the next membership change. waiting means that there is more to do once a
-// member is ready. ready is called only for members that would be promoted.
+// nextGroupStep returns the next change to the placement group's raft membership, or nil if none is
+// possible now. waiting is true if there will be more to do once a member is ready. The function
+// ready is called only for members that would be promoted.
 func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, ready func(*kvdpb.Member) bool) (step *groupStep, waiting bool) {
 	var refused *groupStep
 	for _, m := range v.Members {
@@ -71,7 +73,7 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 	}
 	for _, m := range v.Departing {
 		if clusterstate.ReplicasOn(v.Map.All(), m.Id) > 0 {
-			continue // wait: dropping its last replica triggers another step
+			continue // wait until the member's last shard replica is dropped, which triggers another step
 		}
 		if v.SeatsOn(m.Id) > 0 {
 			waiting = true // the member needs the tenant records until all tenants have left it
@@ -93,7 +95,8 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 	return nil, waiting
 }
 
-// groupKeeper changes the group's raft membership.
+// groupKeeper keeps the placement group's raft membership in line with the member list in the
+// cluster state.
 type groupKeeper struct {
 	*local
 	updates  *updater
@@ -137,7 +140,8 @@ func (k *groupKeeper) run() {
 	}
 }
 
-// stepGroup makes one change of the group's membership.
+// stepGroup makes at most one change to the placement group's raft membership. acted reports
+// whether it made a change, and waiting reports whether more changes may be needed.
 func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err error) {
 	ctx, cancel := context.WithTimeout(k.ctx, 5*k.cfg.Election)
 	defer cancel()
@@ -175,7 +179,8 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 	return true, true, nil
 }
 
-// handOverToAny transfers the ownership to the first other voter that has caught up.
+// handOverToAny transfers the ownership of the placement group to the first other voter that has
+// caught up.
 func (k *groupKeeper) handOverToAny(ctx context.Context, v *clusterstate.View, g multiraft.Membership) error {
 	for _, m := range v.Members {
 		if _, votes := g.Voters[m.Replica]; votes && m.Id != k.cfg.Member && k.ready(ctx, m) {

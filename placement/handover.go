@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// HandOver releases the sequencer and passes raft leadership to another member,
-// which then claims without a wait.
+// HandOver gives up the sequencer role and transfers raft leadership to another member. That member
+// can then become the sequencer without waiting for this member's lease to expire.
 func (n *Node) HandOver(ctx context.Context, to uint64) error { return n.claimant.handOver(ctx, to) }
 
 // MoveSequencer hands the sequencer over to another member and returns once that member serves. It
@@ -46,8 +46,9 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// awaitReleased waits until the sequencer has released its epoch. Quorum is lost when this member
-// stops, so the release could not be committed afterward.
+// awaitReleased waits until the sequencer has committed its Release entry or no sequencer is
+// serving. It is used when stopping this member will cost the cluster its quorum, after which the
+// entry could no longer be committed.
 func (c *claimant) awaitReleased(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, 2*c.cfg.Election)
 	defer cancel()
@@ -58,9 +59,9 @@ func (c *claimant) awaitReleased(ctx context.Context) error {
 	return nil
 }
 
-// yield releases the sequencer's epoch when a majority of the members is stopping, so that the rest
-// of its revision window is not skipped. It claims the group again later if Raft still has a
-// quorum.
+// yield gives up the sequencer role when a majority of the members is shutting down, so that the
+// next sequencer does not skip the revisions that are reserved but unused. If Raft still has a
+// quorum later, this member claims the role again.
 func (c *claimant) yield() {
 	if c.leaving.stage() != sequencer.Staying || c.leaving.majorityStays() || !c.Serving() || c.hold.Swap(true) {
 		return
@@ -87,9 +88,11 @@ func (c *claimant) runYield() {
 	}
 }
 
-// release closes this process's epoch and commits a release entry with the exact next revision.
+// release stops this process from serving as the sequencer, and commits a Release entry that
+// records the exact next revision for the successor.
 func (c *claimant) release(ctx context.Context) error {
-	// Try the release even if the shutdown has used up its time.
+	// Allow at least one election timeout for the release, even if the shutdown deadline is near or
+	// has passed.
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < c.cfg.Election {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), c.cfg.Election)
@@ -102,8 +105,9 @@ func (c *claimant) release(ctx context.Context) error {
 		}
 		rel, ok := c.seq.Close()
 		if !ok {
-			// The epoch never started serving. The successor will have to wait for the earlier
-			// lease to expire instead.
+			// This process claimed the sequencer role but never started serving, so there is
+			// nothing to release. The successor has to wait for the earlier sequencer's lease to
+			// expire instead.
 			return true, nil
 		}
 		out := c.proposeIn(ctx, clusterstate.Command(rel))
@@ -115,8 +119,8 @@ func (c *claimant) release(ctx context.Context) error {
 	})
 }
 
-// transferToSuccessor transfers raft leadership to a member that stays, so that the others need no
-// election.
+// transferToSuccessor transfers raft leadership to a member that is not shutting down, so that the
+// remaining members do not have to wait for an election.
 func (c *claimant) transferToSuccessor(ctx context.Context) {
 	for _, m := range successors(c.Members(), func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }) {
 		short, cancel := context.WithTimeout(ctx, c.cfg.Election)
@@ -129,8 +133,9 @@ func (c *claimant) transferToSuccessor(ctx context.Context) {
 	}
 }
 
-// successors returns the members that could lead, with the newest last, because a member that has
-// just joined may not be ready. Non-voting members are omitted if there are voters.
+// successors returns the members that could take over raft leadership. The newest member comes
+// last, because a member that has just joined may not be ready. Non-voting members are omitted if
+// there are voters.
 func successors(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Member {
 	all := slices.DeleteFunc(slices.Clone(members), func(m *kvdpb.Member) bool { return m.Learner || !stays(m.Id) })
 	if slices.ContainsFunc(all, (*kvdpb.Member).GetVotes) {
@@ -140,8 +145,9 @@ func successors(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Membe
 	return all
 }
 
-// transferLeadership transfers the raft leadership of the released group to another member. It
-// returns once the local replica is no longer the leader.
+// transferLeadership transfers the placement group's raft leadership to another member, after this
+// member has given up the sequencer role. It returns once the local replica is no longer the
+// leader.
 func (c *claimant) transferLeadership(ctx context.Context, to *kvdpb.Member) error {
 	epoch := c.View().Ownership.Epoch
 	return c.retry(ctx, func(context.Context) (bool, error) {
@@ -173,7 +179,7 @@ func (c *claimant) handOver(ctx context.Context, to uint64) error {
 	if err := c.release(ctx); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}
-	// Another member may win the election, and then claims the group.
+	// A member other than the target may win the election. That member then becomes the sequencer.
 	if err := c.transferLeadership(ctx, m); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}

@@ -18,8 +18,8 @@ type Health struct {
 	HealthyBefore time.Time
 }
 
-// started returns the number of voting members, and how many of them have ever started and so have
-// a name. It ignores the member except.
+// started returns the number of voting members, and how many of them have ever started. A member
+// that has started has a name. The member with the ID except is not counted.
 func started(members []*kvdpb.Member, except uint64) (voters, begun int) {
 	for _, m := range members {
 		if m.Learner || m.Id == except {
@@ -33,7 +33,8 @@ func started(members []*kvdpb.Member, except uint64) (voters, begun int) {
 	return voters, begun
 }
 
-// healthy counts the voting members that have been connected for long enough.
+// healthy counts the voting members that have been connected since before h.HealthyBefore. This
+// member always counts as connected.
 func (h Health) healthy(members []*kvdpb.Member) int {
 	n := 0
 	for _, m := range members {

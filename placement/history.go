@@ -15,7 +15,8 @@ const (
 	// timestampInterval is how often the sequencer's member checks for revisions without a
 	// timestamp.
 	timestampInterval = time.Second
-	// floorInterval is how often the history floor is raised.
+	// floorInterval is how often the sequencer's member raises the history floor, the oldest
+	// revision that replicas keep.
 	floorInterval = time.Minute
 )
 
@@ -26,15 +27,15 @@ type historyKeeper struct {
 	updates    *updater
 	sequencing *sequencing
 	leader     *leaderWatch
-	// noted is when a timestamp was last proposed, and forgotten is when the history floor was last
-	// checked.
+	// noted is when a revision timestamp was last proposed. forgotten is when the keeper last
+	// checked whether old history can be discarded.
 	noted, forgotten time.Time
 	// term is the raft term in which timestampBeforeCrash ran last.
 	term uint64
 }
 
-// run records timestamps every second while revisions are being assigned. In an idle cluster it
-// wakes only to raise the history floor.
+// run records a revision timestamp every second while revisions are being assigned. In an idle
+// cluster it wakes only to raise the history floor (the oldest revision that replicas keep).
 func (h *historyKeeper) run() {
 	timer := newRetryTimer(timestampInterval, timestampInterval)
 	defer timer.stop()
@@ -55,8 +56,8 @@ func (h *historyKeeper) run() {
 		if v := h.View(); !active(v) || h.keep(v) {
 			continue
 		}
-		// No revision was assigned in the last second. The next one will trigger a lease renewal,
-		// which wakes this loop.
+		// No revision was assigned in the last second, so sleep. Assigning the next revision makes
+		// the sequencer renew its lease, and the renewal wakes this loop.
 		select {
 		case <-h.ctx.Done():
 			return
@@ -67,8 +68,8 @@ func (h *historyKeeper) run() {
 	}
 }
 
-// keep proposes a timestamp for the newest revision and a new history floor, if either is due. It
-// reports whether some revisions had no timestamp.
+// keep proposes a timestamp for the newest revision and a new history floor (the oldest revision
+// that replicas keep), if either is due. It reports whether some revisions had no timestamp.
 func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
 	cmd := &kvdpb.KeepHistory{}
 	revision, ok := h.sequencing.seq.Newest()
@@ -93,9 +94,9 @@ func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
 	return unknown
 }
 
-// noteLastRevision records a timestamp for the revisions of the last second before the sequencer is
-// released. Otherwise they would get the time at which the next sequencer starts, which may be long
-// after a shutdown.
+// noteLastRevision records a timestamp for the most recent revisions before this member gives up
+// the sequencer role. Otherwise those revisions would get the time at which the next sequencer
+// starts, which may be long after a shutdown.
 func (n *Node) noteLastRevision(ctx context.Context) {
 	v := n.View()
 	revision, ok := n.sequencing.seq.Newest()
@@ -110,8 +111,8 @@ func (n *Node) noteLastRevision(ctx context.Context) {
 	}
 }
 
-// Forget lets the replicas garbage collect history below a compacted revision. Below level 3 they
-// always do.
+// Forget lets the replicas garbage collect the history below a compacted revision. Below
+// compatibility level 3 it does nothing, because replicas then always discard compacted history.
 func (n *Node) Forget(ctx context.Context, revision int64) error {
 	if n.View().Level() < version.Level3 {
 		return nil
@@ -120,8 +121,9 @@ func (n *Node) Forget(ctx context.Context, revision int64) error {
 	return err
 }
 
-// NoteBackup records the revision up to which the continuous backup is stored, and the one that it
-// is about to store. 0 leaves a value unchanged. It returns the highest revision ever recorded.
+// NoteBackup records the progress of the continuous backup. stored is the revision up to which the
+// backup is complete, and storing is the revision that the backup is about to store. Passing 0
+// leaves a value unchanged. NoteBackup returns the highest value of storing ever recorded.
 func (n *Node) NoteBackup(ctx context.Context, stored, storing int64) (most int64, err error) {
 	res, err := n.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Stored: stored, Storing: storing}))
 	return res.GetBackup().GetStoring(), err

@@ -27,7 +27,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// hosts is a cluster of three real members: raft, disks, sockets and clocks.
+// hosts is a test cluster of three members that use real raft, disks, sockets and clocks.
 type hosts struct {
 	t       *testing.T
 	dir     string
@@ -160,7 +160,7 @@ func (h *hosts) sequencer() *hostMember {
 	return nil
 }
 
-func TestHandoverCrashAndRestartWithRealRaft(t *testing.T) {
+func TestSequencerSurvivesHandoverCrashAndRestartOnRealRaft(t *testing.T) {
 	h := newHosts(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
@@ -232,7 +232,8 @@ func TestHandoverCrashAndRestartWithRealRaft(t *testing.T) {
 	_, err = h.members["c"].node.Compact(ctx, 5)
 	require.NoError(t, err)
 
-	// After the sequencer crashes, at most the rest of its window is skipped.
+	// After the sequencer crashes, at most the revisions that it had reserved but not used are
+	// skipped.
 	lost := h.sequencer()
 	left := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == lost.name })
 	began := time.Now()

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// leaderWatch tracks whether this member is in contact with a leader.
+// leaderWatch tracks whether this member is in contact with a leader of the placement group.
 //
-// A member that has lost the quorum still has the last owner in its applied state. A voting replica
-// learns from raft within an election timeout that there is no leader. A non-voting replica never
-// does, so it uses its connection to the owner instead.
+// The applied state cannot show this, because it still names the last owner after quorum is lost. A
+// voting replica learns from raft within an election timeout that there is no leader. Raft never
+// tells a non-voting replica, so such a member checks its connection to the owner instead.
 type leaderWatch struct {
 	*local
 	leaderless atomic.Bool
@@ -43,7 +43,8 @@ func (w *leaderWatch) checkLeader() {
 	w.outage.observe(!w.leaderless.Load(), term, time.Now())
 }
 
-// run checks after every view change. A non-voting member also checks periodically.
+// run calls checkLeader after every change of the cluster state. On a non-voting member it also
+// calls checkLeader once per election timeout.
 func (w *leaderWatch) run() {
 	again := newRetryTimer(w.cfg.Election, w.cfg.Election)
 	defer again.stop()

@@ -15,14 +15,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// leaving tracks which members are shutting down.
+// leaving tracks which members are shutting down, so that a clean restart skips no revision.
 //
-// When all members stop at once, each must wait until the others have finished their work, because
-// committing it and logging the exact next revision need a quorum. That is why a clean restart
-// skips no revision. When members stop one at a time, the member whose stop loses the quorum must
-// wait until the sequencer has released. A single stopping member does not wait.
+// When all members stop at once, each must wait until the others have finished their work.
+// Committing that work and recording the exact next revision both need a quorum. When members stop
+// one at a time, the member whose stop would break the quorum must wait until the sequencer has
+// recorded the next revision. A single stopping member does not wait.
 //
-// This information may be wrong, because messages get lost and members crash. That costs at most a
+// This information may be wrong, because messages get lost and members crash. The worst result is a
 // bounded wait or a gap in the revisions.
 type leaving struct {
 	*local
@@ -32,9 +32,10 @@ type leaving struct {
 	own   sequencer.LeaveStage
 	// since is when this member began to stop.
 	since time.Time
-	// others holds the announcements of the members that are stopping.
+	// others holds the latest shutdown announcement of each other member that is stopping, by
+	// member ID.
 	others map[uint64]sequencer.Leave
-	// changed is closed and replaced with each change.
+	// changed is closed and replaced whenever the shutdown stage of any member changes.
 	changed chan struct{}
 }
 
@@ -47,8 +48,8 @@ func (l *leaving) changedLocked() {
 	l.changed = make(chan struct{})
 }
 
-// recordAnnouncement records a member's shutdown announcement. A stale one is harmless, because the
-// member announces itself again when it restarts.
+// recordAnnouncement records a member's shutdown announcement. A stale announcement is harmless,
+// because the member sends a new announcement when it restarts.
 func (l *leaving) recordAnnouncement(from uint64, m sequencer.Leave) {
 	l.Lock()
 	defer l.Unlock()
@@ -64,7 +65,8 @@ func (l *leaving) recordAnnouncement(from uint64, m sequencer.Leave) {
 	l.changedLocked()
 }
 
-// alive records a message from a member. A stopping member with a new incarnation has restarted.
+// alive is called when a member sends a sequencer request. If that member had announced a shutdown
+// under a different incarnation, it has restarted since, so alive clears the announcement.
 func (l *leaving) alive(from, incarnation uint64) {
 	if l.count.Load() == 0 {
 		return
@@ -144,13 +146,13 @@ const (
 	// announceGrace is how long a stopping member waits for the announcements of members that stop
 	// at the same time.
 	announceGrace = 150 * time.Millisecond
-	// drainTimeout is how long Release waits for other stopping members if its context has no
-	// deadline.
+	// drainTimeout is how long Release waits for other stopping members to finish their work, if
+	// the context has no deadline.
 	drainTimeout = 5 * time.Second
 )
 
-// Stopping announces that this member is shutting down, and keeps it from claiming the group. Call
-// it at the start of a shutdown.
+// Stopping announces to the other members that this member is shutting down, and prevents it from
+// becoming the sequencer. Call it at the start of a shutdown.
 func (n *Node) Stopping() {
 	n.leaving.announce(sequencer.Stopping)
 }
@@ -173,16 +175,17 @@ func (l *leaving) announce(s sequencer.LeaveStage) {
 	}
 }
 
-// Release ends this member's role gracefully, after its shards have been drained and released. A
-// sequencer logs the exact next revision and hands over. Release returns when all other stopping
-// members have drained, so that this member may stop its raft replicas. If ctx ends first, stopping
-// is still safe but may skip revisions.
+// Release gracefully ends this member's work in the placement group. Call it after the member's
+// shards have been drained and released. If this member is the sequencer, it records the exact next
+// revision and hands the role over. Release returns when all other stopping members have drained,
+// so that this member may stop its raft replicas. If ctx ends first, stopping is still safe but may
+// skip revisions.
 func (n *Node) Release(ctx context.Context) error {
 	n.Stopping()
 	var errs []error
 	if n.owns(n.View().Ownership) {
-		// Other stopping members still need the sequencer to finish their work. One that hangs must
-		// not prevent the release.
+		// Other stopping members still need the sequencer to finish their work, so wait for them.
+		// Limit the wait, so that a member that hangs cannot prevent the release.
 		timeout := drainTimeout
 		if deadline, ok := ctx.Deadline(); ok {
 			timeout = time.Until(deadline) / 2
@@ -235,14 +238,14 @@ func (l *leaving) runGreeting() {
 		case <-l.ctx.Done():
 			return
 		case <-changed:
-			// New members are greeted too, so that every pair of members has a connection of known
-			// age.
+			// Loop again to greet new members too, so that every pair of members has a connection
+			// and knows how long it has been up.
 		case <-again:
 		}
 	}
 }
 
-// awaitDrained waits until no other member is between stopping and drained.
+// awaitDrained waits until every other member that has announced a shutdown has finished draining.
 func (l *leaving) awaitDrained(ctx context.Context) error {
 	wait := announceGrace - time.Since(l.began())
 	if len(l.Members()) < 2 {

@@ -16,40 +16,42 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The cluster's level rises automatically. The sequencer's member takes three steps:
+// The cluster compatibility level rises automatically. The sequencer's member takes three steps:
 //
-//  1. It asks every member which levels its build supports. If a member does not support the next
-//     level, does not respond or was never started, or if the setting raise-level is off, nothing
-//     changes and every member can still be downgraded.
-//  2. It has every member mark its data directory with the level. Builds that do not support the
-//     level refuse that directory, so no member can be downgraded below what it reported.
-//  3. It proposes the level for exactly the members that it asked. Apply rejects the command if the
-//     membership has changed.
+//  1. It asks every member which levels its build supports. If a member does not support the
+//     next level, does not respond or was never started, or if the setting raise-level is off,
+//     nothing changes and every member can still be downgraded.
+//  2. It has every member record the level in its data directory. Builds that do not
+//     support the level refuse to open that directory, so no member can be downgraded below the
+//     level that it reported.
+//  3. It proposes the level together with the list of members that it asked. The state
+//     machine rejects the command if the membership has changed.
 //
 // A member that joins later learns the level before it writes anything, and is rejected if it does
-// not support it. So no member is ever below the cluster's level.
+// not support that level. So no member is ever below the cluster's level.
 
-// raiseEvery is how often the sequencer's member checks whether the level can rise. The first
-// checks come sooner, starting after raiseFirst, because the members of a new cluster wait for
-// them.
+// raiseEvery is how often the sequencer's member checks whether the cluster compatibility level can
+// rise. The first checks come sooner, starting after raiseFirst, because the members of a new
+// cluster wait for the first rise before they serve clients.
 const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
 
 const raiseOff = "the setting raise-level is off"
 
-// raiser raises the cluster's level as described above, and responds to level requests for this
-// member.
+// raiser raises the cluster compatibility level once all members support a higher level. It also
+// responds to requests for the levels that this member supports.
 type raiser struct {
 	*local
 	updates *updater
 }
 
-// MemberLevel is a member's report of its version and levels.
+// MemberLevel is a member's report of its kvd version and compatibility levels.
 type MemberLevel struct {
 	Member *kvdpb.Member
-	// Version is empty if the member did not respond or runs the first release.
+	// Version is the member's kvd version. It is empty if the member did not respond, or if it runs
+	// kvd's first release, which cannot report a version.
 	Version string
-	// Newest is the highest level that the member supports. Stamped is the level that its data
-	// directory is marked with.
+	// Newest is the highest compatibility level that the member supports. Stamped is the level that
+	// is recorded in the member's data directory.
 	Newest, Stamped version.Level
 	// Err is set if the member did not respond.
 	Err error
@@ -59,14 +61,16 @@ type MemberLevel struct {
 type Levels struct {
 	Level   version.Level
 	Members []MemberLevel
-	// Next is the level that the cluster can rise to, and is Level if there is none.
+	// Next is the compatibility level that the cluster can rise to. It equals Level if no rise is
+	// possible.
 	Next version.Level
 	// HeldBack is the reason why the level cannot be raised. It is empty if nothing blocks a raise,
 	// or if none is needed.
 	HeldBack string
 }
 
-// Levels asks every member which levels it supports.
+// Levels asks every member which compatibility levels it supports, and reports whether the
+// cluster's level can be raised.
 func (n *Node) Levels(ctx context.Context) Levels { return n.raiser.levels(ctx, n.View()) }
 
 func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
@@ -104,8 +108,8 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 	return next, ""
 }
 
-// askLevels queries all members in parallel. If stamp is above level 0, each member also marks its
-// data directory with that level.
+// askLevels asks all members in parallel which compatibility levels they support. If stamp is above
+// level 0, each member also records that level in its data directory.
 func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
 	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
 	defer cancel()
@@ -125,7 +129,8 @@ func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp vers
 	return answers
 }
 
-// askLevel queries one member. The first release lacks this RPC, and is at level 0.
+// askLevel asks one member which compatibility levels it supports. A member that runs kvd's first
+// release lacks this RPC and is reported as level 0.
 func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if m.Id == r.cfg.Member {
 		return r.reportLevel(req)
@@ -141,8 +146,8 @@ func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.Level
 	return report, err
 }
 
-// reportLevel returns this member's levels, after marking its data directory if the request asks
-// for that.
+// reportLevel returns this member's version and compatibility levels. If the request carries a
+// level in Stamp, reportLevel first records that level in the data directory.
 func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if stamp := version.Level(req.GetStamp()); stamp > version.Level0 {
 		switch {
@@ -159,12 +164,15 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(r.cfg.Stamped())}, nil
 }
 
-// run raises the cluster's level when it can, while this member is the sequencer.
+// run raises the cluster compatibility level as soon as that is possible, while this member is the
+// sequencer.
 func (r *raiser) run() {
 	again := newRetryTimer(raiseFirst, raiseEvery)
 	defer again.stop()
 	held := ""
-	// Wake when the level has risen or may rise. With raise-level off, ask once, to log the reason.
+	// due reports whether the loop should wake: the level has reached its target, or this member is
+	// the sequencer and may raise it. If the setting raise-level is off, the loop still makes one
+	// attempt, so that the reason is logged.
 	due := func(v *clusterstate.View) bool {
 		if !r.Serving() {
 			held = ""

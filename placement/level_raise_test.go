@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestNextLevelReportsWhyRaiseIsBlocked(t *testing.T) {
+func TestNextLevelReportsWhyCompatibilityLevelCannotRise(t *testing.T) {
 	on, off := true, false
 	knows := func(name string, newest version.Level) MemberLevel {
 		return MemberLevel{Member: &kvdpb.Member{Id: 0xa, Name: name}, Newest: newest}
@@ -52,9 +52,9 @@ func TestNextLevelReportsWhyRaiseIsBlocked(t *testing.T) {
 	}
 }
 
-// A cluster stays at its level, and no directory is marked, until the last member runs the new
-// release and the setting allows it.
-func TestLevelRisesOnceAllMembersSupportIt(t *testing.T) {
+// The cluster stays at its compatibility level, and no data directory records a higher level, until
+// all members run the new release and the setting raise-level is on.
+func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.raiseTo = version.Level1
 		c.mu.Lock()
@@ -109,9 +109,9 @@ func TestLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 	})
 }
 
-// A data directory that is marked with an older level, for example after a restore from a disk
-// image, is marked again before data of the new level is written.
-func TestDataDirIsMarkedBeforeNewLevelIsWritten(t *testing.T) {
+// If a data directory records an older compatibility level, for example after a restore from a disk
+// image, the new level is recorded there before any data of that level is written.
+func TestDataDirRecordsNewCompatibilityLevelBeforeStateIsWritten(t *testing.T) {
 	disk := newMemStorage()
 	m := NewMachine(disk.open, func(*clusterstate.View) {})
 	marked, broken := version.Level0, errors.New("disk is full")

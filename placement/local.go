@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// local is this member's replica of the group, shared by all parts of a Node. It provides the
-// applied view and proposes commands.
+// local is this member's replica of the placement group, shared by all components of a Node. It
+// provides the applied cluster state and proposes commands.
 type local struct {
 	cfg Config
 	log *zap.Logger
@@ -34,14 +34,14 @@ func (l *local) Changed() <-chan struct{} { return l.notifier.next() }
 // View returns the cluster state that this member has applied. It may be stale; see Barrier.
 func (l *local) View() *clusterstate.View { return l.view.Load() }
 
-// Map returns the range map that this member has applied.
+// Map returns the map of key ranges to shards, as this member has applied it.
 func (l *local) Map() *clusterstate.Map { return l.View().Map }
 
 // Members returns the members that this replica has applied, sorted by ID. The caller must not
 // modify them.
 func (l *local) Members() []*kvdpb.Member { return l.View().Members }
 
-// ClusterID returns the cluster's id; zero until the first entry is applied.
+// ClusterID returns the cluster's ID, or zero until the bootstrap entry is applied.
 func (l *local) ClusterID() uint64 { return l.View().ClusterID }
 
 func (l *local) sequencer() (member, epoch uint64) {
@@ -52,7 +52,7 @@ func (l *local) sequencer() (member, epoch uint64) {
 	return own.Member, own.Epoch
 }
 
-// Serving reports whether this member is the serving sequencer.
+// Serving reports whether this member is the sequencer and has started to serve requests.
 func (l *local) Serving() bool {
 	own := l.View().Ownership
 	return l.owns(own) && own.Serving
@@ -64,19 +64,19 @@ func (l *local) owns(own ownership.State) bool {
 	return own.IsOwner(l.cfg.Member, l.cfg.Replica, l.cfg.Incarnation) && !own.Released
 }
 
-// Subscribe calls fn once with the current view, and again after each change of members,
+// Subscribe calls fn once with the current cluster state, and again after each change of members,
 // descriptors, ownership, alarms or the compaction revision. One goroutine calls all subscribers,
-// without locks, and coalesces views that follow quickly. The returned function cancels the
-// subscription but does not wait for a call in progress.
+// without holding locks. Changes in quick succession may result in a single call. The returned
+// function cancels the subscription but does not wait for a call in progress.
 func (l *local) Subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	return l.notifier.subscribe(fn)
 }
 
-// Barrier returns once this member has applied every change that was finished
-// when it was called.
+// Barrier returns once this member has applied every change to the cluster state that was committed
+// before the call.
 func (l *local) Barrier(ctx context.Context) error {
 	return l.retry(ctx, func(ctx context.Context) (bool, error) {
-		// A ReadIndex that is lost in a leader change never returns.
+		// Set a timeout, because a ReadIndex request that is lost in a leader change never returns.
 		ctx, cancel := context.WithTimeout(ctx, l.cfg.Election)
 		defer cancel()
 		err := l.cfg.Raft.ReadIndex(ctx)
@@ -129,7 +129,8 @@ func (l *local) failed(what string, out Proposed) error {
 	return fmt.Errorf("%s did not get through: %w", what, out.Err)
 }
 
-// ready asks a member whether its replica has caught up.
+// ready reports whether a member's replica of the placement group has caught up. It sends an RPC to
+// that member.
 func (l *local) ready(ctx context.Context, m *kvdpb.Member) bool {
 	if m.Id == l.cfg.Member {
 		return true

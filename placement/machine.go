@@ -19,10 +19,11 @@ import (
 // time, except that SaveSnapshot may run concurrently with the others.
 type Machine struct {
 	open func() (clusterstate.Storage, error)
-	// publish is called with every new view after it was written. It must not block or call raft.
+	// publish is called with a new view of the state after each write to storage. It must not block
+	// or call raft.
 	publish func(*clusterstate.View)
-	// markDir, if set, marks the data directory with a level before any data of that level is
-	// written.
+	// markDir, if set, records a compatibility level in the data directory. It is called before any
+	// data that requires that level is written.
 	markDir func(version.Level) error
 
 	storage clusterstate.Storage
@@ -54,8 +55,9 @@ func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 	return st.AppliedIndex(), nil
 }
 
-// markDirFor marks the member's directory with the state's level. All members are marked before the
-// level rises, so this matters only for a disk that was restored from an older image.
+// markDirFor records the state's compatibility level in the member's data directory. All members
+// record a level before the cluster rises to it, so this matters only for a disk that was restored
+// from an older image.
 func (m *Machine) markDirFor(s *clusterstate.State) error {
 	if m.markDir == nil || s.Level == version.Level0 {
 		return nil
@@ -66,7 +68,7 @@ func (m *Machine) markDirFor(s *clusterstate.State) error {
 	return nil
 }
 
-// publishView publishes a view of the current state.
+// publishView builds an immutable snapshot (view) of the current state and passes it to m.publish.
 func (m *Machine) publishView(index uint64) {
 	m.view = m.state.View(m.view, index)
 	m.publish(m.view)
@@ -113,9 +115,10 @@ func (m *Machine) Apply(entries []multiraft.Entry) error {
 	return nil
 }
 
-// applyOne decodes and applies one command. All replicas reject undecodable bytes, because failing
-// would stop each of them at every replay. A command from a newer build stops the replicas that do
-// not understand it, before they diverge.
+// applyOne decodes and applies one command. Undecodable bytes are treated as a rejected command,
+// because an error would stop every replica each time it replays the entry. A command from a newer
+// build that this build does not understand does return an error, so that the replica stops instead
+// of diverging.
 func (m *Machine) applyOne(cmd []byte) (*kvdpb.PlacementResult, error) {
 	c := &kvdpb.PlacementCommand{}
 	if err := proto.Unmarshal(cmd, c); err != nil {
@@ -149,8 +152,8 @@ const snapshotMagic = "kvdplc01"
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// PrepareSnapshot captures the state as encoded bytes. The state is small: it
-// holds no keys.
+// PrepareSnapshot encodes the whole state in memory, for SaveSnapshot to write. The state is small,
+// because it holds no key-value data.
 func (m *Machine) PrepareSnapshot() (any, error) {
 	state, err := proto.MarshalOptions{Deterministic: true}.Marshal(m.state.Proto())
 	if err != nil {

@@ -66,8 +66,9 @@ func (u *updater) removeMember(ctx context.Context, id uint64, force bool) ([]*k
 	return members, nil
 }
 
-// changeMembers applies a membership change. satisfied is the rejection that a retry receives if
-// the first attempt was applied, and counts as success.
+// changeMembers applies a membership change and returns the new member list. satisfied is the
+// rejection that a retry receives if an earlier attempt was already applied. On a retry, that
+// rejection counts as success.
 func (u *updater) changeMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, cmd *kvdpb.PlacementCommand) ([]*kvdpb.Member, error) {
 	res, repeated, err := u.update(ctx, cmd)
 	return u.changedMembers(ctx, satisfied, res, repeated, err)
@@ -138,18 +139,19 @@ type membershipService struct {
 	n *Node
 }
 
-// DescribeMethod is the method of the membership service that a process may call
-// before it is a member.
+// DescribeMethod is the full gRPC name of Membership.Describe, which a process may call before it
+// is a member of the cluster.
 const DescribeMethod = kvdpb.Membership_Describe_FullMethodName
 
-// MembershipService returns the gRPC service for the peer port. The caller must add Join, which
-// changes the membership.
+// MembershipService returns the Membership gRPC service for the peer port. The service does not
+// implement Join, which changes the membership, so the caller must add that method.
 func (n *Node) MembershipService() kvdpb.MembershipServer { return &membershipService{n: n} }
 
 // Describe implements kvdpb.MembershipServer.
 func (s *membershipService) Describe(ctx context.Context, req *kvdpb.MembershipRequest) (*kvdpb.MembershipResponse, error) {
 	if !req.Local {
-		// The joining member was added a moment ago, perhaps through another member.
+		// Catch up with the raft log first. The joining member was added a moment ago, perhaps
+		// through another member, so the local state may not list it yet.
 		short, cancel := context.WithTimeout(ctx, 2*s.n.cfg.Election)
 		defer cancel()
 		if err := s.n.Barrier(short); err != nil {

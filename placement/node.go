@@ -28,7 +28,8 @@ type Node struct {
 	raiser     *raiser
 	leader     *leaderWatch
 
-	// recent holds the latest views, for comparing replicas (see fingerprint.go).
+	// recent holds the latest snapshots of the cluster state, so that replicas can be compared by
+	// checksum (see fingerprint.go).
 	recent recentViews
 	// learner is true while this member is a learner.
 	learner atomic.Bool
@@ -64,8 +65,8 @@ func NewNode(cfg Config) (*Node, error) {
 // Machine returns the state machine of this node's replica.
 func (n *Node) Machine() *Machine { return n.machine }
 
-// Start starts the node's background goroutines, which claim the group, renew the lease and notify
-// subscribers, among other tasks.
+// Start starts the node's background goroutines. Among other tasks, they claim ownership of the
+// placement group, renew the sequencer's lease and notify subscribers.
 func (n *Node) Start() {
 	history := &historyKeeper{local: n.local, updates: n.updates, sequencing: n.sequencing, leader: n.leader}
 	for _, run := range []func(){
@@ -88,8 +89,8 @@ func (n *Node) Close() {
 	})
 }
 
-// applied receives each view that the state machine has written. It runs on the apply goroutine,
-// and must not block or call raft.
+// applied publishes a new view of the cluster state to the node's components. The state machine
+// calls it on the apply goroutine after each write, so it must not block or call raft.
 func (n *Node) applied(v *clusterstate.View) {
 	if m := v.Member(n.cfg.Member); m != nil {
 		n.learner.Store(m.Learner)

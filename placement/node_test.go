@@ -45,7 +45,7 @@ func TestNewClusterAssignsRevisionsImmediately(t *testing.T) {
 
 // Without a raft leader, members report no sequencer, although their state still names the last
 // owner.
-func TestNoSequencerWithoutALeader(t *testing.T) {
+func TestMembersReportNoSequencerWithoutRaftLeader(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 2, 1)
@@ -63,7 +63,7 @@ func TestNoSequencerWithoutALeader(t *testing.T) {
 }
 
 // With many concurrent callers on all members, each revision is assigned exactly once.
-func TestConcurrentAllocationsLeaveNoGaps(t *testing.T) {
+func TestConcurrentRevisionAllocationsLeaveNoGaps(t *testing.T) {
 	for _, mode := range []ReadMode{ReadLease, ReadQuorum} {
 		bubble(t, 3, mode, func(t *testing.T, c *cluster, ctx context.Context) {
 			c.log.lead(1)
@@ -103,7 +103,7 @@ func TestConcurrentAllocationsLeaveNoGaps(t *testing.T) {
 	}
 }
 
-func TestSequencerCrashFailover(t *testing.T) {
+func TestNewSequencerServesOnlyAfterCrashedSequencersLeaseExpires(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -111,8 +111,8 @@ func TestSequencerCrashFailover(t *testing.T) {
 		c.kill(1)
 		c.log.lead(2)
 		began := time.Now()
-		// Probes get "not serving" immediately, while the new sequencer still waits for the old
-		// lease to expire. Shard owners rely on this response.
+		// While the new sequencer waits for the old lease to expire, Probe immediately returns
+		// ErrNotServing. Shard owners rely on this response.
 		_, err := c.node(3).Probe(ctx)
 		var not *ownership.ErrNotServing
 		require.ErrorAs(t, err, &not)
@@ -146,7 +146,7 @@ func TestRestartedSequencerDoesNotWaitForItsOldLease(t *testing.T) {
 	})
 }
 
-func TestHandOverSkipsNoRevision(t *testing.T) {
+func TestSequencerHandoverSkipsNoRevision(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		next := int64(2)
@@ -194,10 +194,10 @@ func TestHandOverSkipsNoRevision(t *testing.T) {
 	})
 }
 
-// A late claim of a leader that has stepped down installs an owner that is not the raft leader. The
-// leader notices that it has lost the ownership and claims again.
-// See case 11 in tests/interleavings.md.
-func TestLateClaimOfAFormerLeader(t *testing.T) {
+// If a former raft leader's ownership claim is committed late, the placement group gets an owner
+// that is not the raft leader. The current leader notices that it has lost the ownership and claims
+// it again. See case 11 in tests/interleavings.md.
+func TestLeaderRegainsOwnershipAfterFormerLeadersLateClaim(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -219,8 +219,8 @@ func TestLateClaimOfAFormerLeader(t *testing.T) {
 	})
 }
 
-// The sequencer makes progress even if it never learns the outcome of its claim, Serving or window
-// proposals.
+// The sequencer makes progress even if it never learns whether its Claim, Serving or ExtendWindow
+// proposals were applied.
 func TestSequencerToleratesUnknownProposalOutcomes(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.mu.Lock()
@@ -239,9 +239,9 @@ func TestSequencerToleratesUnknownProposalOutcomes(t *testing.T) {
 	})
 }
 
-// A claim is lost while the leadership moves away and back. The member must claim again without
-// waiting for the lost proposal to time out.
-func TestLostClaimIsRetriedInNewTerm(t *testing.T) {
+// A member's ownership claim is lost while raft leadership moves to another member and back. The
+// member must claim again without waiting for the lost proposal to time out.
+func TestLostOwnershipClaimIsRetriedInNewRaftTerm(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.mu.Lock()
 		c.log.mu.nodes[1].swallow = 1
@@ -250,7 +250,8 @@ func TestLostClaimIsRetriedInNewTerm(t *testing.T) {
 		synctest.Wait()
 		c.log.lead(2)
 		c.log.lead(1)
-		// Member 2 may have claimed and served meanwhile.
+		// Member 2 may have become the sequencer in the meantime, so allow time for its lease to
+		// expire.
 		for began := time.Now(); !c.node(1).Serving(); time.Sleep(time.Millisecond) {
 			require.Less(t, time.Since(began), 800*time.Millisecond)
 		}
@@ -259,7 +260,7 @@ func TestLostClaimIsRetriedInNewTerm(t *testing.T) {
 
 // A partitioned sequencer, which cannot learn that it was replaced, stops serving before its
 // successor starts.
-func TestIsolatedSequencerStops(t *testing.T) {
+func TestPartitionedSequencerStopsServingBeforeSuccessorStarts(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 1)
@@ -336,8 +337,8 @@ func TestCleanRestartSkipsNoRevision(t *testing.T) {
 	})
 }
 
-// Members stop one after another. The quorum is lost when the second one stops, so the sequencer
-// must release before that.
+// Members stop one after another. Quorum is lost when the second member stops, so the sequencer
+// must commit its Release entry before that.
 func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 	for _, order := range [][]uint64{{1, 2, 3}, {2, 1, 3}, {3, 1, 2}, {3, 2, 1}} {
 		bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
@@ -346,7 +347,8 @@ func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 			for range 2 {
 				for i, id := range order {
 					if i < 2 {
-						// Two members are a majority.
+						// At least two of the three members are still running, so the cluster has a
+						// quorum.
 						require.Equal(t, next, c.allocate(ctx, order[2], 1))
 						next++
 					}
@@ -376,9 +378,9 @@ func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 	}
 }
 
-// If a majority announces a shutdown but keeps running, the sequencer releases and then claims the
-// group again.
-func TestSequencerResumesIfMajorityDoesNotStop(t *testing.T) {
+// If a majority of the members announces a shutdown but keeps running, the sequencer gives up its
+// role and then claims it again.
+func TestSequencerResumesIfAnnouncedMajorityShutdownDoesNotHappen(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -391,8 +393,9 @@ func TestSequencerResumesIfMajorityDoesNotStop(t *testing.T) {
 	})
 }
 
-// If only the sequencer's member stops, it hands over without waiting for the other members.
-func TestSingleStoppingMemberHandsOverWithoutWaiting(t *testing.T) {
+// If only the sequencer's member stops, it hands the sequencer role over without waiting for the
+// other members.
+func TestStoppingSequencerHandsOverWithoutWaitingForOtherMembers(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -413,7 +416,7 @@ func TestSingleStoppingMemberHandsOverWithoutWaiting(t *testing.T) {
 	})
 }
 
-func TestIdleSequencerNeitherRenewsNorProposes(t *testing.T) {
+func TestIdleSequencerStopsLeaseRenewalsAndRaftProposals(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		for range 50 {
@@ -445,7 +448,7 @@ func TestMembersBeyondMaxVotersAreNonVoting(t *testing.T) {
 	})
 }
 
-func TestBusySequencerNeverBlocksAllocations(t *testing.T) {
+func TestRevisionAllocationDoesNotBlockUnderSteadyLoad(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 1)
@@ -493,7 +496,7 @@ func TestFailoverSkipsAtMostOneSecondOfRevisions(t *testing.T) {
 	})
 }
 
-func TestUpdateFromAnyMember(t *testing.T) {
+func TestClusterStateCanBeUpdatedThroughAnyMember(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.NoError(t, c.node(2).UpdateSelf(ctx, "zwei", []string{"http://c2:2379"}))
@@ -538,7 +541,7 @@ func TestUpdateFromAnyMember(t *testing.T) {
 
 // An update that starts while the group has no owner succeeds once there is an owner. An update
 // with an unknown outcome is retried.
-func TestUpdateWaitsForAnOwner(t *testing.T) {
+func TestClusterStateUpdateWaitsUntilPlacementGroupHasOwner(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		err := c.node(2).UpdateSelf(short, "x", nil)
@@ -564,7 +567,7 @@ func TestUpdateWaitsForAnOwner(t *testing.T) {
 	})
 }
 
-func TestCompact(t *testing.T) {
+func TestCompactAppliesOnAllMembersAndRejectsInvalidRevisions(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 20)
@@ -582,7 +585,8 @@ func TestCompact(t *testing.T) {
 		}
 		_, err = c.node(3).Compact(ctx, 21)
 		require.NoError(t, err)
-		// After a crash, the unused part of the revision window is skipped.
+		// After a crash, the sequencer's reserved but unused revisions are skipped. Compacting at
+		// the resulting current revision must work.
 		c.kill(1)
 		c.log.lead(2)
 		_, err = c.node(3).Compact(ctx, c.current(ctx, 3))
@@ -590,7 +594,7 @@ func TestCompact(t *testing.T) {
 	})
 }
 
-func TestWaitingCallsEndOnCancelOrClose(t *testing.T) {
+func TestCallsWaitingForSequencerReturnOnCancelOrClose(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		n := c.node(1)
 		gone, cancel := context.WithCancel(ctx)
@@ -681,7 +685,8 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 					if n == nil {
 						continue
 					}
-					// Half of the callers give up early, as deposed owners do.
+					// Use short timeouts, so that some callers give up early, as shard owners do
+					// when they lose their ownership.
 					ctx, cancel := context.WithTimeout(ctx, time.Duration(1+k)*200*time.Millisecond)
 					o := op{from: time.Now(), n: k}
 					var g ownership.Grant

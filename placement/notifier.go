@@ -8,9 +8,10 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// viewNotifier notifies waiters and subscribers of new views.
+// viewNotifier notifies waiters and subscribers when the cluster state changes.
 type viewNotifier struct {
-	// changed is closed and replaced for every view that matters to subscribers.
+	// changed holds a channel that is closed and replaced whenever the cluster state changes in a
+	// way that subscribers are notified about.
 	changed struct {
 		sync.Mutex
 		ch chan struct{}
@@ -56,8 +57,8 @@ func (n *viewNotifier) subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	}
 }
 
-// run delivers new views to the subscribers until ctx ends. It calls the argument first before each
-// delivery.
+// run delivers new views of the cluster state to the subscribers until ctx ends. Before each
+// delivery, it calls the function first.
 func (n *viewNotifier) run(ctx context.Context, view func() *clusterstate.View, first func()) {
 	told := map[int]*clusterstate.View{}
 	for {

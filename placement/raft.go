@@ -21,15 +21,17 @@ type Raft interface {
 	// Leader returns the leading replica (zero if unknown) and the term, as seen by the local
 	// replica.
 	Leader() (replica, term uint64)
-	// TransferLeader asks the local leader to transfer leadership, which may not happen.
+	// TransferLeader asks the local replica, which must be the leader, to transfer leadership to
+	// the given replica. The transfer is not guaranteed to happen.
 	TransferLeader(replica uint64) error
 	// Campaign starts an election immediately, even if there is a leader. It may fail silently.
 	Campaign() error
 	// Group returns the group's membership as of a linearizable read.
 	Group(ctx context.Context) (multiraft.Membership, error)
-	// AddNonVoting, AddVoter (which promotes a non-voting replica) and Remove change the
-	// membership, provided that configChangeID is still current. The change may have been applied
-	// despite an error. They may always fail on a follower.
+	// AddNonVoting, AddVoter (which promotes a non-voting replica) and Remove change the raft
+	// membership, provided that configChangeID is still current. A change may have been applied
+	// even if the method returns an error. An implementation is allowed to reject all three calls
+	// on a follower.
 	AddNonVoting(ctx context.Context, replica, member, configChangeID uint64) error
 	AddVoter(ctx context.Context, replica, member, configChangeID uint64) error
 	Remove(ctx context.Context, replica, configChangeID uint64) error

@@ -18,7 +18,7 @@ type hostRaft struct {
 	group uint64
 }
 
-// NewRaft returns the placement group's replica of host.
+// NewRaft returns a [Raft] for the placement group's replica that runs on host.
 func NewRaft(host *multiraft.Host) Raft { return Bind(host, Shard) }
 
 // Bind is like NewRaft, for a host on which the placement group has another group ID.

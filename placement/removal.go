@@ -13,9 +13,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A member is removed only if no group needs it. The sequencer's member checks that, because it
-// proposes the command. It checks one removal at a time, against a state that includes all earlier
-// ones. If the sequencer changes meanwhile, the command is rejected for its epoch.
+// A member is removed only if no raft group needs it. The sequencer's member runs this check,
+// because it proposes the removal command. It checks one removal at a time, against a state that
+// includes all earlier removals. If the sequencer changes during the check, the command is
+// rejected, because it carries the old sequencer's epoch.
 
 // Refusal is the reason why a member cannot be removed.
 type Refusal struct {
@@ -25,15 +26,17 @@ type Refusal struct {
 }
 
 const (
-	// removalTimeout limits one removal attempt, in which the queried members may have to catch up.
+	// removalTimeout limits one attempt to remove a member. During the attempt, the members that
+	// the safety check queries may first have to catch up.
 	removalTimeout = 10 * time.Second
-	// removalRetry is the delay before a temporarily rejected removal is checked again. Retries
-	// stop removalSpare before the caller's deadline.
+	// removalRetry is the delay before retrying a member removal that was rejected for a temporary
+	// reason. Retries stop when only removalSpare remains before the caller's deadline.
 	removalRetry = 500 * time.Millisecond
 	removalSpare = time.Second
 )
 
-// removes returns the member that a command removes, if the removal needs a check.
+// removes returns the ID of the member that cmd removes. ok is false if cmd is not a member
+// removal, or if the removal needs no safety check.
 func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	c, ok := cmd.GetCommand().(*kvdpb.PlacementCommand_RemoveMember)
 	if !ok || u.cfg.Removal == nil {
@@ -43,7 +46,8 @@ func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	return m.GetId(), m != nil && !isPlaceholder(m)
 }
 
-// checkAndPropose runs the removal check for a command, if it needs one, and then proposes it.
+// checkAndPropose calls propose. If cmd removes a member, it first checks that the removal is safe,
+// and returns a rejection if it is not.
 func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementCommand,
 	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	id, ok := u.removes(cmd)
@@ -64,9 +68,9 @@ func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementComma
 	if err != nil {
 		return nil, false, fmt.Errorf("find out whether member %016x is needed: %w", id, err)
 	}
-	// An earlier attempt may have removed the member during the check. A rejection would then
-	// wrongly claim that nothing has changed. In that case, propose the command, which reports that
-	// the member is gone.
+	// An earlier attempt may have removed the member while the safety check ran. Returning the
+	// check's rejection would then wrongly tell the caller that nothing has changed. In that case,
+	// propose the command anyway: its result reports that the member is gone.
 	if _, present := u.removes(cmd); present && refusal != nil {
 		kind := kvdpb.PlacementResult_INVALID
 		if refusal.Passing {
@@ -111,7 +115,8 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 	return res, false, nil
 }
 
-// remove removes a member and returns the new member list. It waits out temporary obstacles.
+// remove removes a member and returns the new member list. If the removal is rejected for a
+// temporary reason, remove retries until shortly before the deadline of ctx.
 func (u *updater) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
 	for repeated := false; ; {
 		changed := u.Changed()

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// judge returns the Config.Removal check that runs on the member with the ID asks. The check
-// records its calls, and rejects a removal while another member is departing.
+// judge returns the Config.Removal safety check for the member whose ID is the argument asks. The
+// check records its calls, and rejects a removal while another member is being removed.
 func (c *cluster) judge(asks uint64) func(context.Context, uint64) (*Refusal, error) {
 	return func(context.Context, uint64) (*Refusal, error) {
 		c.mu.Lock()
@@ -31,9 +31,9 @@ func (c *cluster) judges() []uint64 {
 	return c.mu.judged
 }
 
-// Two removals are requested concurrently through different members. The second is checked against
-// the result of the first, and its rejection changes nothing.
-func TestConcurrentRemovalsAreCheckedSequentially(t *testing.T) {
+// Two member removals are requested concurrently through different members. The second removal is
+// checked against the result of the first, and its rejection changes nothing.
+func TestConcurrentMemberRemovalsAreSafetyCheckedOneAtATime(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)
@@ -63,7 +63,7 @@ func TestConcurrentRemovalsAreCheckedSequentially(t *testing.T) {
 }
 
 // A removal that has already taken effect must not be reported as rejected.
-func TestRemovalAppliedDuringTheCheck(t *testing.T) {
+func TestMemberRemovedDuringSafetyCheckIsReportedAsNotFound(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)
@@ -80,7 +80,7 @@ func TestRemovalAppliedDuringTheCheck(t *testing.T) {
 
 // A sequencer of an older release does not check removals, so the member that receives the request
 // runs the check.
-func TestRemovalWithSequencerOfOlderRelease(t *testing.T) {
+func TestRequestingMemberChecksRemovalIfSequencerRunsOlderRelease(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)

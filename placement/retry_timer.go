@@ -33,7 +33,7 @@ func (b *retryTimer) in(d time.Duration) <-chan time.Time {
 	return b.timer.C
 }
 
-// reset returns to the first delay.
+// reset restarts the backoff at its initial delay.
 func (b *retryTimer) reset() { b.delay.Reset() }
 
 func (b *retryTimer) stop() {

@@ -14,7 +14,7 @@ import (
 
 // A joining replica on a lost member is removed, so that it does not block its shard. A replica
 // that already votes is kept.
-func TestJoiningReplicaOnLostMemberIsAbandoned(t *testing.T) {
+func TestReplicaAdditionToUnreachableMemberIsCanceled(t *testing.T) {
 	s := clusterstate.NewState()
 	in := &kvdpb.PlacementInit{ClusterId: 9}
 	for i := range uint64(4) {
@@ -68,7 +68,7 @@ func TestJoiningReplicaOnLostMemberIsAbandoned(t *testing.T) {
 	require.Empty(t, a.among(in.Members[1:]), "a removed member is missed")
 }
 
-func TestBalancingWaitsForSustainedImbalance(t *testing.T) {
+func TestReplicaBalancingWaitsForSustainedImbalance(t *testing.T) {
 	var a schedulerTimes
 	now := time.Now()
 	at := func(d time.Duration, uneven bool) bool { return a.unevenTooLong(uneven, now.Add(d)) }

@@ -13,11 +13,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// scheduleEvery is how often the scheduler checks for members that have returned or stayed away too
-// long.
+// scheduleEvery is how often the scheduler polls for members that have reconnected or have been
+// disconnected for too long.
 const scheduleEvery = 500 * time.Millisecond
 
-// lostGrace is how long a member may still count as alive after its connection was lost.
+// lostGrace is how long the scheduler keeps polling after a connection was lost, because
+// Config.Alive may report the member as alive for that long.
 const lostGrace = 5 * time.Second
 
 // schedulerTimes records when each absent member disconnected, and when the replicas became
@@ -45,17 +46,17 @@ func (a *schedulerTimes) unevenTooLong(uneven bool, now time.Time) bool {
 }
 
 // scheduler starts the replica changes that package scheduling decides, while this member is the
-// sequencer. On every member it tracks absences.
+// sequencer. On every member, it also tracks how long other members have been disconnected.
 type scheduler struct {
 	*local
 	updates *updater
 	times   schedulerTimes
-	// lost is signaled when a connection is lost.
+	// lost is signaled when the connection to another member is lost.
 	lost wake
 }
 
-// run schedules after each view change and each lost connection. It polls only while the passing of
-// time could change the decision.
+// run runs the scheduler after each change of the cluster state and after each lost connection. It
+// also polls, but only while the passage of time could change the scheduler's decision.
 func (s *scheduler) run() {
 	if s.cfg.Alive == nil {
 		return
@@ -83,9 +84,10 @@ func (s *scheduler) run() {
 	}
 }
 
-// schedule records which members are present and, on the sequencer's member, decides the changes.
-// asked skips the delay for unbalanced replicas. waits means that a later call may start more
-// changes for the same view.
+// schedule records which members are connected. On the sequencer's member, it also returns the
+// replica additions to cancel (giveUps) and the replica changes to start. If asked is true,
+// unbalanced replicas are moved without the usual delay. waits is true if a later call may return
+// more changes even though the cluster state is unchanged.
 func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
 	s.times.Lock()
 	defer s.times.Unlock()
@@ -130,7 +132,8 @@ func (s *scheduler) carryOut(commands []*kvdpb.PlacementCommand) (begun []*kvdpb
 		_, _, err := s.updates.update(ctx, cmd)
 		cancel()
 		if err != nil {
-			// The view was outdated. The next one triggers a new decision.
+			// The decision was based on an outdated cluster state. The next state change makes the
+			// scheduler decide again.
 			s.log.Debug("placement: a change of replicas was not begun", zap.Error(err))
 			return begun
 		}

@@ -19,10 +19,12 @@ type sequencing struct {
 	*local
 	seq    *sequencer.Sequencer
 	client *sequencer.Client
-	// The sequencer signals renew when it needs a lease, and extend when it needs a window.
+	// The sequencer signals renew when its lease needs renewal, and extend when it needs to reserve
+	// more revisions (extend the revision window).
 	renew, extend wake
-	// renewed is signaled after each renewal. Any revision that is assigned a second or more after
-	// a renewal causes another one.
+	// renewed is signaled after each renewal of the sequencer's lease. Assigning a revision a
+	// second or more after a renewal always causes another renewal, so this signal also indicates
+	// write activity.
 	renewed wake
 }
 
@@ -51,8 +53,9 @@ func newSequencing(l *local) *sequencing {
 	return s
 }
 
-// Allocate implements ownership.Sequencer. It waits for a serving sequencer. Canceling ctx after
-// the message was sent loses the revisions, so only a deposed owner may do that.
+// Allocate implements ownership.Sequencer. It requests count new revisions, and waits until a
+// sequencer is serving. If ctx is canceled after the request was sent, the assigned revisions are
+// never used, so only a shard owner that has lost its ownership may cancel.
 func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (ownership.Grant, error) {
 	if count <= 0 {
 		return ownership.Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
@@ -67,7 +70,7 @@ func (n *Node) Current(ctx context.Context) (ownership.Grant, error) {
 }
 
 // TryCurrent is the non-blocking fast path of Current. It succeeds only on the sequencer's member,
-// while the lease is valid.
+// while the sequencer's lease is valid.
 func (n *Node) TryCurrent() (ownership.Grant, bool) {
 	if n.sequencing.client.Waiting.Load() != 0 {
 		return ownership.Grant{}, false
@@ -85,14 +88,16 @@ func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (ownersh
 	return s.client.Request(ctx, sequencer.MainLane, count, auth)
 }
 
-// Probe returns a reading of the sequencer's clock that was taken after the call began. It returns
-// *ownership.ErrNotServing if the sequencer has claimed the group but does not serve yet.
+// Probe returns the time on the sequencer's clock, read after the call began. It returns
+// *ownership.ErrNotServing if the sequencer has claimed ownership of the placement group but does
+// not serve yet.
 func (n *Node) Probe(ctx context.Context) (ownership.Stamp, error) {
 	g, err := n.sequencing.client.Request(ctx, sequencer.ProbeLane, 0, 0)
 	return g.Stamp, err
 }
 
-// sendRequest sends a request to a member. The local member responds synchronously if it can.
+// sendRequest sends a sequencer request to a member. If that member is the local member and can
+// respond immediately, sendRequest returns the response and true.
 func (s *sequencing) sendRequest(to uint64, a sequencer.Ask) (sequencer.Answer, bool, error) {
 	if to == s.cfg.Member {
 		out, now := s.seq.Take(to, a)
@@ -113,7 +118,8 @@ func putFrame(b *[]byte) {
 	frames.Put(b)
 }
 
-// reply sends a response. If it is lost, the client repeats the request.
+// reply sends the sequencer's response to a member. A failed send is only logged, because the
+// member repeats its request.
 func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 	if to == s.cfg.Member {
 		s.client.Answer(&a)
@@ -165,21 +171,23 @@ func (s *sequencing) runRenewal() {
 }
 
 func (s *sequencing) readIndex() error {
-	// On a slow disk the round waits for up to two syncs, each of which may approach the election
-	// timeout without causing an election.
+	// Allow two election timeouts. On a slow disk, a ReadIndex waits for up to two fsyncs, and each
+	// fsync may take almost an election timeout without causing an election.
 	ctx, cancel := context.WithTimeout(s.ctx, 2*s.cfg.Election)
 	defer cancel()
 	return s.cfg.Raft.ReadIndex(ctx)
 }
 
-// runWindow proposes the window extensions that the sequencer requests, and shrinks windows that
-// have become too large.
+// runWindow proposes changes to the revision window, the range of revisions that the sequencer has
+// reserved. It extends the window when the sequencer asks for more, and shrinks the window when it
+// is too large for the current load.
 func (s *sequencing) runWindow() {
 	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	idle := newRetryTimer(sequencer.WindowIdle, sequencer.WindowIdle)
 	defer idle.stop()
-	// shrinkCheck is set while the window is larger than an idle sequencer's.
+	// shrinkCheck fires when it is time to check whether the revision window should shrink. It is
+	// non-nil only while the window is larger than an idle sequencer needs.
 	var shrinkCheck <-chan time.Time
 	for {
 		cmd, ok := s.seq.Extension()

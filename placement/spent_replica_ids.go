@@ -13,15 +13,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Raft never accepts the ID of a removed replica again, so a member that is given such an ID cannot
-// join. Below level 1, the state reuses the ID of a forgotten member if that ID was the highest.
-// Apply cannot be changed at that level. Instead, before a member is added, the spent IDs are used
-// up by placeholders: learners without a process, which are removed immediately.
+// Raft never accepts the ID of a removed replica again, so a new member that is given such a
+// "spent" ID cannot join. Below compatibility level 1, the cluster state reuses the replica ID of a
+// fully removed member if that ID was the highest. The state machine's behavior at that level
+// cannot be changed. Instead, before a member is added, the spent IDs are used up by placeholders:
+// learners without a process, which are removed immediately.
 
-// placeholderURL is the prefix of a placeholder's peer URL. Members never dial that scheme.
+// placeholderURL is the prefix of the peer URL of a placeholder, a dummy member that uses up a
+// replica ID. Members never dial this URL scheme.
 const placeholderURL = "spent://replica:"
 
-// placeholder returns a dummy member that uses up a spent replica ID.
+// placeholder returns a dummy member whose only purpose is to use up the given replica ID, which
+// belonged to a removed replica.
 func placeholder(replica uint64) *kvdpb.Member {
 	url := fmt.Sprint(placeholderURL, replica)
 	return &kvdpb.Member{Id: clusterstate.MemberID([]string{url}, ""), PeerUrls: []string{url}, Learner: true}
@@ -31,8 +34,8 @@ func isPlaceholder(m *kvdpb.Member) bool {
 	return len(m.PeerUrls) == 1 && strings.HasPrefix(m.PeerUrls[0], placeholderURL)
 }
 
-// spentStep returns the next command that skips a spent replica ID, or nil if the next ID is
-// usable.
+// spentStep returns the next command that skips the replica ID of a removed replica, by adding or
+// removing a placeholder member. It returns nil if raft will accept the next replica ID.
 func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCommand {
 	if i := slices.IndexFunc(v.Members, isPlaceholder); i >= 0 {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: v.Members[i].Id}}}
@@ -46,15 +49,17 @@ func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCom
 	return nil
 }
 
-// skipSpentIDs ensures that the next member gets a replica ID that raft accepts. Other members may
-// do so concurrently, because each step follows from the current state.
+// skipSpentIDs skips the replica IDs of removed replicas, so that the next member gets an ID that
+// raft accepts. Several members may run it concurrently, because each step is derived from the
+// current state.
 func (u *updater) skipSpentIDs(ctx context.Context) error {
 	for {
 		g, err := u.cfg.Raft.Group(ctx)
 		if err != nil {
 			return fmt.Errorf("read the placement group's membership: %w", err)
 		}
-		// Group is a linearizable read, so the view is now at least as recent as the membership.
+		// Raft.Group is a linearizable read, so the applied cluster state is now at least as recent
+		// as g.
 		step := spentStep(u.View(), g)
 		if step == nil {
 			return nil
@@ -66,7 +71,8 @@ func (u *updater) skipSpentIDs(ctx context.Context) error {
 	}
 }
 
-// alreadyDone reports whether a step was rejected because another member has already taken it.
+// alreadyDone reports whether adding or removing a placeholder member was rejected because another
+// member has already made the same change.
 func alreadyDone(e *RejectedError) bool {
 	switch e.Rejection {
 	case kvdpb.PlacementResult_NOT_FOUND, kvdpb.PlacementResult_MEMBER_EXISTS, kvdpb.PlacementResult_PEER_URL_EXISTS:

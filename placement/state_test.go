@@ -40,7 +40,7 @@ func want(t *testing.T, r kvdpb.PlacementResult_Rejection, res *kvdpb.PlacementR
 	return res
 }
 
-// servingState is the state of a cluster whose member 1 owns the group.
+// servingState returns the state of a cluster in which member 1 is the serving sequencer.
 func servingState(t *testing.T, members int, splitKeys ...string) *clusterstate.State {
 	t.Helper()
 	s := clusterstate.NewState()
@@ -170,9 +170,9 @@ func (c *cells) abort(child uint64, confirmed map[uint64]map[uint64]bool) kvdpb.
 	return none
 }
 
-// TestSplitsMatchModel applies random split commands to the state machine and to the reference
+// TestRandomShardSplitsMatchReferenceModel applies random split commands to the state machine and to the reference
 // model, with restarts and snapshots in between, and compares the results.
-func TestSplitsMatchModel(t *testing.T) {
+func TestRandomShardSplitsMatchReferenceModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		disk := newMemStorage()
 		var seen *clusterstate.View
@@ -226,7 +226,8 @@ func TestSplitsMatchModel(t *testing.T) {
 			},
 			"garbage": func(rt *rapid.T) {
 				index++
-				// No message begins with a field of wire type 7.
+				// Make the command undecodable: no valid protobuf message begins with a field of
+				// wire type 7.
 				e := []multiraft.Entry{{Index: index, Cmd: append([]byte{0x0f}, rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(rt, "bytes")...)}}
 				require.NoError(rt, m.Apply(e))
 				require.NotZero(rt, e[0].Result)
@@ -284,7 +285,7 @@ func TestSplitsMatchModel(t *testing.T) {
 	})
 }
 
-func TestSnapshotRefusesGarbage(t *testing.T) {
+func TestCorruptOrOutdatedPlacementSnapshotIsRejected(t *testing.T) {
 	m := NewMachine(newMemStorage().open, func(*clusterstate.View) {})
 	_, err := m.Open(nil)
 	require.NoError(t, err)

@@ -5,8 +5,8 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// storeStorage stores the records as local records of an mvcc.Store, which provides atomic batches,
-// an applied index and flushing.
+// storeStorage implements clusterstate.Storage with the local records of an mvcc.Store. The store
+// provides atomic batches, an applied index and flushing.
 type storeStorage struct{ store *mvcc.Store }
 
 // NewStorage returns a Storage that keeps its records in store. Closing the Storage closes store.

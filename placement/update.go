@@ -25,7 +25,7 @@ func (e *RejectedError) Error() string {
 	return fmt.Sprintf("placement rejected the change (%s): %s", e.Rejection, e.Reason)
 }
 
-// updater sends commands to the owner of the group, which may be another member.
+// updater sends commands to the owner of the placement group, which may be another member.
 type updater struct {
 	*local
 	// removing is a lock that serializes member removals.
@@ -43,9 +43,9 @@ func (n *Node) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.
 	return res, err
 }
 
-// UpdateRepeated is Update for a caller that acts on a rejection. If repeated is true, an earlier
-// attempt lost its response, so the command may have been applied although the last attempt was
-// rejected.
+// UpdateRepeated is like Update, for a caller that needs to know whether a rejected command may
+// still have taken effect. If repeated is true, an earlier attempt lost its response, so the
+// command may have been applied although the last attempt was rejected.
 func (n *Node) UpdateRepeated(ctx context.Context, cmd *kvdpb.PlacementCommand) (repeated bool, err error) {
 	_, repeated, err = n.updates.update(ctx, cmd)
 	return repeated, err
@@ -59,8 +59,9 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
-// tryUntil repeats the attempt function (once) until it returns a result or ctx ends. After an
-// error, that function also reports whether the failed attempt may still be applied.
+// tryUntil calls the function once repeatedly, until it returns a result or ctx ends. When once
+// fails, its ambiguous result says whether the failed attempt may still be applied. repeated is
+// true if an attempt before the last was ambiguous.
 func (u *updater) tryUntil(ctx context.Context,
 	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	var ambiguous bool
@@ -84,8 +85,8 @@ func (u *updater) tryUntil(ctx context.Context,
 	return res, repeated, nil
 }
 
-// updatable rejects the commands that members may not request, such as claims and window
-// extensions.
+// updatable returns an error for the commands that a member may not request from the owner, such as
+// ownership claims and extensions of the revision window.
 func updatable(cmd *kvdpb.PlacementCommand) error {
 	switch cmd.GetCommand().(type) {
 	case *kvdpb.PlacementCommand_Compact, *kvdpb.PlacementCommand_UpdateMember, *kvdpb.PlacementCommand_BeginSplit,
@@ -134,7 +135,8 @@ func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.Placem
 
 var errDeposed = errors.New("the local replica does not own the placement group or does not serve")
 
-// updateHere checks a command and proposes it as the owner.
+// updateHere proposes a command on this member, which must be the serving owner of the placement
+// group. If the command removes a member, updateHere first checks that the removal is safe.
 func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	own := u.View().Ownership
 	if !u.owns(own) || !own.Serving {
@@ -143,7 +145,7 @@ func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (
 	return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.proposeAs(ctx, own.Epoch, cmd) })
 }
 
-// proposeUpdate proposes a command as the owner.
+// proposeUpdate is like updateHere, but does not run the safety check for member removals.
 func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	own := u.View().Ownership
 	if !u.owns(own) || !own.Serving {
@@ -152,7 +154,8 @@ func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand
 	return u.proposeAs(ctx, own.Epoch, cmd)
 }
 
-// proposeAs proposes a command in an epoch of this process.
+// proposeAs validates a command, tags it with the epoch in which this process owns the placement
+// group, and proposes it.
 func (u *updater) proposeAs(ctx context.Context, epoch uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	if err := clusterstate.CheckProposal(u.View(), cmd); err != nil {
 		return clusterstate.Reject(kvdpb.PlacementResult_INVALID, "%v", err), false, nil
@@ -203,8 +206,9 @@ func (n *Node) UpdateSelf(ctx context.Context, name string, clientURLs []string)
 	return err
 }
 
-// Publish records this member's name, client URLs and zone. Below level 4 the zone is omitted,
-// because older replicas stop at unknown fields. whole means that nothing was omitted.
+// Publish records this member's name, client URLs and zone in the cluster state. Below
+// compatibility level 4 it omits the zone, because replicas that run an older build stop when they
+// see an unknown field. whole is true if nothing was omitted.
 func (n *Node) Publish(ctx context.Context, name string, clientURLs []string, zone string) (whole bool, err error) {
 	m := &kvdpb.Member{Id: n.cfg.Member, Name: name, ClientUrls: clientURLs}
 	if n.View().Level() >= version.Level4 {
@@ -214,7 +218,8 @@ func (n *Node) Publish(ctx context.Context, name string, clientURLs []string, zo
 	return m.Zone == zone, err
 }
 
-// BeginSplit reserves a child of parent that begins at key.
+// BeginSplit starts splitting the shard parent at key. It returns the descriptor of the new child
+// shard, whose range begins at key.
 func (n *Node) BeginSplit(ctx context.Context, parent, generation uint64, key []byte) (*kvdpb.Descriptor, error) {
 	res, err := n.Update(ctx, clusterstate.Command(&kvdpb.BeginSplit{Parent: parent, Generation: generation, Key: key}))
 	return res.GetDescriptor_(), err
@@ -227,7 +232,8 @@ func (n *Node) ConfirmSeed(ctx context.Context, child uint64) (*kvdpb.Descriptor
 	return res.GetDescriptor_(), err
 }
 
-// AbortSplit cancels a split whose child shard cannot be seeded.
+// AbortSplit cancels a split for which the child shard's initial copy of the data (its seed) cannot
+// be created.
 func (n *Node) AbortSplit(ctx context.Context, child uint64) error {
 	_, err := n.Update(ctx, clusterstate.Command(&kvdpb.AbortSplit{Child: child}))
 	return err
