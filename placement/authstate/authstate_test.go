@@ -72,9 +72,9 @@ func forbid(role, key, end string) *kvdpb.AuthCommand {
 		Role: role, Permission: &kvdpb.AuthPermission{Key: []byte(key), RangeEnd: []byte(end)}}}}
 }
 
-// TestCommandsBehaveAsInEtcd checks that each command gives the same error and auth revision as in
+// TestAuthCommandsGiveSameErrorsAndRevisionsAsEtcd checks that each command gives the same error and auth revision as in
 // etcd.
-func TestCommandsBehaveAsInEtcd(t *testing.T) {
+func TestAuthCommandsGiveSameErrorsAndRevisionsAsEtcd(t *testing.T) {
 	w := &fixture{t: t, s: New()}
 	const read, write = kvdpb.AuthPermission_READ, kvdpb.AuthPermission_WRITE
 	for i, step := range []struct {
@@ -147,8 +147,8 @@ func TestDeletedRoleIsRevokedFromUsers(t *testing.T) {
 	require.Equal(t, []byte("hash"), w.s.User("u").PasswordHash)
 }
 
-// Tokens contain the user's generation. If a generation were reused, a token from before a password
-// change or a deletion would become valid again.
+// Auth tokens contain the user's generation number. If a generation were reused, a token from
+// before a password change or a user's deletion would become valid again.
 func TestUserGenerationsAreNotReused(t *testing.T) {
 	w := &fixture{t: t, s: New()}
 	seen := map[uint64]bool{}
@@ -163,7 +163,7 @@ func TestUserGenerationsAreNotReused(t *testing.T) {
 	}
 }
 
-func TestCommandAppliesOnce(t *testing.T) {
+func TestRepeatedAuthCommandIsAppliedOnlyOnce(t *testing.T) {
 	c := addUser("u")
 	c.Id = 7
 	s, change, err := New().Apply(c)
@@ -203,7 +203,7 @@ func TestFromProtoRejectsInvalidState(t *testing.T) {
 
 // After any sequence of commands, the state survives serialization, users and roles change only
 // with a new revision, and root exists while authentication is enabled.
-func TestRandomCommandsPreserveInvariants(t *testing.T) {
+func TestRandomAuthCommandsPreserveStateInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &fixture{t: t, s: New()}
 		names := rapid.SampledFrom([]string{"", "root", "a", "b"})

@@ -2,20 +2,22 @@ package authstate
 
 import "github.com/kvd-io/kvd/shard/ownership"
 
-// Standby describes a cluster that follows another one. It rejects writes, and also reads during
-// the initial copy.
+// Standby describes a cluster that replicates a source cluster during a migration. Such a cluster
+// rejects writes. During the initial copy it also rejects reads.
 type Standby struct {
 	// Source is the source's cluster ID, and Name its display name.
 	Source uint64
 	Name   string
-	// Session numbers the runs of the tool that feeds the cluster.
+	// Session identifies the current run of the migration tool that replicates the source into this
+	// cluster. It increases with each run.
 	Session uint64
 	// Copying is true while the data is incomplete and does not match any revision of the source.
 	Copying bool
 }
 
-// A standby's version consists of, from the top: a bit that no other version has, the copying flag,
-// the low bits of the session, and the auth version.
+// Bit layout of [State.Version] on a standby, from the most significant bit down: a flag that is
+// set only on standbys, the Copying flag, the low bits of the session number, and the ordinary auth
+// version.
 const (
 	standbyBit   = ownership.AuthStandby
 	copyingBit   = 1 << 61
@@ -23,7 +25,8 @@ const (
 	sessionShift = 61 - sessionBits
 )
 
-// mark converts an auth version to the standby's version.
+// mark adds the standby flag, the Copying flag and the session number to an auth version. If b is
+// nil, it returns the version unchanged.
 func (b *Standby) mark(version uint64) uint64 {
 	if b == nil {
 		return version

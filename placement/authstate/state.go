@@ -47,8 +47,9 @@ func (s *State) Enabled() bool { return s.enabled }
 // Revision is etcd's auth revision.
 func (s *State) Revision() uint64 { return s.revision }
 
-// Version is zero while auth is off, and otherwise the revision. A standby's version differs in
-// each session.
+// Version returns the auth version, which is zero while auth is off and equals the auth revision
+// otherwise. On a standby, the version also encodes the replication session, so it differs in each
+// session.
 func (s *State) Version() uint64 {
 	version := uint64(0)
 	if s.enabled {
