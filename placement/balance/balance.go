@@ -61,8 +61,8 @@ type Settings struct {
 	// member.
 	SpreadCPU                  float64
 	SplitsPerMin, HandOverPMin int
-	// MergeSmall enables merging adjacent shards that have been cold for MergeAfter and whose
-	// combined size is at most MergeBytes.
+	// MergeSmall enables merging adjacent shards that have been nearly idle for MergeAfter and
+	// whose combined size is at most MergeBytes.
 	MergeSmall   bool
 	MergeBytes   int64
 	MergeAfter   time.Duration
@@ -77,7 +77,7 @@ const (
 	HandOver Kind = "transfer"
 	// Forget removes an owner preference that the balancer has set.
 	Forget Kind = "forget"
-	// Merge merges a shard's right neighbor into it.
+	// Merge merges the adjacent shard with the next higher keys into the shard.
 	Merge Kind = "merge"
 )
 
@@ -87,11 +87,11 @@ type Decision struct {
 	Shard uint64
 	// Key is the split key of a Split.
 	Key []byte
-	// Member is the new owner in a HandOver.
+	// Member is the new owner, if Kind is HandOver.
 	Member uint64
-	// Right is the shard that is absorbed.
+	// Right is the shard that is merged into Shard, if Kind is Merge.
 	Right uint64
-	// Why is the reason, for operators.
+	// Why explains the decision to operators.
 	Why string
 }
 
@@ -100,33 +100,37 @@ const (
 	hotFor = 30 * time.Second
 	// cooldownPeriod is how long the balancer leaves a shard alone after an operation.
 	cooldownPeriod = 2 * time.Minute
-	// overloadedFor is how long the sequencer's member must be short of CPU before owners leave it,
-	// and underusedFor how long it must be idle before they return.
+	// overloadedFor is how long the sequencer's member must be short of CPU before shard ownerships
+	// are moved to other members. underusedFor is how long that member must be idle before the
+	// ownerships are moved back.
 	overloadedFor = 30 * time.Second
 	underusedFor  = 10 * time.Minute
 	// The sequencer's member counts as idle while its CPU utilization is below underusedBelow times
-	// Settings.SpreadCPU. A member takes over shards from it only if that member's utilization is
-	// lower by at least margin.
+	// Settings.SpreadCPU. Another member takes over shards from the sequencer's member only if its
+	// own utilization is lower by at least margin.
 	underusedBelow = 0.5
 	margin         = 0.25
-	// idleWeight is the cost of an idle shard's timers, in writes per second.
+	// idleWeight is the load that an idle shard's timers put on the owner, expressed as an
+	// equivalent number of writes per second.
 	idleWeight = 10
 	// readWeight is the cost of a read for the owner, relative to a write.
 	readWeight = 0.5
-	// Owners are spread when a member's load deviates from the mean by unevenFrom for unevenFor,
-	// until all loads are within evenFrom. Both are fractions of the mean.
+	// The balancer starts to spread shard owners when some member's load has deviated from the mean
+	// by more than unevenFrom for the duration unevenFor. It stops when all loads are within
+	// evenFrom of the mean. unevenFrom and evenFrom are fractions of the mean.
 	unevenFrom = 0.08
 	unevenFor  = 30 * time.Second
 	evenFrom   = 0.04
-	// maxReceiverLoad is the highest load that the receiver of an owner may have afterward,
-	// relative to the donor's load before.
+	// maxReceiverLoad limits ownership transfers. After a transfer, the new owner's load must be
+	// below this fraction of the load that the previous owner had before the transfer.
 	maxReceiverLoad = 0.98
 	// runsPerMinute is about how often the balancer runs. The per-minute limit on moves is divided
 	// among the runs.
 	runsPerMinute = 12
 )
 
-// Balancer tracks how long conditions have lasted, and its recent decisions.
+// Balancer decides which shards to split, merge or transfer to another owner. Between calls of
+// Decide, it remembers its recent decisions and how long conditions such as high load have lasted.
 type Balancer struct {
 	// seen holds the shards of the previous observation. It is nil before the first one.
 	seen      map[uint64]bool
@@ -134,16 +138,16 @@ type Balancer struct {
 	cooldown  map[uint64]time.Duration
 	splits    []time.Duration
 	transfers []time.Duration
-	// cold holds the time at which each shard became cold. merges holds the start times of the
-	// merges in the last minute.
+	// cold holds the time at which each shard became nearly idle. merges holds the start times of
+	// the merges in the last minute.
 	cold            map[uint64]time.Duration
 	merges          []time.Duration
 	overloadedSince *time.Duration
 	underusedSince  *time.Duration
 	// transactional holds the time at which each shard last had many cross-shard transactions.
 	transactional map[uint64]time.Duration
-	// uneven is the time at which the loads became uneven. spreads is true while owners are being
-	// spread.
+	// uneven is the time at which the members' loads became unbalanced. spreads is true while
+	// ownerships are being transferred to balance them.
 	uneven  *time.Duration
 	spreads bool
 }
@@ -170,7 +174,8 @@ func (b *Balancer) Decide(o Observation) []Decision {
 	return decisions
 }
 
-// remember records since when each condition has held, and drops shards that no longer exist.
+// remember updates the balancer's state from an observation. It records since when each shard or
+// member has been overloaded or idle, and drops the shards that no longer exist.
 func (b *Balancer) remember(o Observation) {
 	hot, cooldown := map[uint64]time.Duration{}, map[uint64]time.Duration{}
 	seen := map[uint64]bool{}

@@ -86,7 +86,7 @@ func (c *cluster) load(member uint64) float64 {
 	return sum
 }
 
-func TestSplitBySize(t *testing.T) {
+func TestOversizedShardIsSplitUntilAllShardsFitSizeLimit(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	c.add(1, 16_000, 0)
 	c.add(1, 999, 0)
@@ -102,7 +102,7 @@ func TestSplitBySize(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-func TestSplitRateIsLimited(t *testing.T) {
+func TestShardSplitsPerMinuteAreLimited(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 20 {
 		c.add(1, 1500, 0)
@@ -144,9 +144,9 @@ func TestSplitByLoadNeedsSustainedLoad(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour))
 }
 
-// Owners stay on the sequencer's member while it has enough CPU. Its only shard is not moved
-// either, because that would just overload another member.
-func TestOwnersStayWithTheSequencer(t *testing.T) {
+// Shard owners stay on the sequencer's member while that member has enough CPU. An overloaded
+// member's only shard is not moved either, because that would just overload another member.
+func TestShardOwnersStayOnSequencerMemberUnlessTransferHelps(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 6 {
 		c.add(1, 10, 100)
@@ -167,7 +167,7 @@ func TestOwnersStayWithTheSequencer(t *testing.T) {
 }
 
 // In this test, each member's CPU utilization grows with the load of the shards that it owns.
-func TestOwnersLeaveOverloadedSequencerAndReturn(t *testing.T) {
+func TestShardOwnersLeaveOverloadedSequencerAndReturnWhenItIsIdle(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 9 {
 		c.add(1, 10, 100)
@@ -194,9 +194,9 @@ func TestOwnersLeaveOverloadedSequencerAndReturn(t *testing.T) {
 	require.Zero(t, step(3*time.Hour), "it settles: %v", c.log)
 }
 
-// If owners do not follow the sequencer, they are spread by load. Small fluctuations of the load
-// cause few transfers.
-func TestOwnersSpreadByLoad(t *testing.T) {
+// With OwnersFollow off, shard owners are spread over the members by load. Small fluctuations of
+// the load cause few transfers.
+func TestShardOwnersAreSpreadOverMembersByLoad(t *testing.T) {
 	s := defaults
 	s.OwnersFollow, s.SplitByLoad = false, false
 	c, b := newCluster(5, s), New()
@@ -230,7 +230,7 @@ func TestOwnersSpreadByLoad(t *testing.T) {
 
 // Two read-heavy shards with the same owner are separated, although all members have the same write
 // load.
-func TestReadsCountAsLoad(t *testing.T) {
+func TestOwnerBalancingCountsReadsAsLoad(t *testing.T) {
 	s := defaults
 	s.OwnersFollow = false
 	c, b := newCluster(3, s), New()
@@ -276,9 +276,9 @@ func TestOwnersSpreadEvenlyOverLargeCluster(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-// If owners follow the sequencer, the shards without a replica on its member are spread over the
-// other members and stay there.
-func TestSpreadShardsWithoutReplicaOnSequencer(t *testing.T) {
+// With OwnersFollow on, the owners of shards that have no replica on the sequencer's member are
+// spread over the other members and stay there.
+func TestShardsWithoutReplicaOnSequencerGetEvenlySpreadOwners(t *testing.T) {
 	c, b := newCluster(5, defaults), New()
 	for range 10 {
 		c.add(1, 10, 100)
@@ -296,8 +296,8 @@ func TestSpreadShardsWithoutReplicaOnSequencer(t *testing.T) {
 	require.Empty(t, c.run(b, 2*time.Hour), "it settles: %v", c.log)
 }
 
-// Moving one of a thousand lightly loaded shards would not help, so the balancer must move many in
-// one pass.
+// Moving one of a thousand lightly loaded shards would not relieve the overloaded member, so the
+// balancer must move many shards in one pass.
 func TestOverloadedSequencerShedsEnoughShards(t *testing.T) {
 	s := defaults
 	s.HandOverPMin = 600
@@ -310,7 +310,7 @@ func TestOverloadedSequencerShedsEnoughShards(t *testing.T) {
 	require.InDelta(t, 112, len(relieved), 3, "a ninth of its work brings it to 80 percent")
 }
 
-func TestHandOverRateIsLimited(t *testing.T) {
+func TestOwnershipTransfersPerMinuteAreLimited(t *testing.T) {
 	s := defaults
 	s.OwnersFollow = false
 	c, b := newCluster(3, s), New()

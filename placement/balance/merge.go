@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// coldWrites and coldReads are the requests per second up to which a shard is cold.
+	// A shard counts as cold (idle enough to merge) while it gets at most coldWrites writes and
+	// coldReads reads per second.
 	coldWrites = 1.0
 	coldReads  = 100.0
 	// A merged shard may be at most 1/mergeShare of the split threshold, so that it is not split
@@ -15,7 +16,8 @@ const (
 	mergeShare = 4
 )
 
-// noteCold records the time at which each shard became cold.
+// noteCold records the time at which each shard's request rates fell to coldWrites and coldReads or
+// below.
 func (b *Balancer) noteCold(o Observation) {
 	cold := map[uint64]time.Duration{}
 	for _, s := range o.Shards {
@@ -31,8 +33,8 @@ func (b *Balancer) noteCold(o Observation) {
 	b.cold = cold
 }
 
-// merge picks pairs of adjacent shards to merge, in key order. Both must be small and have been
-// cold for Settings.MergeAfter. A shard takes part in one merge at a time.
+// merge picks pairs of adjacent shards to merge, in key order. Both shards must be small and must
+// have been nearly idle for Settings.MergeAfter. A shard takes part in one merge at a time.
 func (b *Balancer) merge(o Observation) (decisions []Decision) {
 	if !o.Settings.MergeSmall {
 		return nil

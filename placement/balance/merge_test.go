@@ -13,7 +13,7 @@ func merging() Settings {
 	return s
 }
 
-func TestMergeOfColdNeighbours(t *testing.T) {
+func TestSmallIdleAdjacentShardsAreMerged(t *testing.T) {
 	c, b := newCluster(3, merging()), New()
 	for range 6 {
 		c.add(1, 60, 0)
@@ -56,7 +56,7 @@ func TestIneligibleShardsAreNotMerged(t *testing.T) {
 
 // Adjacent shards on different members are merged if the left shard's members can receive the right
 // shard's replicas.
-func TestMergeOfNeighboursOnDifferentMembers(t *testing.T) {
+func TestAdjacentShardsOnDifferentMembersAreMerged(t *testing.T) {
 	s := merging()
 	s.BalanceOwners = false
 	c, b := newCluster(7, s), New()
@@ -69,7 +69,7 @@ func TestMergeOfNeighboursOnDifferentMembers(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour))
 }
 
-func TestMergeDoesNotReduceZoneSpread(t *testing.T) {
+func TestShardsAreNotMergedIfReplicasWouldSpanFewerZones(t *testing.T) {
 	c, b := newCluster(3, merging()), New()
 	c.add(1, 60, 0)
 	c.add(1, 60, 0)

@@ -8,13 +8,14 @@ import (
 	"slices"
 )
 
-// owners decides which ownerships to transfer.
+// owners decides which shard ownerships to transfer.
 //
-// If owners follow the sequencer, its member keeps them while it has enough CPU. After it has been
-// short of CPU for a while, enough owners move to members with much more spare CPU. They return
-// once it has been idle for long. Shards without a replica on it are spread over the other members.
+// If Settings.OwnersFollow is set, the sequencer's member owns the shards while it has enough CPU.
+// After that member has been short of CPU for a while, enough ownerships move to members with much
+// more spare CPU. They move back once the sequencer's member has been idle for a long time. Shards
+// without a replica on that member are spread over the other members.
 //
-// If owners do not follow the sequencer, they are spread to equalize the members' loads.
+// Otherwise, ownerships are spread to equalize the members' loads.
 func (b *Balancer) owners(o Observation) []Decision {
 	left := o.Settings.HandOverPMin - len(b.transfers)
 	if !o.Settings.BalanceOwners || left <= 0 {
@@ -41,8 +42,9 @@ func weight(s Shard) float64 { return s.Writes + readWeight*s.Reads + idleWeight
 // sequencerCanOwn reports whether the sequencer's member can own the shard.
 func sequencerCanOwn(o Observation, s Shard) bool { return slices.Contains(s.Voters, o.Sequencer) }
 
-// relieve moves owners off the sequencer's member, heaviest first as far as the receivers have
-// capacity, until its expected CPU use is below the threshold.
+// relieve moves shard ownerships off the sequencer's member after it has been short of CPU for a
+// while. It starts with the busiest shards for which another member has capacity, and stops when
+// the expected CPU use is below Settings.SpreadCPU.
 func (b *Balancer) relieve(o Observation, most int) []Decision {
 	if !hasLasted(b.overloadedSince, o.Now, overloadedFor) {
 		return nil
@@ -73,7 +75,8 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		if len(decisions) == most || giver < o.Settings.SpreadCPU {
 			break
 		}
-		// The receiver must end up less loaded than the donor.
+		// Pick the least loaded voter that has much more spare CPU than the sequencer's member, and
+		// that will not exceed that member's load by margin after the transfer.
 		share := perWeight * weight(s)
 		to := uint64(0)
 		for _, m := range s.Voters {
@@ -91,13 +94,15 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		cpu[to] += share
 	}
 	if len(decisions) > 0 {
-		// The current measurement says nothing about the load after these moves.
+		// Restart the overload period, because the current CPU measurement says nothing about the
+		// load after these transfers.
 		b.overloadedSince = nil
 	}
 	return decisions
 }
 
-// gather returns owners to the sequencer's member, as long as it stays idle.
+// gather moves shard ownerships back to the sequencer's member after that member has been idle for
+// a long time. It stops once the member would no longer count as idle.
 func (b *Balancer) gather(o Observation, most int) []Decision {
 	if !hasLasted(b.underusedSince, o.Now, underusedFor) {
 		return nil
@@ -117,7 +122,8 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 		if b.returnable(o, s) {
 			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "the sequencer's member has been idle " +
 				"for a long time"})
-			// Attribute all of its CPU use to its shards, which errs on the safe side.
+			// Estimate the added CPU use by attributing all of the member's current CPU use to its
+			// shards. This overestimates, which is the safe direction.
 			cpu += cpuOf(o, o.Sequencer) / max(total, 1) * weight(s)
 		}
 	}
@@ -127,18 +133,21 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 	return decisions
 }
 
-// returnable reports whether the balancer has moved a shard that the sequencer's member could own.
+// returnable reports whether a shard's ownership can move back to the sequencer's member: the
+// balancer has moved it away, the sequencer's member has a voting replica, and the shard is
+// eligible for an operation.
 func (b *Balancer) returnable(o Observation, s Shard) bool {
 	return s.Automatic && s.Preferred != 0 && sequencerCanOwn(o, s) && b.eligible(s)
 }
 
-// movable reports whether an owner may be moved: no operator has pinned it, and it is not
-// transactional.
+// movable reports whether the balancer may transfer a shard's ownership: the shard is eligible for
+// an operation, no operator has set its preferred owner, and it is not in frequent use by
+// cross-shard transactions.
 func (b *Balancer) movable(s Shard) bool {
 	return b.eligible(s) && (s.Preferred == 0 || s.Automatic) && !b.isTransactional(s)
 }
 
-// spreading is the state of one run of spread.
+// spreading holds the member loads and the movable shards during one call of [Balancer.spread].
 type spreading struct {
 	shards []Shard
 	load   map[uint64]float64
@@ -147,9 +156,10 @@ type spreading struct {
 	own map[uint64][]int
 }
 
-// survey computes each member's load. If owners follow the sequencer, it excludes the sequencer's
-// member, and the shards which that member can own are not movable: relieve and gather place those
-// by CPU utilization.
+// survey computes each member's load and lists the shards whose ownership may be moved. If
+// Settings.OwnersFollow is set, it leaves out the sequencer's member, and the shards that this
+// member could own do not count as movable. The methods relieve and gather place those shards by
+// CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
 	p := spreading{shards: o.Shards, load: map[uint64]float64{}, own: map[uint64][]int{}}
 	for _, m := range o.Members {
@@ -194,9 +204,9 @@ func (p spreading) donors() []uint64 {
 	return ids
 }
 
-// spread moves owners from the most loaded members to less loaded ones, if that narrows the
-// difference. It starts when loads have been uneven for a while, and continues until they are
-// nearly even or no move helps.
+// spread moves shard ownerships from the most loaded members to less loaded members, if that
+// narrows the difference. It starts when the loads have been unbalanced for a while, and continues
+// until they are nearly equal or no transfer helps.
 func (b *Balancer) spread(o Observation, most int) []Decision {
 	if most <= 0 {
 		return nil
@@ -223,8 +233,8 @@ func (b *Balancer) spread(o Observation, most int) []Decision {
 	return decisions
 }
 
-// best returns the most useful transfer from the most loaded member that has one, and updates the
-// loads as if the transfer had finished.
+// best returns the ownership transfer that reduces the imbalance the most, from the most loaded
+// member for which any transfer helps. It updates the loads as if the transfer had finished.
 func (p spreading) best() (Decision, bool) {
 	for _, from := range p.donors() {
 		var best Decision
@@ -234,8 +244,8 @@ func (p spreading) best() (Decision, bool) {
 			w := weight(s)
 			for _, m := range s.Voters {
 				to, alive := p.load[m]
-				// Move only if the donor or the receiver is outside the tolerance. Otherwise the
-				// gain is too small.
+				// Transfer only if the load of the current owner or of the new owner differs from
+				// the mean by more than evenFrom. Otherwise the gain is too small.
 				if !alive || m == from || to+w >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue

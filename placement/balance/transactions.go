@@ -6,14 +6,15 @@ import "time"
 // balancer therefore keeps the shards that such transactions use on the sequencer's member.
 
 const (
-	// A shard is transactional for transactionalFor after its cross-shard transactions have reached
-	// both minCrossShardRate per second and minCrossShardShare of its writes.
+	// A shard counts as "transactional" when its rate of cross-shard transactions reaches both
+	// minCrossShardRate per second and minCrossShardShare of its write rate. It keeps that status
+	// for the duration transactionalFor.
 	minCrossShardRate  = 1
 	minCrossShardShare = 0.02
 	transactionalFor   = 10 * time.Minute
 )
 
-// noteTransactions updates the set of transactional shards.
+// noteTransactions records which shards have recently had many cross-shard transactions.
 func (b *Balancer) noteTransactions(o Observation) {
 	seen := map[uint64]time.Duration{}
 	for _, s := range o.Shards {
@@ -31,8 +32,8 @@ func (b *Balancer) isTransactional(s Shard) bool {
 	return ok
 }
 
-// returnTransactional returns transactional shards that the balancer has moved away to the
-// sequencer's member.
+// returnTransactional moves the ownership of shards with many cross-shard transactions back to the
+// sequencer's member, if the balancer had moved them away.
 func (b *Balancer) returnTransactional(o Observation, most int) (decisions []Decision) {
 	for _, s := range o.Shards {
 		if len(decisions) < most && b.isTransactional(s) && b.returnable(o, s) {

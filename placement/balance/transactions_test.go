@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOwnersOfTransactionalShardsStayTogether(t *testing.T) {
+func TestShardsWithCrossShardTransactionsKeepOwnersOnOneMember(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	c.Members[0].CPU, c.Members[1].CPU, c.Members[2].CPU = 0.95, 0.1, 0.1
 	for range 6 {
@@ -21,7 +21,8 @@ func TestOwnersOfTransactionalShardsStayTogether(t *testing.T) {
 	setRate(100)
 	require.Empty(t, c.run(b, 5*time.Minute), "the sequencer's member is overloaded, but separate owners would cost more")
 
-	// Rare transactions, such as those of expiring leases, do not count.
+	// A low rate of cross-shard transactions, such as expiring leases cause, does not keep the
+	// owners together.
 	setRate(2)
 	require.Empty(t, c.run(b, transactionalFor-time.Minute), "a pause between two bursts")
 	require.NotEmpty(t, c.run(b, 2*time.Minute))
