@@ -6,9 +6,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// GiveUps returns commands that remove the joining replicas of members that were removed or have
-// been unreachable for too long. Such a replica blocks its shard, which can be neither repaired nor
-// split during a replica change.
+// GiveUps returns commands that cancel the addition of replicas to members that were removed or
+// have been unreachable for too long. Such a replica can never finish joining, and it blocks its
+// shard: a shard can be neither repaired nor split during a replica change.
 func GiveUps(v *View, lost func(member uint64) bool) []*kvdpb.PlacementCommand {
 	var commands []*kvdpb.PlacementCommand
 	for _, d := range v.Map.Live() {

@@ -13,7 +13,7 @@ func compareAlarms(a, b *kvdpb.Alarm) int {
 	return cmp.Or(cmp.Compare(a.Member, b.Member), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Cause, b.Cause))
 }
 
-// raiseAlarm activates an alarm. The list is never changed in place.
+// raiseAlarm activates an alarm. It replaces s.Alarms instead of modifying the slice in place.
 func (s *State) raiseAlarm(c *kvdpb.RaiseAlarm) *kvdpb.PlacementResult {
 	a := c.GetAlarm()
 	if !raisable(a.GetType()) {
@@ -38,8 +38,8 @@ func (s *State) raiseAlarm(c *kvdpb.RaiseAlarm) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// held filters shards down to those that have a replica on the member, ignoring joining replicas.
-// The result is sorted.
+// held returns those of the given shards that have a replica on the member, in ascending order.
+// Replicas that are still joining do not count.
 func (s *State) held(member uint64, shards []uint64) (held []uint64) {
 	for _, id := range shards {
 		if r := replicaOn(s.Shards[id], member); r != nil && !r.Joining {
@@ -50,7 +50,7 @@ func (s *State) held(member uint64, shards []uint64) (held []uint64) {
 	return slices.Compact(held)
 }
 
-// addShards adds shards to the alarm at an index of the list.
+// addShards adds shard IDs to the alarm s.Alarms[at].
 func (s *State) addShards(at int, shards []uint64) {
 	all := slices.Concat(s.Alarms[at].Shards, shards)
 	slices.Sort(all)

@@ -32,7 +32,8 @@ func TestAlarmsStayActiveUntilCleared(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, proto.Equal(s.Proto(), again.Proto()))
 
-	// Clearing the disk alarm leaves the quota alarm active. A client's disarm clears all causes.
+	// Clearing the disk alarm leaves the quota alarm active. With AnyCause, as for a client's
+	// "alarm disarm", the alarms of all causes are cleared.
 	want(t, none, do(s, &kvdpb.ClearAlarm{Alarm: alarm(2, kvdpb.Alarm_NO_SPACE, kvdpb.Alarm_DISK)}))
 	require.Len(t, s.View(raised, 3).Alarms, 2)
 	want(t, none, do(s, &kvdpb.RaiseAlarm{Alarm: alarm(2, kvdpb.Alarm_NO_SPACE, kvdpb.Alarm_DISK)}))
@@ -45,7 +46,7 @@ func TestAlarmsStayActiveUntilCleared(t *testing.T) {
 	require.True(t, s.View(left, 5).SameNews(left), "nothing was cleared")
 }
 
-func TestAlarmsAreBounded(t *testing.T) {
+func TestRaiseAlarmRejectsInvalidTypeAndTooManyAlarms(t *testing.T) {
 	s := servingState(t, 1)
 	want(t, invalid, do(s, &kvdpb.RaiseAlarm{}))
 	want(t, invalid, do(s, &kvdpb.RaiseAlarm{Alarm: alarm(1, 99, 0)}))

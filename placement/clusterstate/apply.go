@@ -5,7 +5,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// claim makes the claimant the owner if the epoch that it succeeds is still current.
+// claim applies a Claim command. It makes the claiming member the owner of the placement group,
+// provided that the command's PreviousEpoch is still the current epoch.
 func (s *State) claim(c *kvdpb.Claim) *kvdpb.PlacementResult {
 	if c.GetMember() == 0 || c.GetReplica() == 0 || c.GetIncarnation() == 0 {
 		return Reject(kvdpb.PlacementResult_INVALID, "claim without member, replica or incarnation")
@@ -17,9 +18,10 @@ func (s *State) claim(c *kvdpb.Claim) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// serving opens the first revision window of an epoch. Until then, the window ends where the
-// previous owner left it, and the next owner would continue from there. An epoch that never served
-// therefore skips no revision.
+// serving applies the Serving command, with which a new owner starts working as the sequencer and
+// sets the end of its first revision window (the revisions that it may assign). Until then, the
+// window ends where the previous owner left it, and the next owner would continue from there. An
+// owner that never served therefore causes no gap in the revisions.
 func (s *State) serving(c *kvdpb.PlacementServing) *kvdpb.PlacementResult {
 	if c.GetWindowEnd() < s.WindowEnd {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is below %d", c.GetWindowEnd(), s.WindowEnd)
@@ -41,8 +43,8 @@ func (s *State) serving(c *kvdpb.PlacementServing) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// release ends an epoch gracefully. It shrinks the window to the revisions that were assigned, so
-// that the successor skips none.
+// release applies the Release command, with which the sequencer gives up its role gracefully. It
+// lowers WindowEnd to the first unassigned revision, so that the next sequencer skips no revision.
 func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	if c.GetNextRevision() > s.WindowEnd || c.GetNextRevision() <= s.compactRevision || c.GetNextRevision() <= FirstRevision {
 		return Reject(kvdpb.PlacementResult_INVALID, "next revision %d outside (%d, %d]", c.GetNextRevision(), s.compactRevision, s.WindowEnd)
@@ -50,7 +52,8 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	if r := s.Own.ApplyRelease(c.GetEpoch()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_STALE, "release of epoch %d: %v", c.GetEpoch(), r)
 	}
-	// A standby may have advanced since the release was proposed, so it keeps its window end.
+	// On a standby, WindowEnd tracks the revision that has been replicated from the source. That
+	// revision may have advanced since the release was proposed, so leave WindowEnd unchanged.
 	if s.standby == nil {
 		s.WindowEnd = c.NextRevision
 	}
@@ -59,8 +62,9 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// extendWindow moves the end of the window, in the order of the owner's proposals. Only the owner
-// can know whether a lower end is above all assigned revisions.
+// extendWindow sets WindowEnd, the limit up to which the sequencer may assign revisions. The
+// commands must arrive in the order in which the sequencer proposed them. A lower end is accepted
+// too, because only the sequencer can know whether that end is above all assigned revisions.
 func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	if c.GetEnd() <= s.compactRevision || c.GetEnd() <= FirstRevision {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is not above the compaction revision %d", c.GetEnd(), s.compactRevision)
@@ -77,8 +81,9 @@ func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// compact raises the compaction revision. The owner checks that it is not in the future, because
-// only the owner knows the current revision. Here it is bounded by the end of the window.
+// compact raises the compaction revision. Only the sequencer knows the current revision, so compact
+// cannot fully check for a future revision and relies on the check before the proposal. It only
+// requires the revision to be below WindowEnd.
 func (s *State) compact(c *kvdpb.CompactHistory) *kvdpb.PlacementResult {
 	switch {
 	case c.GetRevision() <= s.compactRevision:

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// changeAuth applies a change of users and roles. A rejection is recorded, so it also changes the
-// state.
+// changeAuth applies a change of users and roles. Even a rejected command changes the state,
+// because the auth state records each outcome in order to recognize retries.
 func (s *State) changeAuth(c *kvdpb.AuthCommand) *kvdpb.PlacementResult {
 	if refused := s.rejectOnStandby("change users and roles in the source cluster"); refused != nil {
 		return refused
@@ -29,7 +29,8 @@ func (s *State) changeAuth(c *kvdpb.AuthCommand) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// Names of the auth records. A user's or role's record is named by its kind prefix and its name.
+// Names of the storage records for the auth state. The record name of a user or role is userKind or
+// roleKind followed by the name of the user or role.
 var authName = []byte(RecordPrefix + "auth")
 
 const (
@@ -37,7 +38,8 @@ const (
 	roleKind = RecordPrefix + "auth/role/"
 )
 
-// loadAuth loads an auth record. known is false for any other record.
+// loadAuth decodes a storage record of the auth state into p. known is false if the record is not
+// an auth record.
 func loadAuth(p *kvdpb.PlacementState, name, value []byte) (known bool, err error) {
 	var into proto.Message
 	auth := func() *kvdpb.AuthState {
@@ -96,7 +98,8 @@ func (d *dirtyAuth) clear() {
 	clear(d.roles)
 }
 
-// gone returns the names of the records to delete.
+// gone returns the record names of the users and roles that were deleted, so that their records can
+// be deleted from storage.
 func (d *dirtyAuth) gone(s *authstate.State) (names [][]byte) {
 	for name := range d.users {
 		if s.User(name) == nil {

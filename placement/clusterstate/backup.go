@@ -12,22 +12,23 @@ import (
 
 // The cluster state records the progress of the continuous backup, for three reasons:
 //
-//   - While the storage is unavailable, replicas keep the history that is not stored yet, for
-//     maxBackupHold at most.
-//   - Before each file, the writer notes the last revision in it. If the storage has later
-//     revisions, they belong to another timeline: the cluster was restarted from an older disk
-//     image or with --force-new-cluster.
-//   - Clusters that were created with the same flags have the same cluster ID. From level 5 on,
-//     each cluster notes a random backup id and its current timeline, so that it never continues
-//     another cluster's files.
+//   - While the backup storage is unavailable, replicas keep the history that is not backed up yet,
+//     for maxBackupHold at most.
+//   - Before it writes a backup file, the writer records the file's last revision here. If the
+//     backup storage has later revisions, they belong to another timeline: the cluster was
+//     restarted from an older disk image or with --force-new-cluster.
+//   - Clusters that were created with the same flags have the same cluster ID. From compatibility
+//     level 5 on, each cluster records a random backup ID and its current timeline, so that it
+//     never appends to another cluster's backup.
 //
 // A tenant can have a backup of its own and also be included in its host cluster's backup. The
-// progress of each is recorded separately.
+// progress of each backup is recorded separately.
 
 // maxBackupHold is the longest time that history is retained for a backup that has not stored it.
 const maxBackupHold = 24 * time.Hour
 
-// noteBackup records the progress of the backups.
+// noteBackup records the progress of the cluster's own continuous backup and, for a tenant, of the
+// host cluster's backup that includes it.
 func (s *State) noteBackup(c *kvdpb.NoteBackup) *kvdpb.PlacementResult {
 	switch {
 	case s.Level < version.Level3:
@@ -50,7 +51,8 @@ func (s *State) noteBackup(c *kvdpb.NoteBackup) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Backup: s.backup}
 }
 
-// advanceBackup returns the progress of one backup after a command.
+// advanceBackup returns the result of applying the progress report c to the recorded backup
+// progress old.
 func advanceBackup(old, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
 	return &kvdpb.NoteBackup{
 		Stored: cmp.Or(c.GetStored(), old.GetStored()), Storing: max(c.GetStoring(), old.GetStoring()),
@@ -58,8 +60,9 @@ func advanceBackup(old, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
 	}
 }
 
-// forgetBackup makes the next file start a new timeline: other members may have stored revisions
-// that this one lacks.
+// forgetBackup clears the recorded backup revisions, so that the next backup file starts a new
+// timeline. It is used when a new cluster is forced, because the other members may have backed up
+// revisions that the surviving member lacks.
 func (s *State) forgetBackup() {
 	old := s.backup
 	if old == nil {
@@ -78,15 +81,17 @@ func (s *State) forgetBackup() {
 // none is recorded.
 func (v *View) BackupID() uint64 { return v.backup.GetId() }
 
-// BackupStored returns the last revision that every backup is known to have stored. ok is false if
-// no backup needs history: there is none, or the history that it needs is already gone.
+// BackupStored returns the last revision that every continuous backup of this cluster is known to
+// have stored. ok is false if no history must be kept for a backup, because there is no backup or
+// because the history that the backup needs is already discarded.
 func (v *View) BackupStored() (stored int64, ok bool) {
 	return backupStored(v.backup, v.Settings, v.HistoryFloor())
 }
 
 func backupStored(noted *kvdpb.NoteBackup, settings *kvdpb.ClusterSettings, floor int64) (stored int64, ok bool) {
-	// A tenant's state does not show when the host cluster's backup stops. In that case the history
-	// is kept one last time for maxBackupHold.
+	// Always count the host cluster's backup, because a tenant's state does not show when that
+	// backup is turned off. After it is turned off, the tenant keeps its history one last time, for
+	// maxBackupHold.
 	all := []int64{noted.GetIncluded().GetStored()}
 	if settings.GetBackupTarget() != "" {
 		all = append(all, noted.GetStored())

@@ -36,7 +36,8 @@ func TestHistoryIsRetainedUntilBackedUp(t *testing.T) {
 		}
 	}
 	require.Positive(t, released)
-	// Once the history that the backup needs is gone, the backup no longer holds back the floor.
+	// Once the history that the backup needs has been discarded, the backup no longer delays
+	// discarding newer history.
 	require.Less(t, 10+40*minute-floorOf(s), int64(3*minute))
 }
 
@@ -71,9 +72,10 @@ func TestBackupIDIsSetOnce(t *testing.T) {
 	require.Equal(t, []uint64{5, 2, 0}, []uint64{noted.Id, uint64(noted.Lines), uint64(noted.Storing)})
 }
 
-// A tenant's part of its host cluster's backup has its own progress, and holds history even if the
-// tenant keeps none.
-func TestHostBackupRetainsTenantHistory(t *testing.T) {
+// A tenant that is included in its host cluster's backup records the progress of that backup
+// separately. History that this backup has not stored is retained even if the tenant's
+// history-seconds is 0.
+func TestTenantHistoryIsRetainedUntilHostClusterBackupStoresIt(t *testing.T) {
 	s := historyState(t)
 	included := &kvdpb.NoteBackup{Included: &kvdpb.NoteBackup{Stored: 20, Storing: 25, Lines: 1}}
 	s.Level = version.Level4

@@ -25,7 +25,7 @@ type Cluster struct {
 	ID uint64
 	// Members is sorted by id.
 	Members []*kvdpb.Member
-	// Init is the first entry of the placement group.
+	// Init is the bootstrap entry, the first entry in the placement group's raft log.
 	Init *kvdpb.PlacementInit
 }
 

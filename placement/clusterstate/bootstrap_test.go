@@ -43,7 +43,7 @@ func TestBootstrapIgnoresFlagOrder(t *testing.T) {
 	require.EqualValues(t, 5, s.NextShard)
 }
 
-func TestBootstrapOfManyMembers(t *testing.T) {
+func TestBootstrapOfSevenMembersLimitsVotersAndReplicas(t *testing.T) {
 	urls := ""
 	for i := range 7 {
 		urls += fmt.Sprintf("m%d=http://h%d:2380,", i, i)

@@ -8,27 +8,30 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// An entry must have the same effect on every build in a cluster. So there are two separate kinds
-// of limits on commands:
+// A raft entry must have the same effect on every build in a cluster. So there are two separate
+// kinds of limits on commands:
 //
-//   - Limits that apply uses are part of the log's meaning. They are defined here and never change.
-//     A new value needs a new name and a new level, and apply selects it by the state's level.
+//   - Limits that [State.Apply] uses determine the effect of log entries. They are defined here and
+//     never change. A new value needs a new constant and a new compatibility level, and Apply
+//     selects the constant by the state's level.
 //   - Limits that protect operators from mistakes may change with the build. The proposer checks
-//     them ([CheckProposal]), and apply ignores them.
+//     them ([CheckProposal]), and Apply ignores them.
 const (
 	// MaxVoters limits the voters of the placement group. Further members have non-voting replicas.
 	MaxVoters = 5
 	// maxAlarms limits the number of active alarms, because a client can raise one for any member
 	// ID.
 	maxAlarms = 1024
-	// forcedWindow is the minimum size that a forced new cluster assumes for the unused part of the
-	// revision window.
+	// forcedWindow is the minimum number of reserved but unused revisions that --force-new-cluster
+	// assumes when it computes how many revisions to skip.
 	forcedWindow = 256
-	// momentsInBlock is the number of revision timestamps in one record, not counting the first.
-	// maxTimeBlocks limits the number of such records.
+	// momentsInBlock is the number of revision timestamps in one storage record, not counting the
+	// record's first timestamp. maxTimeBlocks limits the number of such records.
 	momentsInBlock = 255
 	maxTimeBlocks  = 2048
-	// clockSmoothingMillis is the largest backward clock step that is smoothed over.
+	// clockSmoothingMillis limits the backward clock steps that are hidden in revision timestamps.
+	// A timestamp that is earlier than the previous timestamp by less than this is recorded as
+	// equal to it.
 	clockSmoothingMillis = 2000
 )
 
@@ -37,8 +40,9 @@ func raisable(t kvdpb.Alarm_Type) bool {
 	return t == kvdpb.Alarm_NO_SPACE || t == kvdpb.Alarm_CORRUPT
 }
 
-// checkSettings validates settings during apply. At level 0 it matches the first release, which
-// validated them here. From level 1 on, it accepts whatever was proposed.
+// checkSettings validates settings when their command is applied. At compatibility level 0 it must
+// behave like kvd's first release, which checked the value ranges at this point. From level 1 on,
+// it accepts any values that were proposed.
 func (s *State) checkSettings(c *kvdpb.ClusterSettings) error {
 	if c == nil {
 		return errors.New("no settings")

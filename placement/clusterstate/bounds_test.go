@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// At level 0, replicas must reject exactly the settings that the first release rejects. The limits
-// are repeated here so that this test fails if they are changed along with a setting's current
-// limits.
-func TestSettingsValidationAtLevel0MatchesFirstRelease(t *testing.T) {
+// At compatibility level 0, replicas must reject exactly the settings that kvd's first release
+// rejects. The limits are repeated here, so that this test fails if the level 0 limits are changed
+// along with a setting's current limits.
+func TestSettingLimitsAtCompatibilityLevel0MatchFirstRelease(t *testing.T) {
 	for name, bounds := range map[string][2]uint64{
 		"replicas": {1, 7}, "repair_after_seconds": {5, 7 * 24 * 3600}, "spread_owners_cpu": {10, 100}, "merge_after_seconds": {5, 7 * 24 * 3600},
 		"max_changes": {1, 64}, "max_splits_per_minute": {1, 600}, "max_merges_per_minute": {1, 600}, "max_transfers_per_minute": {1, 600},
@@ -43,8 +43,8 @@ func TestSettingsValidationAtLevel0MatchesFirstRelease(t *testing.T) {
 	require.NotZero(t, NewState().setSettings(&kvdpb.SetClusterSettings{}).Rejection, "no settings")
 }
 
-// The owner validates changed settings only. An unchanged value may have been set by a build with
-// other limits.
+// The check before a proposal validates only the settings that change. An unchanged value may have
+// been set by a build with other limits.
 func TestCheckProposalValidatesOnlyChangedSettings(t *testing.T) {
 	settings := func(replicas uint32, repair bool) *kvdpb.PlacementCommand {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{SetClusterSettings: &kvdpb.SetClusterSettings{
@@ -58,9 +58,9 @@ func TestCheckProposalValidatesOnlyChangedSettings(t *testing.T) {
 	require.NoError(t, CheckProposal(v, Command(&kvdpb.CompactHistory{Revision: 1})))
 }
 
-// A member of the first release does not know the setting raise-level, but preserves it as an
-// unknown protobuf field.
-func TestFirstReleasePreservesRaiseLevelSetting(t *testing.T) {
+// A member that runs kvd's first release does not know the setting raise-level, but preserves it as
+// an unknown protobuf field.
+func TestRaiseLevelSettingSurvivesAsUnknownFieldInOlderRelease(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "raise-level", "off", false)
 	require.NoError(t, err)
 	b, err := proto.Marshal(next)
@@ -75,8 +75,9 @@ func TestFirstReleasePreservesRaiseLevelSetting(t *testing.T) {
 	require.False(t, RaisesLevel(back))
 }
 
-// A setting cannot be set below its level, because older members would not understand it.
-func TestSettingsRequireTheirLevel(t *testing.T) {
+// A setting cannot be set until the cluster has reached the setting's compatibility level, because
+// older members would not understand it.
+func TestSettingIsRejectedBelowItsCompatibilityLevel(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "backup-target", "file:///mnt/backups", false)
 	require.NoError(t, err)
 	change := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{SetClusterSettings: &kvdpb.SetClusterSettings{Settings: next}}}

@@ -42,8 +42,8 @@ func (v *View) Hash() (uint64, error) {
 	return binary.BigEndian.Uint64(sum.Sum(nil)), err
 }
 
-// withoutErrorTexts strips the texts of recorded auth rejections. They come from etcd's module and
-// may change with it.
+// withoutErrorTexts replaces the error messages of recorded auth rejections with a constant, for
+// hashing. The messages come from etcd's Go module and may differ between its versions.
 func withoutErrorTexts(s *kvdpb.AuthState) *kvdpb.AuthState {
 	s.Recent = slices.Clone(s.Recent)
 	for i, o := range s.Recent {

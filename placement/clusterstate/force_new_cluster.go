@@ -11,14 +11,15 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// forcedWindows is the multiple of the unused revision window that a forced new cluster skips. The
-// lost sequencer may have extended the window once more than this log shows, by at most four times
-// its size, and its revisions must not be reused. Like the limits in bounds.go, it is part of the
-// log's meaning.
+// forcedWindows determines how many revisions --force-new-cluster skips, as a multiple of the
+// revisions that were reserved but unused. The lost sequencer may have extended its reservation
+// (the revision window) once more than the surviving log shows, by at most four times the window's
+// size. Those revisions must not be reused. Like the limits in bounds.go, this constant determines
+// the effect of a log entry and must never change.
 const forcedWindows = 4
 
-// forceNewCluster removes all members but one, whose replicas become the only replicas of their
-// shards.
+// forceNewCluster removes all members except the surviving member. That member's replicas become
+// the only replicas of their shards.
 func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 	me := s.Members[c.GetMember()]
 	switch {
@@ -46,8 +47,9 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	for _, d := range s.Shards {
 		s.setShard(Alone(d, me.Id))
 	}
-	// Handle the children last, because their parents are final only now. No two children have the
-	// same parent, so the order does not matter.
+	// Activate the children of unfinished splits last, because the descriptors of their parent
+	// shards are final only now. No two of these children have the same parent, so the order does
+	// not matter.
 	for _, d := range s.Shards {
 		s.activateChild(d)
 	}

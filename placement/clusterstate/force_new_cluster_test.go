@@ -28,7 +28,7 @@ func forced(s *State, c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 
 // After --force-new-cluster, one member holds the only replica of each shard. The cluster continues
 // above all revisions that clients may have seen, and new members get unused replica IDs.
-func TestForceNewCluster(t *testing.T) {
+func TestForceNewClusterLeavesOneMemberWithAllShards(t *testing.T) {
 	s, members := threeMembers(t)
 	me, other := members[1], members[0]
 	require.Equal(t, kvdpb.PlacementResult_NONE,
@@ -74,9 +74,9 @@ func TestForceNewCluster(t *testing.T) {
 	require.Len(t, s.Members, 1)
 }
 
-// The child of a split in progress becomes live if the surviving member has a seed. Otherwise the
-// child waits for that member's seed.
-func TestForceNewClusterDuringASplit(t *testing.T) {
+// The new shard of a split in progress becomes live if the surviving member already has its initial
+// copy of the data (seed). Otherwise the new shard waits until that member confirms a seed.
+func TestForceNewClusterCompletesSplitOnceSurvivorHasChildData(t *testing.T) {
 	for _, seeded := range []bool{true, false} {
 		s, members := threeMembers(t)
 		me := members[2].Id
@@ -134,9 +134,9 @@ func TestInvalidForceNewClusterIsRejected(t *testing.T) {
 	require.Equal(t, kvdpb.PlacementResult_NOT_FOUND, forced(NewState(), &kvdpb.ForceNewCluster{Member: me}).Rejection)
 }
 
-// A merge whose right shard has not surrendered is aborted, because the copy may hold writes that
-// the right shard's surviving replica lacks.
-func TestForceNewClusterDuringAMerge(t *testing.T) {
+// A merge that is still in its copying phase is aborted, because the left shard's copy may hold
+// writes that the right shard's surviving replica lacks.
+func TestForceNewClusterAbortsMergeThatIsStillCopying(t *testing.T) {
 	s := servingState(t, 3, "c", "m") // shards 2, 3, 4
 	m := want(t, none, doMerge(s, mergeOf(2, 3))).Descriptor_.Merge
 	me := s.Shards[2].Replicas[1].Member

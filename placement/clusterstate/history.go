@@ -10,14 +10,15 @@ import (
 
 // Two revisions define the retained history:
 //
-//   - The compaction revision is the oldest that clients can read through etcd's API, whatever the
-//     replicas still hold.
-//   - The history floor, at or below it, is the oldest that replicas keep, and the one that is
-//     logged in the shards. kvdpb's History service reads down to it.
+//   - The compaction revision is the oldest revision that clients can read through etcd's API, even
+//     if the replicas still hold older versions.
+//   - The history floor is the oldest revision that replicas keep. It is at or below the compaction
+//     revision, and it is the value that is written to the shards' logs. kvdpb's History service
+//     can read down to the floor.
 //
-// Below level 3 they are equal. They are also equal on a standby, while a NOSPACE alarm is active,
-// and if the setting history-seconds is 0. From level 5 on, that setting does not discard changes
-// that the continuous backup has not stored.
+// Below compatibility level 3 the two are equal. They are also equal on a standby, while a NOSPACE
+// alarm is active, and if the setting history-seconds is 0. From level 5 on, that setting does not
+// discard changes that the continuous backup has not stored.
 
 // HistoryFloor is the oldest revision that replicas keep, which is at or below CompactRevision.
 func (v *View) HistoryFloor() int64 {
@@ -35,26 +36,30 @@ func HistoryKept(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.HistorySeconds, defaultHistory)) * time.Second
 }
 
-// MomentsApart returns the interval between recorded timestamps. It grows with the retention
-// window, to limit their number.
+// MomentsApart returns the interval between recorded revision timestamps. The interval grows with
+// the history retention period, to limit the number of timestamps.
 func MomentsApart(s *kvdpb.ClusterSettings) time.Duration {
 	return max(time.Second, HistoryKept(s)/momentsKept)
 }
 
 const (
-	// momentsKept is the approximate maximum number of timestamps in the retention window.
+	// momentsKept is the approximate maximum number of revision timestamps that are kept for the
+	// history retention period.
 	momentsKept = 3 * 24 * 60 * 60
-	// In one step, the floor rises by at most stepMoments timestamps or 1/stepShare of all
-	// timestamps, whichever is more, because garbage collection costs more than the writes did.
+	// These constants limit how much history is discarded at once, because garbage collecting
+	// versions costs more than writing them did. In one step, the oldest retained revision advances
+	// by at most stepMoments timestamps or 1/stepShare of all timestamps, whichever is more.
 	stepMoments = 120
 	stepShare   = 64
 )
 
-// NextFloor returns the next history floor, which is HistoryFloor if it should stay.
+// NextFloor returns the next value for the history floor, the oldest revision that replicas keep.
+// It returns HistoryFloor if the floor should not rise.
 //
-// Age is the sum of the intervals between timestamps, so setting a clock back does not change it.
-// Setting a clock forward makes all earlier history look old, but the limited step size keeps most
-// of it for about the normal time.
+// The age of a revision is the sum of the intervals between the timestamps after it, so setting a
+// clock back does not change the age. Setting a clock forward makes all earlier history look old.
+// However, the floor rises only in limited steps, so most of that history is still kept for about
+// the normal time.
 func (v *View) NextFloor(now time.Time) int64 {
 	floor := v.HistoryFloor()
 	if floor >= v.CompactRevision {
@@ -67,7 +72,8 @@ func (v *View) NextFloor(now time.Time) int64 {
 	return next
 }
 
-// floorAfter returns the next history floor for the retention period kept.
+// floorAfter returns the next history floor (the oldest revision that replicas keep), given that
+// history must be retained for the duration kept.
 func (v *View) floorAfter(kept time.Duration, now time.Time) int64 {
 	floor := v.HistoryFloor()
 	moments := slices.Collect(v.times.All())
@@ -87,7 +93,8 @@ func (v *View) floorAfter(kept time.Duration, now time.Time) int64 {
 	return floor
 }
 
-// keepHistory raises the history floor and records a timestamp.
+// keepHistory applies a KeepHistory command. It records a revision timestamp and raises the history
+// floor, the oldest revision that replicas keep.
 func (s *State) keepHistory(c *kvdpb.KeepHistory) *kvdpb.PlacementResult {
 	switch {
 	case s.Level < version.Level3:
@@ -120,8 +127,9 @@ func (s *State) trimTimes() {
 	}
 }
 
-// dropUnretainedHistory runs after each command and drops the retained history if it must not be
-// kept.
+// dropUnretainedHistory runs after each command. It gives up the history below the compaction
+// revision if the setting history-seconds is 0, a NOSPACE alarm is active, or the cluster is a
+// standby.
 func (s *State) dropUnretainedHistory() {
 	if s.Level < version.Level3 || s.historyFloor >= s.compactRevision {
 		return

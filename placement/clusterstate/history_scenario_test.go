@@ -22,7 +22,7 @@ type historyScenario struct {
 	revision int64
 }
 
-// TestHistoryRetentionScenario checks how much history is retained, on a manual clock. The commands
+// TestRetainedHistoryFollowsCompactionSettingsAndAlarms checks how much history is retained, on a manual clock. The commands
 // are:
 //
 //	write minutes=M per-second=N  writes N revisions per second for M minutes
@@ -32,7 +32,7 @@ type historyScenario struct {
 //	keep seconds=N                sets history-seconds
 //	full, room                    raises or clears the NOSPACE alarm
 //	at hh:mm:ss                   prints the revisions that were the newest at that time
-func TestHistoryRetentionScenario(t *testing.T) {
+func TestRetainedHistoryFollowsCompactionSettingsAndAlarms(t *testing.T) {
 	p := &historyScenario{t: t, s: historyState(t), clock: time.Date(2026, 12, 23, 8, 0, 0, 0, time.UTC), revision: 10}
 	datadriven.RunTest(t, "testdata/history", func(t *testing.T, d *datadriven.TestData) string { return p.run(d) })
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// historyState returns a cluster at level 3 whose revision window ends at one million.
+// historyState returns a cluster at compatibility level 3 whose sequencer has reserved the
+// revisions below one million.
 func historyState(t *testing.T) *State {
 	t.Helper()
 	s := servingState(t, 1)
@@ -29,7 +30,7 @@ func historyState(t *testing.T) *State {
 
 func floorOf(s *State) int64 { return s.View(nil, 1).HistoryFloor() }
 
-func TestHistoryFloorNeverExceedsCompactRevision(t *testing.T) {
+func TestOldestRetainedRevisionNeverExceedsCompactRevision(t *testing.T) {
 	s := historyState(t)
 	want(t, none, do(s, &kvdpb.CompactHistory{Revision: 50}))
 	require.EqualValues(t, 10, floorOf(s))
@@ -71,7 +72,7 @@ func note(t *testing.T, s *State, revision, second int64) {
 	want(t, none, do(s, &kvdpb.KeepHistory{Revision: revision, UnixMillis: second * 1000}))
 }
 
-func TestRevisionTimestampLookup(t *testing.T) {
+func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 	s := historyState(t)
 	times := func() Times { return s.View(nil, 1).Times() }
 	require.Empty(t, times().At(5000))
@@ -107,9 +108,9 @@ func TestRevisionTimestampLookup(t *testing.T) {
 	want(t, invalid, do(s, &kvdpb.KeepHistory{Revision: 1_000_000, UnixMillis: 1}))
 }
 
-// TestRevisionTimesMatchModel compares Times with a plain list, also after the history floor has
+// TestRevisionTimestampsMatchReferenceListAfterTrimAndReload compares Times with a plain list, also after the history floor has
 // risen and after the state was reloaded from records or a snapshot.
-func TestRevisionTimesMatchModel(t *testing.T) {
+func TestRevisionTimestampsMatchReferenceListAfterTrimAndReload(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
 	seed := rand.Uint64()
 	t.Log("seed", seed)
@@ -181,9 +182,9 @@ func (m *memoryStorage) Scan(fn func(name, value []byte) error) error {
 	return nil
 }
 
-// TestHistoryFloorAdvancesDespiteClockJumps writes once per second for two hours, and raises and
-// checks the floor once per minute.
-func TestHistoryFloorAdvancesDespiteClockJumps(t *testing.T) {
+// TestHistoryRetentionStaysWithinBoundsDespiteClockJumps simulates one write per second for two hours. Once per
+// minute, it discards old history and checks how much history is retained.
+func TestHistoryRetentionStaysWithinBoundsDespiteClockJumps(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// jump is the number of seconds by which the clock jumps after 90 minutes.
 		jump int64

@@ -12,7 +12,8 @@ import (
 // members may use (see package version).
 func (v *View) Level() version.Level { return v.level }
 
-// raiseLevel sets the cluster's level, if the members are still exactly those that confirmed it.
+// raiseLevel sets the cluster compatibility level, provided that the current members are exactly
+// the members that confirmed support for that level.
 func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	level := version.Level(c.GetLevel())
 	switch {
@@ -24,15 +25,15 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_STALE, "the members have changed since they were asked")
 	}
 	if s.Level < version.Level3 {
-		s.historyFloor = s.compactRevision // below level 3, replicas have already discarded this history
+		s.historyFloor = s.compactRevision // below level 3, replicas keep no compacted history
 	}
 	s.Level = level
 	s.Changed()
 	return applied()
 }
 
-// Understood returns an error for a command from a newer build that this build cannot apply
-// identically.
+// Understood returns an error if a command comes from a newer build and this build cannot apply it
+// with the same result.
 func Understood(c *kvdpb.PlacementCommand) error {
 	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
 		return &known.Error{What: "the rise of the cluster's level"}

@@ -15,7 +15,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Bounds of rate limits. Only the proposer checks them, never apply.
+// Maximum number of rate limits, and maximum lengths of their fields. They are checked only before
+// a command is proposed, never when it is applied.
 const (
 	maxLimits      = 1000
 	maxLimitName   = 64
@@ -23,7 +24,7 @@ const (
 	maxLimitUser   = 256
 )
 
-// limitKind is the prefix of a rate limit's record name.
+// limitKind is the name prefix of the storage records for rate limits.
 const limitKind = RecordPrefix + "limit/"
 
 // Limits returns the rate limits, sorted by name. The caller must not modify them. Any change
@@ -104,7 +105,8 @@ func (s *State) takeLimits(add func(name []byte, m proto.Message) error) (gone [
 	return gone, err
 }
 
-// loadLimit loads a rate limit's record. known is false for any other record.
+// loadLimit decodes the storage record of a rate limit into p. known is false if the record is not
+// a rate limit.
 func loadLimit(p *kvdpb.PlacementState, name, value []byte) (known bool, err error) {
 	if !strings.HasPrefix(string(name), limitKind) {
 		return false, nil
@@ -117,7 +119,7 @@ func loadLimit(p *kvdpb.PlacementState, name, value []byte) (known bool, err err
 	return true, nil
 }
 
-// proposedLimit is the proposer's check of a change of a rate limit.
+// proposedLimit validates a change of a rate limit before the change is proposed to raft.
 func proposedLimit(v *View, c *kvdpb.ChangeLimit) error {
 	switch {
 	case v.Level() < version.Level3:

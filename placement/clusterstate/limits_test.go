@@ -18,7 +18,7 @@ func limitNames(s *State) (names []string) {
 	return names
 }
 
-func TestChangeLimitIsCompareAndSwap(t *testing.T) {
+func TestRateLimitChangeIsCompareAndSwap(t *testing.T) {
 	a, b := &kvdpb.Limit{Name: "a", Prefix: []byte("a/"), Writes: 5}, &kvdpb.Limit{Name: "b", User: "b", Bytes: 5}
 	s := servingState(t, 1)
 	want(t, invalid, do(s, &kvdpb.ChangeLimit{After: a}))
@@ -46,7 +46,7 @@ func TestChangeLimitIsCompareAndSwap(t *testing.T) {
 	require.NoError(t, s.Check())
 }
 
-func TestLimitsArePersisted(t *testing.T) {
+func TestRateLimitsArePersisted(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
 	for i := range 20 {
 		want(t, none, do(s, &kvdpb.ChangeLimit{After: &kvdpb.Limit{Name: fmt.Sprintf("%08d", i), Writes: 1}}))
@@ -64,7 +64,7 @@ func TestLimitsArePersisted(t *testing.T) {
 	}
 }
 
-func TestInvalidLimitsAreRejected(t *testing.T) {
+func TestInvalidRateLimitsAreRejected(t *testing.T) {
 	for text, l := range map[string]*kvdpb.Limit{
 		"needs a name":        {Writes: 1},
 		"must be printable":   {Name: "a\nb", Writes: 1},

@@ -12,8 +12,9 @@ import (
 
 // elastic holds the cluster settings, and the membership state other than the member list.
 //
-// A removed member is first marked as departing: the other members still communicate with it until
-// no group has a replica on it. Then it is forgotten, and its ID is rejected forever.
+// A member is removed in two stages. First it is marked as departing: the other members still
+// communicate with it until no raft group has a replica on it. Then ForgetMember moves it to the
+// removed set, and its ID is rejected forever.
 type elastic struct {
 	departing map[uint64]*kvdpb.Member
 	removed   map[uint64]struct{}
@@ -28,8 +29,8 @@ func newElastic() elastic {
 	return elastic{departing: map[uint64]*kvdpb.Member{}, removed: map[uint64]struct{}{}}
 }
 
-// ApplyElastic applies the commands about members and replicas; ok is false for
-// any other command.
+// ApplyElastic applies a command that changes members, replicas, preferred owners or settings, or
+// that belongs to a shard merge. ok is false for any other command.
 func (s *State) ApplyElastic(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ok bool) {
 	switch c := cmd.GetCommand().(type) {
 	case *kvdpb.PlacementCommand_AddMember:
@@ -99,8 +100,8 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 	s.Elastic.Settings, s.Elastic.settingsVersion = p.GetSettings(), p.GetSettingsVersion()
 }
 
-// replicaID returns the placement group replica ID for the next member. Below level 1, a removed
-// member may have had the same ID: see spent_replica_ids.go.
+// replicaID returns the placement group replica ID for the next member. Below compatibility level
+// 1, a removed member may have had the same ID: see spent_replica_ids.go in package placement.
 func (s *State) replicaID() uint64 {
 	next := max(s.Elastic.NextReplica, 1)
 	for _, all := range []map[uint64]*kvdpb.Member{s.Members, s.Elastic.departing} {
@@ -111,14 +112,15 @@ func (s *State) replicaID() uint64 {
 	return next
 }
 
-// takeReplicaID returns replicaID and marks it as used.
+// takeReplicaID returns the placement group replica ID for the next member, and marks that ID as
+// used.
 func (s *State) takeReplicaID() uint64 {
 	next := s.replicaID()
 	s.Elastic.NextReplica = next + 1
 	return next
 }
 
-// memberList returns the result of a membership change.
+// memberList returns a successful command result that lists all members, sorted by ID.
 func (s *State) memberList() *kvdpb.PlacementResult {
 	res := &kvdpb.PlacementResult{}
 	for _, id := range slices.Sorted(maps.Keys(s.Members)) {
@@ -201,7 +203,8 @@ func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// RemoveMember marks a member as departing. That cannot be undone.
+// RemoveMember starts removing a member: it moves the member from the member list to the departing
+// members. This cannot be undone.
 func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	if r := s.refuseRemoved(c.GetId()); r != nil {
 		return r
@@ -227,9 +230,9 @@ func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// ForgetMember completes the removal of a departing member. The state does not show the member's
-// replica of the placement group, so the owner proposes this command only after it has removed that
-// replica.
+// ForgetMember completes the removal of a member, once it has no shard replicas or tenant members
+// left. The state cannot show whether the member still has a replica of the placement group, so the
+// owner proposes this command only after it has removed that replica.
 func (s *State) ForgetMember(c *kvdpb.ForgetMember) *kvdpb.PlacementResult {
 	if _, gone := s.Elastic.removed[c.GetId()]; gone {
 		return applied()

@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// Needs reports whether the cluster could lose a quorum or data if a departing member stopped now.
-// Other departing members may stop too, so only members that stay are counted.
+// Needs reports whether the cluster could lose a quorum or data if a member that is being removed
+// stopped now. Other members that are being removed may stop too, so only the remaining members
+// count toward a quorum.
 func (v *View) Needs(member uint64) bool {
 	if v.Member(member) != nil {
-		return true // the removal has not been applied here
+		return true // this view does not show the member's removal yet
 	}
 	votes, staying, here := 0, 0, false
 	for _, m := range v.Members {
@@ -46,7 +47,8 @@ func (v *View) Needs(member uint64) bool {
 	return v.tenantsNeed(member)
 }
 
-// Everybody returns the IDs of all members, including departing ones, in ascending order.
+// Everybody returns the IDs of all members, including members that are being removed, in ascending
+// order.
 func (v *View) Everybody() []uint64 {
 	all := make([]uint64, 0, len(v.Members)+len(v.Departing))
 	for _, m := range slices.Concat(v.Members, v.Departing) {

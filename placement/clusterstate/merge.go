@@ -217,7 +217,8 @@ func (s *State) mergeDone(c *kvdpb.MergeDone) *kvdpb.PlacementResult {
 	left.End, left.Generation = bytes.Clone(s.Shards[m.Right].End), m.Generation
 	left.Merge, left.MergeFailure = nil, nil
 	s.setShard(left)
-	// The left shard has the data of the right shard's owner. The other replicas' data is gone.
+	// The merged shard holds a copy of the data of the right shard's owner. The data of the right
+	// shard's other replicas is discarded, so clear their CORRUPT alarms.
 	for _, r := range s.Shards[m.Right].Replicas {
 		s.clearCorrupt(m.Right, r.Member)
 	}

@@ -45,7 +45,7 @@ func sound(t *testing.T, s *State) {
 	require.NoError(t, s.checkCheap())
 }
 
-func TestMerge(t *testing.T) {
+func TestShardMergeAdvancesInOrderAndRejectsConflictingCommands(t *testing.T) {
 	s := servingState(t, 3, "c", "m") // shards 2, 3, 4
 	want(t, notFound, doMerge(s, mergeOf(2, 9)))
 	want(t, invalid, doMerge(s, mergeOf(2, 4)))
@@ -91,7 +91,7 @@ func TestMerge(t *testing.T) {
 	want(t, busy, doMerge(s, &kvdpb.BeginMerge{Left: 2, LeftGeneration: 2, Right: 4, RightGeneration: 1}))
 }
 
-func TestAbortedMerge(t *testing.T) {
+func TestShardMergeCanBeAbortedUntilPointOfNoReturn(t *testing.T) {
 	s := servingState(t, 3, "c")
 	first := want(t, none, doMerge(s, mergeOf(2, 3))).Descriptor_.Merge
 	want(t, none, doMerge(s, &kvdpb.AbortMerge{Left: 2, Attempt: first.Attempt, Reason: "too large"}))
@@ -106,7 +106,8 @@ func TestAbortedMerge(t *testing.T) {
 	require.Equal(t, "too large", s.Shards[2].MergeFailure.Reason)
 	want(t, stale, doMerge(s, &kvdpb.MergeSurrendered{Left: 2, Attempt: first.Attempt}))
 
-	// The right shard surrenders before it learns of the abort, so the merge completes.
+	// The right shard passes the point of no return (MergeSurrendered) before it learns of the
+	// abort, so the merge completes.
 	second := want(t, none, doMerge(s, mergeOf(2, 3))).Descriptor_.Merge
 	require.Greater(t, second.Attempt, first.Attempt)
 	require.Nil(t, s.Shards[2].MergeFailure)

@@ -12,15 +12,16 @@ import (
 type Operation string
 
 const (
-	// Splitting means that a child of the shard is still waiting for seeds.
+	// Splitting means that the shard is being split, and some replicas of the new child shard do
+	// not have their initial copy of the data (seed) yet.
 	Splitting Operation = "split"
-	// Moving means that a replica is joining to replace another one.
+	// Moving means that a new replica is joining the shard to replace an existing replica.
 	Moving Operation = "move"
 	// Adding means that an additional replica is joining.
 	Adding Operation = "add"
 	// Rebuilding means that a replica is being recreated from the other replicas.
 	Rebuilding Operation = "rebuild"
-	// Removing means that a replica is leaving. This cannot be canceled.
+	// Removing means that a replica is being removed from the shard. This cannot be canceled.
 	Removing Operation = "remove"
 	// Merging means that the shard is being merged with an adjacent shard.
 	Merging Operation = "merge"
@@ -48,7 +49,8 @@ func Doing(m *Map, d *kvdpb.Descriptor) Operation {
 	return ""
 }
 
-// Words describes the operation and its phase for operators. name formats a member ID.
+// Words returns a description of the operation and its phase, to be shown to operators. The
+// function name formats a member ID.
 func (o Operation) Words(d *kvdpb.Descriptor, name func(member uint64) string) string {
 	r := d.Changing()
 	switch o {
@@ -101,8 +103,8 @@ func SplitProgress(child *kvdpb.Descriptor) (seeded, replicas int) {
 	return seeded, replicas
 }
 
-// Pursues reports whether the move that replaces the replica old with the given replica is still in
-// progress.
+// Pursues reports whether a replica move is still in progress. replica is the ID of the new
+// replica, and old is the ID of the replica that it replaces.
 func Pursues(d *kvdpb.Descriptor, replica, old uint64) bool {
 	r, o := d.ReplicaByID(replica), d.ReplicaByID(old)
 	return r != nil && !r.Leaving && (r.Replaces == old || o.GetLeaving())

@@ -9,13 +9,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// order keeps the live descriptors sorted between calls, so that changing a few of many costs a
-// copy instead of a sort.
+// order caches the descriptors of the live shards in key order. When only a few of many descriptors
+// change, inOrder then needs a copy of the list instead of a full sort.
 type order struct {
-	// live is nil before the first call. It is never changed in place, because views share it.
+	// live is the sorted list, or nil before the first call of inOrder. It is never modified in
+	// place, because views share it.
 	live []*kvdpb.Descriptor
-	// count is the number of descriptors, in any phase, at the last call of inOrder. set holds the
-	// IDs of the descriptors modified since then, including every one that is written to storage.
+	// count is the number of descriptors, live or not, at the last call of inOrder. set holds the
+	// IDs of the shards whose descriptors were modified since then, including every descriptor that
+	// is written to storage.
 	count int
 	set   map[uint64]struct{}
 }
@@ -41,7 +43,8 @@ func (s *State) inOrder() []*kvdpb.Descriptor {
 	return o.live
 }
 
-// reordered merges the descriptors that were set since the last call into the sorted list.
+// reordered returns the cached sorted list, updated with the descriptors that changed since the
+// last call of inOrder.
 func (s *State) reordered() []*kvdpb.Descriptor {
 	var set []*kvdpb.Descriptor
 	for id := range s.order.set {

@@ -18,20 +18,20 @@ import (
 // per second, whereas every request looks up a key, which needs no allocation in a slice.
 type Map struct {
 	version uint64
-	// live is sorted by key and covers the key space without gaps. It is empty before the first
-	// entry.
+	// live holds the descriptors of the shards that serve keys. It is sorted by key and covers the
+	// key space without gaps. It is empty until the cluster is bootstrapped.
 	live []*kvdpb.Descriptor
-	// seeding holds the children of running splits, sorted by shard ID. Their spans are still
-	// routed to the parents.
+	// seeding holds the new shards (children) of splits in progress, sorted by shard ID. Their key
+	// ranges are still routed to the parent shards.
 	seeding []*kvdpb.Descriptor
 	byID    map[uint64]*kvdpb.Descriptor
-	// splitting maps the ID of each shard that is being split to the child that still waits for
-	// seeds.
+	// splitting maps the ID of each shard that is being split to its new child shard, until all
+	// replicas of the child have their initial copy of the data.
 	splitting map[uint64]*kvdpb.Descriptor
 }
 
-// NewMap builds a Map from descriptors. The live ones must cover the key space without gaps or
-// overlaps. The descriptors are not copied.
+// NewMap builds a Map from descriptors. The descriptors in the LIVE phase must cover the key space
+// without gaps or overlaps. The descriptors are not copied.
 func NewMap(version uint64, shards map[uint64]*kvdpb.Descriptor) *Map {
 	return newMap(version, shards, sortedLive(shards))
 }
@@ -57,7 +57,7 @@ func newMap(version uint64, shards map[uint64]*kvdpb.Descriptor, live []*kvdpb.D
 	return m
 }
 
-// Version returns the version of the placement state that the map shows.
+// Version returns the version of the cluster state from which the map was built.
 func (m *Map) Version() uint64 { return m.version }
 
 // Len returns how many live shards there are.
@@ -67,24 +67,25 @@ func (m *Map) Len() int { return len(m.live) }
 // the slice.
 func (m *Map) Live() []*kvdpb.Descriptor { return m.live }
 
-// Seeding returns the children of running splits, sorted by shard ID. The caller must not modify
-// the slice.
+// Seeding returns the new shards of splits in progress that do not serve keys yet, sorted by shard
+// ID. The caller must not modify the slice.
 func (m *Map) Seeding() []*kvdpb.Descriptor { return m.seeding }
 
-// All returns every shard by ID, including those that are being seeded. The caller must not modify
-// the map.
+// All returns every shard by ID, including new shards of splits that do not serve keys yet. The
+// caller must not modify the map.
 func (m *Map) All() map[uint64]*kvdpb.Descriptor { return m.byID }
 
-// ByID returns the descriptor of a shard, live or being seeded; nil if there is
-// none.
+// ByID returns the descriptor of a shard, or nil if there is none. It also finds the new shard of a
+// split that does not serve keys yet.
 func (m *Map) ByID(shard uint64) *kvdpb.Descriptor { return m.byID[shard] }
 
-// SplitChild returns the shard's child that still waits for seeds, or nil. The child may already be
-// live.
+// SplitChild returns the shard that is being split off the given shard, as long as some replica of
+// that child lacks its initial copy of the data. Otherwise it returns nil. The child may already be
+// serving keys.
 func (m *Map) SplitChild(shard uint64) *kvdpb.Descriptor { return m.splitting[shard] }
 
-// Lookup returns the live shard that holds an encoded key; nil for a key outside
-// the key space, or before the first entry.
+// Lookup returns the live shard that holds an encoded key. It returns nil for a key outside the key
+// space, or if the cluster is not bootstrapped yet.
 func (m *Map) Lookup(key []byte) *kvdpb.Descriptor {
 	i := m.search(key)
 	if i < 0 || bytes.Compare(key, m.live[i].End) >= 0 {

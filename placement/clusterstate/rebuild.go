@@ -76,8 +76,8 @@ func (s *State) refuseRebuild(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.Plac
 	return nil
 }
 
-// SoundMajority reports whether the function sound returns true for more than half of a shard's
-// voters, not counting the given replica.
+// SoundMajority reports whether more than half of a shard's other voters are intact, as judged by
+// the function sound. The given replica is not counted.
 func SoundMajority(d *kvdpb.Descriptor, replica uint64, sound func(member uint64) bool) bool {
 	rest, good := 0, 0
 	for _, o := range d.Replicas {
@@ -106,11 +106,12 @@ func Corrupt(alarms []*kvdpb.Alarm, shard, member uint64) bool {
 	return false
 }
 
-// Corrupt is [Corrupt] for the active alarms. It is cheap if there are none.
+// Corrupt calls the function [Corrupt] with the view's active alarms. It is cheap if no alarm is
+// active.
 func (v *View) Corrupt(shard, member uint64) bool { return Corrupt(v.Alarms, shard, member) }
 
-// refuseCorrupt rejects an operation that would pass a diverged replica's data to another shard,
-// which no alarm would cover.
+// refuseCorrupt rejects a split or merge of a shard that has a corrupt replica. The operation would
+// pass that replica's data on to another shard, which no alarm would cover.
 func (s *State) refuseCorrupt(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	for _, r := range d.Replicas {
 		if Corrupt(s.Alarms, d.Shard, r.Member) {
@@ -120,8 +121,8 @@ func (s *State) refuseCorrupt(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	return nil
 }
 
-// clearCorrupt removes a replica that is gone or rebuilt from the alarms. An alarm that names no
-// other replica is cleared.
+// clearCorrupt removes a shard from a member's CORRUPT alarms, after the member's replica was
+// removed or rebuilt. An alarm that lists no other shard is cleared.
 func (s *State) clearCorrupt(shard, member uint64) {
 	if !Corrupt(s.Alarms, shard, member) {
 		return
@@ -151,8 +152,9 @@ func (s *State) rejoin(d *kvdpb.Descriptor, old *kvdpb.Replica) *kvdpb.Replica {
 	return &kvdpb.Replica{Member: old.Member, Replica: nextReplica(d), NonVoting: true, Joining: true, Rebuild: true}
 }
 
-// Rebuilds reports the progress of rebuilding the replica old on a member. going is true while the
-// rebuild is in progress. replica is the ID of the new replica once it votes, and 0 otherwise.
+// Rebuilds reports the progress of a rebuild on a member. old is the ID of the replica that is
+// being rebuilt. going is true while the rebuild is in progress. replica is the ID of the new
+// replica once it votes, and 0 otherwise.
 func Rebuilds(d *kvdpb.Descriptor, member, old uint64) (replica uint64, going bool) {
 	r := replicaOn(d, member)
 	switch {

@@ -47,7 +47,7 @@ func reloaded(t *testing.T, s *State) *State {
 
 // Each phase of a rebuild survives a restart, and the new replica gets a new ID. The alarm lists
 // the replicas that are still corrupt, and is cleared when the last one is rebuilt.
-func TestRebuildGoesThroughItsPhases(t *testing.T) {
+func TestReplicaRebuildSurvivesRestartsAndClearsCorruptAlarm(t *testing.T) {
 	s := servingState(t, 3, "m")
 	first, second := uint64(FirstShard), uint64(FirstShard+1)
 	want(t, none, do(s, found(3, second, first, first)))
@@ -105,7 +105,7 @@ func TestRebuildGoesThroughItsPhases(t *testing.T) {
 
 // A rebuild can be canceled until the old replica starts leaving. After that, it is abandoned if
 // the member is lost.
-func TestRebuildIsCanceledOrAbandoned(t *testing.T) {
+func TestReplicaRebuildEndsOnCancelOrMemberLoss(t *testing.T) {
 	s := servingState(t, 3)
 	shard := uint64(FirstShard)
 	want(t, none, do(s, found(3, shard)))
@@ -137,7 +137,7 @@ func TestRebuildIsCanceledOrAbandoned(t *testing.T) {
 	require.NoError(t, s.Check())
 }
 
-func TestInvalidRebuildIsRejected(t *testing.T) {
+func TestInvalidReplicaRebuildIsRejected(t *testing.T) {
 	s := servingState(t, 3)
 	shard := uint64(FirstShard)
 	ask := func(replica uint64) *kvdpb.PlacementResult {
@@ -151,7 +151,8 @@ func TestInvalidRebuildIsRejected(t *testing.T) {
 	require.Contains(t, want(t, busy,
 		do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))})).Reason, "corrupt")
 	want(t, none, do(s, &kvdpb.ClearAlarm{Alarm: alarm(2, kvdpb.Alarm_CORRUPT, kvdpb.Alarm_REQUESTED), AnyCause: true}))
-	// A split blocks a rebuild, because only the current replicas can create the child's seeds.
+	// A split blocks a rebuild, because only the current replicas can create the initial copies of
+	// the new shard.
 	split := want(t, none, do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))}))
 	require.Contains(t, want(t, busy, ask(3)).Reason, "split")
 	want(t, none, do(s, &kvdpb.AbortSplit{Child: split.Descriptor_.Shard}))
@@ -169,7 +170,7 @@ func TestInvalidRebuildIsRejected(t *testing.T) {
 
 // A shard with a corrupt replica cannot start a merge. If corruption is found during a merge, the
 // absorbed shard is removed from the alarm when the merge completes.
-func TestMergeWithCorruptReplica(t *testing.T) {
+func TestCorruptReplicaBlocksNewMergeButNotMergeInProgress(t *testing.T) {
 	for _, shard := range []uint64{2, 3} {
 		s := servingState(t, 3, "m")
 		want(t, none, do(s, found(3, shard)))

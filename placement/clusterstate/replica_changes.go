@@ -30,8 +30,9 @@ import (
 // Changing returns the replica whose change is in progress; nil if none is.
 func Changing(d *kvdpb.Descriptor) *kvdpb.Replica { return d.Changing() }
 
-// splitting reports whether a child of the shard is waiting for seeds, which only the shard's
-// current replicas can create.
+// splitting reports whether a shard has a split in progress, that is, whether some replica of its
+// new child shard still lacks the initial copy of the data. Only the shard's current replicas can
+// create those copies.
 func (s *State) splitting(shard uint64) bool {
 	for _, d := range s.Shards {
 		if d.Parent == shard && (d.Phase == kvdpb.Descriptor_SEEDING || !s.seeded(d)) {
@@ -70,8 +71,8 @@ func cloneForReplicaChange(d *kvdpb.Descriptor) *kvdpb.Descriptor {
 	return next
 }
 
-// live returns the descriptor of a live shard, or a rejection if the shard does not exist or is not
-// live yet.
+// live returns the descriptor of a shard. It returns a rejection instead if the shard does not
+// exist, or is the child of a split and does not serve keys yet.
 func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	d := s.Shards[shard]
 	switch {
@@ -83,8 +84,8 @@ func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	return d, nil
 }
 
-// refuseChange rejects a replica change if the shard has another operation in progress. A change of
-// the replica passed as except does not count.
+// refuseChange rejects a replica change if the shard has another operation in progress. The
+// argument except names a replica whose own change in progress is ignored.
 func (s *State) refuseChange(d *kvdpb.Descriptor, except *kvdpb.Replica) *kvdpb.PlacementResult {
 	if r := d.Changing(); r != nil && r != except {
 		return busyChanging(d, r)
@@ -190,8 +191,8 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	}
 	next := cloneForReplicaChange(d)
 	r = next.ReplicaByID(c.Replica)
-	// In a rebuild, the old replica is replaced by a new one. If the new replica is abandoned, it
-	// is not replaced again.
+	// A rebuild replaces the old replica with a new replica. If the new replica is removed while it
+	// is still joining, clear the Rebuild flag, so that it is not replaced again.
 	r.Rebuild = r.Rebuild && !r.Joining
 	r.Joining, r.Leaving, r.Replaces = false, true, 0
 	s.setShard(next)
@@ -199,8 +200,8 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// DropReplica deletes a replica that has left the raft group from the descriptor. In a rebuild, it
-// also adds the replacement.
+// DropReplica deletes a replica from the shard's descriptor, after the replica has left the raft
+// group. If the replica is being rebuilt, DropReplica also adds its replacement.
 func (s *State) DropReplica(c *kvdpb.DropReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {

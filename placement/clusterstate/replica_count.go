@@ -2,8 +2,9 @@ package clusterstate
 
 import "github.com/kvd-io/kvd/internal/replication"
 
-// WantedReplicas returns the replication factor, limited by the number of members. A member that
-// has not published its name does not count, except for a tenant's initial members.
+// WantedReplicas returns the replication factor, limited by the number of members that can hold a
+// replica. A member that has not published its name yet counts only if it already has a replica, as
+// a tenant's initial members do.
 func (v *View) WantedReplicas() int {
 	places, voters := 0, 0
 	for _, m := range v.Members {
@@ -20,9 +21,10 @@ func (v *View) WantedReplicas() int {
 	return min(v.defaultReplicas(min(voters, places)), places)
 }
 
-// defaultReplicas returns the default replica count, which follows the number of voters in the
-// placement group. Shards gain nothing by surviving more failures than that group. If the zone rule
-// withholds votes, five replicas would also put a majority into one zone.
+// defaultReplicas returns the default number of replicas per shard, given the number of voters in
+// the placement group. The default follows that number, because shards gain nothing by surviving
+// more failures than the placement group does. Also, if members were denied votes to keep the zones
+// balanced, five replicas would put a majority into one zone.
 func (v *View) defaultReplicas(voters int) int {
 	if voters <= DefaultReplicas {
 		return DefaultReplicas

@@ -27,7 +27,7 @@ func scalingState(t *testing.T, members int) *State {
 
 func wantedReplicas(s *State) int { return s.View(nil, 1).WantedReplicas() }
 
-func TestReplicaCountOfNewAndExistingClusters(t *testing.T) {
+func TestDefaultReplicaCountGrowsToFiveOnlyInNewClusters(t *testing.T) {
 	for i, replicas := range []int{1, 2, 3, 3, 5, 5, 5} {
 		members := i + 1
 		s := scalingState(t, members)
@@ -41,11 +41,11 @@ func TestReplicaCountOfNewAndExistingClusters(t *testing.T) {
 	}
 }
 
-func TestReplicaCountOfGrowingCluster(t *testing.T) {
+func TestReplicaCountRisesToFiveOnceFiveMembersVote(t *testing.T) {
 	for zones, replicas := range map[string]int{
 		"-----": 5, "abcab": 5, "aaaaa": 5, "abcaab": 5,
 		"----\x00": 3, // the fifth member was never started
-		"abcaa":    3, // zone a would hold three of five
+		"abcaa":    3, // zone a would hold three of five replicas
 	} {
 		s := scalingState(t, 1)
 		publish(t, s, 1, rune(zones[0]))
@@ -56,7 +56,7 @@ func TestReplicaCountOfGrowingCluster(t *testing.T) {
 	}
 }
 
-func TestReplicaCountOfShrinkingCluster(t *testing.T) {
+func TestReplicaCountFallsAsMembersAreRemoved(t *testing.T) {
 	s := scalingState(t, 5)
 	for id := 5; id > 1; id-- {
 		want(t, none, s.RemoveMember(&kvdpb.RemoveMember{Id: uint64(id)}))

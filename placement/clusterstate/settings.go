@@ -26,8 +26,9 @@ const (
 	defaultSpreadCPU   = 80
 	defaultMaxSplits   = 6
 	defaultMaxHandOver = 12
-	// defaultRepairAfter is in seconds. It is longer than a restart, even on a new machine, because
-	// the rebuild is wasted if the member returns.
+	// defaultRepairAfter is how long, in seconds, a member may be down before its replicas are
+	// rebuilt elsewhere. It is longer than a restart takes, even on a new machine, because the
+	// rebuild is wasted if the member returns.
 	defaultRepairAfter = 30 * 60
 	// defaultMergeAfter is in seconds.
 	defaultMergeAfter = 10 * 60
@@ -38,7 +39,8 @@ const (
 	defaultHistory = 60 * 60
 )
 
-// Bounds of the cluster settings. Only the proposer checks them, never apply (see bounds.go).
+// Allowed ranges of the cluster settings. They are checked only before a command is proposed, never
+// when it is applied (see bounds.go).
 const (
 	maxReplicasSetting = 7
 	minSplitBytes      = 1 << 20
@@ -69,14 +71,18 @@ type Setting struct {
 // ErrNoSetting means that no setting has the given name.
 var ErrNoSetting = errors.New("no such setting")
 
-// setting is a field of kvdpb.ClusterSettings.
+// setting describes one field of kvdpb.ClusterSettings.
 //
-// Like every field of a command, a new setting needs a level, and is offered only once the cluster
-// has reached it. The exception is raise-level, which must exist before the level rises. The first
-// release preserves unknown settings fields in its state, records and snapshots, and when it
-// changes another setting, so the replicated state is the same everywhere. No build rejects any
-// value of raise-level, and apply does not depend on it. Later builds stop at unknown fields, so no
-// other setting can be added this way.
+// Like every new field of a command, a new setting needs a compatibility level, and can be set only
+// once the cluster has reached that level. The exception is raise-level, which must exist before
+// the level rises. The exception is safe for three reasons:
+//
+//   - kvd's first release preserves unknown settings fields in its state, records and snapshots,
+//     and when it changes another setting. So the replicated state is the same everywhere.
+//   - No build rejects any value of raise-level.
+//   - [State.Apply] does not depend on raise-level.
+//
+// Later builds stop when they see an unknown field, so no other setting can be added this way.
 type setting struct {
 	name, description string
 	// value returns the effective value, and whether it was set explicitly.
@@ -222,7 +228,7 @@ func toggle(name, description string, def bool, field func(*kvdpb.ClusterSetting
 	}
 }
 
-// unit formats and parses a number.
+// unit defines how the value of a numeric setting is formatted and parsed.
 type unit struct {
 	show func(uint64) string
 	read func(string) (uint64, error)
@@ -301,8 +307,8 @@ func (s setting) shown(c *kvdpb.ClusterSettings) Setting {
 	return out
 }
 
-// ChangeSetting returns a copy of the settings with one set to text, or to its default if reset is
-// true. It also returns that setting's new display form.
+// ChangeSetting returns a copy of c in which the named setting has the value parsed from text, or
+// its default if reset is true. It also returns the changed setting as it is shown to operators.
 func ChangeSetting(c *kvdpb.ClusterSettings, name, text string, reset bool) (*kvdpb.ClusterSettings, Setting, error) {
 	i := slices.IndexFunc(settings, func(s setting) bool { return s.name == name })
 	if i < 0 {
@@ -334,10 +340,11 @@ func OrDefault[T any](set *T, def T) T {
 	return def
 }
 
-// RaisesLevel reports whether the cluster's level may rise.
+// RaisesLevel reports whether the setting raise-level allows the cluster compatibility level to
+// rise.
 func RaisesLevel(s *kvdpb.ClusterSettings) bool { return OrDefault(s.RaiseLevel, true) }
 
-// OwnersFollow reports whether ownerships move to the sequencer's member.
+// OwnersFollow reports whether the settings place shard owners on the sequencer's member.
 func OwnersFollow(s *kvdpb.ClusterSettings) bool { return OrDefault(s.OwnersFollowSequencer, true) }
 
 // RepairAfter returns how long a member may be down before its replicas are rebuilt elsewhere.

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestSettingsHaveTheirDefaults(t *testing.T) {
+func TestEverySettingStartsAtDefaultAndCanBeSetAndReset(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range Settings(&kvdpb.ClusterSettings{}) {
 		require.False(t, seen[s.Name], "%s twice", s.Name)
@@ -28,7 +28,7 @@ func TestSettingsHaveTheirDefaults(t *testing.T) {
 	}
 }
 
-func TestSettingsAreChecked(t *testing.T) {
+func TestInvalidOrStaleSettingChangesAreRejected(t *testing.T) {
 	for _, c := range []struct{ name, text, wrong string }{
 		{"replicas", "0", "is not between 1 and 7"},
 		{"replicas", "8", "is not between 1 and 7"},

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// BeginSplit reserves a child for the right part of a shard. A repeated command during seeding
-// returns the same child.
+// BeginSplit starts a split by creating the descriptor of a new child shard for the keys from c.Key
+// on. If the command is repeated before the child serves keys, it returns the same child.
 func (s *State) BeginSplit(c *kvdpb.BeginSplit) *kvdpb.PlacementResult {
 	parent := s.Shards[c.GetParent()]
 	switch {
@@ -63,8 +63,9 @@ func (s *State) BeginSplit(c *kvdpb.BeginSplit) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(child)}
 }
 
-// seedingChild returns the child of parent that is not live yet. There is never more than one, but
-// it picks the lowest ID anyway, so that the result cannot depend on map order.
+// seedingChild returns the shard that is being split off parent and does not serve keys yet, or
+// nil. There is never more than one such shard, but the function picks the lowest ID anyway, so
+// that the result cannot depend on map order.
 func (s *State) seedingChild(parent uint64) *kvdpb.Descriptor {
 	var found *kvdpb.Descriptor
 	for _, d := range s.Shards {
@@ -75,9 +76,9 @@ func (s *State) seedingChild(parent uint64) *kvdpb.Descriptor {
 	return found
 }
 
-// ConfirmSeed records that a member holds a durable seed of a split's child. The entry that
-// completes a majority of the child's initial voters also moves the key range from the parent to
-// the child.
+// ConfirmSeed records that a member has durably stored the seed (initial copy of the data) of a
+// split's child shard. Once a majority of the child's initial voters has a seed, the same entry
+// also moves the key range from the parent to the child.
 func (s *State) ConfirmSeed(c *kvdpb.ConfirmSeed) *kvdpb.PlacementResult {
 	child := s.Shards[c.GetChild()]
 	if child == nil || child.Parent == 0 {
@@ -98,7 +99,8 @@ func (s *State) ConfirmSeed(c *kvdpb.ConfirmSeed) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// activateChild gives a child its span once a majority has seeds. It modifies child, which must be
+// activateChild moves the key range of a split's child shard from the parent to the child, if a
+// majority of the child's voters has the initial copy of the data. It modifies child, which must be
 // a fresh copy.
 func (s *State) activateChild(child *kvdpb.Descriptor) {
 	if child.Phase != kvdpb.Descriptor_SEEDING || !seededMajority(child) {
@@ -112,7 +114,8 @@ func (s *State) activateChild(child *kvdpb.Descriptor) {
 	s.setShard(parent)
 }
 
-// seededMajority reports whether a majority of the shard's initial voters holds a seed.
+// seededMajority reports whether a majority of the shard's initial voters has the seed, the initial
+// copy of the data from the parent shard.
 func seededMajority(d *kvdpb.Descriptor) bool {
 	voters, seeded := 0, 0
 	for _, r := range d.Initial {
@@ -127,8 +130,8 @@ func seededMajority(d *kvdpb.Descriptor) bool {
 	return seeded > voters/2
 }
 
-// AbortSplit cancels a split if no member has a seed of the child yet. The child's ID is never
-// reused.
+// AbortSplit cancels a split, provided that no member has confirmed an initial copy (seed) of the
+// child shard yet. The child's ID is never reused.
 func (s *State) AbortSplit(c *kvdpb.AbortSplit) *kvdpb.PlacementResult {
 	if _, ok := s.Dead[c.GetChild()]; ok {
 		return applied()

@@ -29,7 +29,8 @@ import (
 // A shard's last revision shows how much of the source it has (package shard). So shards may split
 // but not merge, because the merged shard would have the larger of both last revisions.
 
-// applyStandby applies a command about the standby.
+// applyStandby applies a StandbyCommand, which performs one step of a migration from a source
+// cluster.
 func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	if s.Level < version.Level2 {
 		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and a standby needs level %d", s.Level, version.Level2)
@@ -80,7 +81,8 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	return s.standbyResult()
 }
 
-// recordStandbyProgress records progress for operators. It does not affect requests.
+// recordStandbyProgress stores the replication progress and the last comparison with the source, to
+// be shown to operators. It does not affect requests.
 func (s *State) recordStandbyProgress(progress *kvdpb.StandbyProgress, comparison *kvdpb.StandbyComparison) *kvdpb.PlacementResult {
 	next := proto.CloneOf(s.standby)
 	next.Progress, next.Comparison = progress, comparison
@@ -94,7 +96,7 @@ func incomplete() *kvdpb.PlacementResult {
 		"the standby went on with one member after --force-new-cluster, so it may be missing data: start over with a new cluster")
 }
 
-// reached returns the revision that a standby has reached.
+// reached returns the revision up to which a standby has replicated its source.
 func (s *State) reached() int64 { return s.WindowEnd - 1 }
 
 // copying reports whether the standby's data is incomplete, so that it does not match any revision
@@ -107,7 +109,8 @@ func (s *State) standbyResult() *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Standby: s.standby}
 }
 
-// setStandby replaces the standby's record and updates the auth state, which requests check.
+// setStandby replaces the standby's record. It also copies the standby status into the auth state,
+// because that is where requests check it.
 func (s *State) setStandby(b *kvdpb.Standby) {
 	s.standby = b
 	s.Auth = s.withStandby(s.Auth)
@@ -147,7 +150,8 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	return s.standbyResult()
 }
 
-// advanceStandby advances to a revision. It is idempotent.
+// advanceStandby records that the standby has all of the source's writes up to revision c.To. It is
+// idempotent.
 func (s *State) advanceStandby(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult {
 	reached := s.reached()
 	switch {
@@ -162,20 +166,22 @@ func (s *State) advanceStandby(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult {
 	s.WindowEnd = c.To + 1
 	s.dirty.meta = true
 	if copied && !s.copying(s.standby) {
-		// The source has compacted the older revisions, so they are not readable here either.
+		// The initial copy is now complete. The source had compacted the revisions below Exact, so
+		// they are not readable on the standby either.
 		s.compactRevision = max(s.compactRevision, s.standby.Exact)
 		s.setStandby(s.standby)
 	}
 	return s.standbyResult()
 }
 
-// replaceUsers replaces users and roles.
+// replaceUsers replaces the standby's users and roles with those of the source cluster.
 func (s *State) replaceUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 	next, err := authstate.FromProto(proto.CloneOf(p))
 	if err != nil {
 		return Reject(kvdpb.PlacementResult_INVALID, "users and roles of the source: %v", err)
 	}
-	// Also delete the records of users and roles that no longer exist.
+	// Mark the old users and roles as changed too, so that the records of those that no longer
+	// exist are deleted.
 	s.dirty.auth.markAll(s.Auth)
 	s.dirty.auth.markAll(next)
 	s.Auth = s.withStandby(next)
@@ -186,8 +192,8 @@ func (s *State) replaceUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 // caller must not modify it.
 func (v *View) Standby() *kvdpb.Standby { return v.standby }
 
-// Origin describes the source that this cluster has replaced, or is nil if it never was a standby.
-// The caller must not modify it.
+// Origin describes the source cluster that this cluster replaced at a migration's cutover. It
+// returns nil if this cluster never completed a cutover. The caller must not modify the result.
 func (v *View) Origin() *kvdpb.StandbyOrigin { return v.origin }
 
 // rejectOnStandby returns a rejection if the cluster is a standby, and otherwise nil. The argument

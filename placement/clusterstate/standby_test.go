@@ -27,8 +27,8 @@ func open(session uint64, revision int64) *kvdpb.StandbyCommand {
 	return &kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Open{Open: &kvdpb.StandbyOpen{Revision: revision}}}
 }
 
-// freshState returns a cluster at level 2 that has never been written to. Member 1 is the
-// sequencer.
+// freshState returns a cluster at compatibility level 2 that has never been written to. Member 1 is
+// the sequencer.
 func freshState(t *testing.T, splitKeys ...string) *State {
 	t.Helper()
 	s := NewState()
@@ -53,7 +53,7 @@ func TestOnlyEmptyClusterCanBecomeStandby(t *testing.T) {
 	require.Contains(t, do(old, follow(5)).Reason, "needs level 2")
 }
 
-func TestStandbyFromInitialCopyToCutover(t *testing.T) {
+func TestStandbyProgressesFromInitialCopyToCutover(t *testing.T) {
 	s := freshState(t, "m")
 	v0 := s.View(nil, 1)
 	require.EqualValues(t, 1, want(t, none, do(s, follow(5))).Standby.Session)
@@ -67,9 +67,10 @@ func TestStandbyFromInitialCopyToCutover(t *testing.T) {
 	want(t, none, do(s, advance(1, 1, 30)))
 	want(t, busy, do(s, open(1, 30)))
 	want(t, stale, do(s, advance(1, 31, 35)))
-	// An advance that partly overlaps the copied revisions is rejected.
+	// An Advance step whose range partly overlaps the revisions that were already replicated is
+	// rejected.
 	want(t, stale, do(s, advance(1, 29, 35)))
-	// A retry of the same advance succeeds.
+	// Repeating an earlier Advance step succeeds.
 	want(t, none, do(s, advance(1, 1, 30)))
 	require.EqualValues(t, 31, s.WindowEnd)
 	s = reloaded(t, s)
@@ -81,13 +82,13 @@ func TestStandbyFromInitialCopyToCutover(t *testing.T) {
 	// A new copy must start above revision 50, which the standby already has.
 	want(t, invalid, do(s, copyFrom(1, 50)))
 
-	// A standby rejects window extensions, merges and auth changes, but allows splits.
+	// A standby rejects reserving revisions, merges and auth changes, but allows splits.
 	want(t, busy, do(s, &kvdpb.ExtendWindow{Epoch: 1, End: 300}))
 	want(t, busy, s.beginMerge(&kvdpb.BeginMerge{Left: 2, Right: 3, LeftGeneration: 1, RightGeneration: 1}))
 	want(t, busy, do(s, &kvdpb.AuthCommand{Id: 1, Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: "r"}}}))
 	want(t, none, do(s, &kvdpb.BeginSplit{Parent: 2, Generation: 1, Key: keyspace.User([]byte("c"))}))
 
-	// A new session takes over. It must follow the same source.
+	// A new replication session takes over. It must follow the same source cluster.
 	want(t, invalid, do(s, follow(6)))
 	before := s.Auth.Version()
 	require.EqualValues(t, 2, want(t, none, do(s, follow(5))).Standby.Session)
@@ -107,7 +108,7 @@ func TestStandbyFromInitialCopyToCutover(t *testing.T) {
 }
 
 // A replication process that was replaced by another one cannot resume automatically.
-func TestReplacedReplicatorCannotResume(t *testing.T) {
+func TestReplacedStandbyReplicationProcessCannotResume(t *testing.T) {
 	s := freshState(t)
 	from := func(feeder uint64, again bool) *kvdpb.StandbyCommand {
 		return &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: &kvdpb.StandbyFollow{Source: 5, Feeder: feeder, Again: again}}}
@@ -122,7 +123,8 @@ func TestReplacedReplicatorCannotResume(t *testing.T) {
 	want(t, stale, do(s, from(8, true)))
 }
 
-// Neither an outdated release nor a new sequencer changes the revision that a standby has reached.
+// The revision up to which a standby has replicated is changed neither by a sequencer's Release
+// with an outdated revision nor by a new sequencer.
 func TestStandbyRevisionSurvivesSequencerChange(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, follow(5)))
@@ -178,9 +180,9 @@ func TestStandbyIsIncompleteAfterForceNewCluster(t *testing.T) {
 	}
 }
 
-// Progress and comparison reports survive a change of session and do not affect the auth state.
-// After the cutover, the cluster records which source it replaced.
-func TestStandbyRecordsProgressAndOrigin(t *testing.T) {
+// Progress and comparison reports survive a new replication session and do not affect the auth
+// state. After the cutover, the cluster records which source it replaced.
+func TestStandbyRecordsProgressAndRemembersSourceAfterCutover(t *testing.T) {
 	s := freshState(t)
 	progress := func(session uint64) *kvdpb.StandbyCommand {
 		return &kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Progress{Progress: &kvdpb.StandbyProgress{Phase: "copying", Done: 7}}}

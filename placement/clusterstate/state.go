@@ -34,17 +34,18 @@ type State struct {
 	// Level is the cluster compatibility level. It selects the behavior of commands that changed
 	// between releases.
 	Level version.Level
-	// version counts the effective changes of members and descriptors.
+	// version increases with every command that actually changes members or descriptors.
 	version   uint64
 	Members   map[uint64]*kvdpb.Member
 	Shards    map[uint64]*kvdpb.Descriptor
 	Dead      map[uint64]struct{}
 	NextShard uint64
-	// WindowEnd is the first revision that no sequencer may assign yet.
+	// WindowEnd is the exclusive end of the revision window: the sequencer may assign only
+	// revisions below it.
 	WindowEnd       int64
 	compactRevision int64
 	// historyFloor is the oldest revision that replicas keep, and times holds the revision
-	// timestamps (see history.go). Both are zero below level 3.
+	// timestamps (see history.go). Both are zero below compatibility level 3.
 	historyFloor int64
 	times        Times
 	// backup is the progress of the continuous backup, or nil if none is recorded (see backup.go).
@@ -52,13 +53,15 @@ type State struct {
 	backup *kvdpb.NoteBackup
 	// limits holds the rate limits, sorted by name. The slice is replaced, never modified in place.
 	limits []*kvdpb.Limit
-	// tenants is sorted by number. The slice is replaced, never modified in place.
+	// tenants holds the tenant records, sorted by tenant number. The slice is replaced, never
+	// modified in place.
 	tenants    []*kvdpb.Tenant
 	lastTenant uint32
 	usedPorts  portSet
 	Own        ownership.State
-	// released is the last Release command. It is kept until the next sequencer serves, which needs
-	// the last responses from it.
+	// released is the last Release command, which holds the previous sequencer's last response to
+	// each member. The next sequencer needs those responses to answer retries, so the command is
+	// kept until that sequencer serves.
 	released *kvdpb.PlacementRelease
 	// Auth holds the users and roles. It is never nil.
 	Auth *authstate.State
@@ -68,7 +71,8 @@ type State struct {
 	// standby is nil unless the cluster is a standby. It is replaced, never modified in place.
 	// setStandby keeps Auth consistent with it.
 	standby *kvdpb.Standby
-	// origin is the source that this cluster has replaced.
+	// origin describes the source cluster that this cluster replaced at a migration's cutover, if
+	// any.
 	origin  *kvdpb.StandbyOrigin
 	Elastic elastic
 	order   order
@@ -136,8 +140,9 @@ func (s *State) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	case *kvdpb.PlacementCommand_ForceNewCluster:
 		return s.forceNewCluster(c.ForceNewCluster)
 	}
-	// All other commands are proposed by a serving owner on a member's behalf. So a deposed owner
-	// cannot commit a change that its successor's responses do not reflect.
+	// All other commands are proposed by the serving owner on behalf of some member, and must carry
+	// the current epoch. This check prevents a former owner from committing a change that the new
+	// sequencer's responses do not reflect.
 	if r := s.Own.CheckServing(cmd.GetEpoch()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_DEPOSED, "proposed in epoch %d: %v", cmd.GetEpoch(), r)
 	}
@@ -186,7 +191,8 @@ func Reject(r kvdpb.PlacementResult_Rejection, format string, args ...any) *kvdp
 
 func applied() *kvdpb.PlacementResult { return &kvdpb.PlacementResult{} }
 
-// init applies the first entry. Every member may propose it, and the first one wins.
+// init applies the bootstrap entry, which creates the cluster. Every member may propose this entry,
+// and only the first that is applied takes effect.
 func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	if s.initialized {
 		if c.GetClusterId() != s.clusterID {
@@ -225,7 +231,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// checkInit rejects a first entry that would produce an invalid state.
+// checkInit rejects a bootstrap entry that would produce an invalid state.
 func checkInit(c *kvdpb.PlacementInit) error {
 	if c.GetClusterId() == 0 {
 		return fmt.Errorf("no cluster id")
@@ -451,8 +457,8 @@ func (s *State) Check() error {
 	return checkTiling(s.inOrder())
 }
 
-// checkCheap verifies the cheap invariants that an entry can break. It checks the tiling only if
-// descriptors changed.
+// checkCheap verifies the invariants that an entry can break and that are cheap to check. It checks
+// that the shards cover the key space only if descriptors have changed.
 func (s *State) checkCheap() error {
 	if !s.initialized {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestOnlyFirstInitIsApplied(t *testing.T) {
+func TestOnlyFirstBootstrapEntryIsApplied(t *testing.T) {
 	s := NewState()
 	want(t, invalid, do(s, &kvdpb.PlacementInit{ClusterId: 77}))
 	want(t, none, do(s, testInit(t, 3)))
@@ -24,7 +24,7 @@ func TestOnlyFirstInitIsApplied(t *testing.T) {
 	require.True(t, proto.Equal(before, s.Proto()))
 }
 
-func TestInitRejectsInvalidStates(t *testing.T) {
+func TestInvalidBootstrapEntryIsRejected(t *testing.T) {
 	for name, spoil := range map[string]func(*kvdpb.PlacementInit){
 		"no cluster id":      func(c *kvdpb.PlacementInit) { c.ClusterId = 0 },
 		"no members":         func(c *kvdpb.PlacementInit) { c.Members = nil },
@@ -48,7 +48,7 @@ func TestInitRejectsInvalidStates(t *testing.T) {
 	}
 }
 
-func TestRevisionWindowExtensionAndHandOver(t *testing.T) {
+func TestOnlyServingSequencerCanReserveOrReleaseRevisions(t *testing.T) {
 	s := servingState(t, 3)
 	require.EqualValues(t, 100, s.WindowEnd)
 	want(t, stale, do(s, &kvdpb.ExtendWindow{Epoch: 2, End: 300}))
@@ -73,7 +73,7 @@ func TestRevisionWindowExtensionAndHandOver(t *testing.T) {
 	require.EqualValues(t, 300, s.WindowEnd)
 }
 
-func TestCompaction(t *testing.T) {
+func TestCompactionRejectsFutureAndAlreadyCompactedRevisions(t *testing.T) {
 	s := servingState(t, 3)
 	want(t, invalid, do(s, &kvdpb.CompactHistory{Revision: 100}))
 	res := want(t, none, do(s, &kvdpb.CompactHistory{Revision: 10}))
@@ -89,9 +89,9 @@ func TestCompaction(t *testing.T) {
 	require.EqualValues(t, 10, s.compactRevision)
 }
 
-// A claim that names an outdated epoch is rejected.
-// See case 11 in tests/interleavings.md.
-func TestClaimWithOutdatedEpochIsRejected(t *testing.T) {
+// An ownership claim whose PreviousEpoch is no longer the current epoch is rejected. See case 11 in
+// tests/interleavings.md.
+func TestOwnershipClaimWithOutdatedEpochIsRejected(t *testing.T) {
 	s := servingState(t, 3)
 	want(t, none, do(s, &kvdpb.Claim{PreviousEpoch: 1, Member: 2, Replica: 2, Incarnation: 20}))
 	before := s.Own
@@ -100,7 +100,7 @@ func TestClaimWithOutdatedEpochIsRejected(t *testing.T) {
 	require.Equal(t, before, s.Own)
 }
 
-func TestUpdateMember(t *testing.T) {
+func TestUpdateMemberChangesNameButNotPeerURLs(t *testing.T) {
 	s := servingState(t, 3)
 	v := s.version
 	m := &kvdpb.Member{Id: 2, Name: "two", ClientUrls: []string{"http://c:2379"}, PeerUrls: []string{"ignored"}}
@@ -114,7 +114,7 @@ func TestUpdateMember(t *testing.T) {
 	want(t, notFound, do(s, &kvdpb.UpdateMember{}))
 }
 
-func TestSplit(t *testing.T) {
+func TestSplitTakesEffectOnceMajorityHasNewShardsData(t *testing.T) {
 	s := servingState(t, 3, "m")
 	key := keyspace.User([]byte("c"))
 	want(t, notFound, do(s, &kvdpb.BeginSplit{Parent: 9, Generation: 1, Key: key}))
@@ -156,7 +156,7 @@ func TestSplit(t *testing.T) {
 	want(t, stale, do(s, &kvdpb.AbortSplit{Child: 4}))
 }
 
-func TestAbortedSplitLeavesATombstone(t *testing.T) {
+func TestShardIDOfAbortedSplitIsNeverReused(t *testing.T) {
 	s := servingState(t, 3)
 	key := keyspace.User([]byte("c"))
 	child := want(t, none, do(s, &kvdpb.BeginSplit{Parent: 2, Generation: 1, Key: key})).Descriptor_
@@ -169,7 +169,7 @@ func TestAbortedSplitLeavesATombstone(t *testing.T) {
 	require.Greater(t, next.Shard, child.Shard, "an id is never used again")
 }
 
-func TestNonVotingSeedsDoNotCountTowardMajority(t *testing.T) {
+func TestNonVotingReplicasDoNotCountTowardSplitMajority(t *testing.T) {
 	s := NewState()
 	in := testInit(t, 4)
 	in.Shards[0].Replicas = append(in.Shards[0].Replicas, &kvdpb.Replica{Member: 4, Replica: 9, NonVoting: true})
@@ -186,7 +186,7 @@ func TestNonVotingSeedsDoNotCountTowardMajority(t *testing.T) {
 	require.Equal(t, kvdpb.Descriptor_LIVE, s.Shards[child.Shard].Phase)
 }
 
-func TestRangeMapEdgeCases(t *testing.T) {
+func TestRangeMapLookupHandlesEmptyMapAndBoundaryKeys(t *testing.T) {
 	empty := NewState().View(nil, 0).Map
 	require.Nil(t, empty.Lookup(keyspace.Min()))
 	require.Empty(t, empty.Overlapping(keyspace.All()))
@@ -213,7 +213,7 @@ func TestRangeMapEdgeCases(t *testing.T) {
 	require.Equal(t, []uint64{2}, shards(keyspace.Span{Start: []byte{0}, End: keyspace.User([]byte("a"))}))
 }
 
-func TestViewsShareUnchangedData(t *testing.T) {
+func TestClusterStateViewsShareUnchangedData(t *testing.T) {
 	s := servingState(t, 3)
 	v1 := s.View(nil, 1)
 	want(t, none, do(s, &kvdpb.ExtendWindow{Epoch: 1, End: 500}))

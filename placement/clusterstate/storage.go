@@ -11,7 +11,7 @@ import (
 
 // Storage keeps the records of one placement replica. One goroutine uses it.
 type Storage interface {
-	// AppliedIndex is the index of the last write that is on disk.
+	// AppliedIndex returns the raft index of the last write that is on disk.
 	AppliedIndex() uint64
 	// Scan calls fn for every record. The bytes are valid during the call.
 	Scan(fn func(name, value []byte) error) error
@@ -29,14 +29,16 @@ type Record struct{ Name, Value []byte }
 // RecordPrefix is the name prefix of all placement records among the local records of a store.
 const RecordPrefix = "placement/"
 
-// Names of records. An id follows the kind as eight bytes, big endian.
+// Names of the storage records. A record name consists of one of the kind prefixes below and an ID,
+// encoded as eight big-endian bytes. Only metaName has no ID.
 var metaName = []byte(RecordPrefix + "state")
 
 const (
 	memberKind = RecordPrefix + "member/"
 	shardKind  = RecordPrefix + "shard/"
 	DeadKind   = RecordPrefix + "dead/"
-	// timesKind is followed by the first revision of the record.
+	// timesKind is the name prefix of the records that hold revision timestamps. The record's first
+	// revision follows the prefix.
 	timesKind = RecordPrefix + "times/"
 )
 

@@ -14,19 +14,22 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The host cluster stores the records of its tenants. Apply enforces these invariants:
+// The host cluster stores the records of its tenants. Each record lists the tenant's members
+// (seats). [State.Apply] enforces these invariants:
 //
-//   - A tenant number is never reused. Seats (tenant members) are only appended, keep their host,
-//     and stay gone once removed. So a tenant's member ID always means the same host.
-//   - A host has at most one active seat of a tenant, and gets one only while it is a member. It is
-//     not forgotten while it has one.
-//   - No two serving tenants have the same name, and no two records the same port.
+//   - A tenant number is never reused. Tenant members are only appended to the list, never change
+//     their host, and stay removed once they are removed. So a tenant's member ID always refers to
+//     the same host.
+//   - A host runs at most one member of each tenant, and gets a new tenant member only while it
+//     belongs to the host cluster. The removal of a host cannot complete while it still runs a
+//     tenant member.
+//   - No two serving tenants have the same name, and no two records have the same port.
 
 // tenantKind is the name prefix of a tenant's record. The tenant's number follows it.
 const tenantKind = RecordPrefix + "tenant/"
 
-// Tenants returns the records of all tenants, by number. The caller must not modify them. A changed
-// record is a new pointer.
+// Tenants returns the records of all tenants, sorted by tenant number. The caller must not modify
+// them. When a record changes, later views hold a different pointer for it.
 func (v *View) Tenants() []*kvdpb.Tenant { return v.tenants }
 
 // LastTenant returns the highest tenant number that was ever assigned.
@@ -205,7 +208,8 @@ func checkTenant(t *kvdpb.Tenant) error {
 	return nil
 }
 
-// checkTenantUpdate rejects a change of the fields that the tenant's members depend on.
+// checkTenantUpdate rejects an update of a tenant's record that changes fields that must stay
+// fixed, because the tenant's running members depend on them.
 func checkTenantUpdate(before, after *kvdpb.Tenant) error {
 	if before == nil {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// SeatURL returns the peer URL of a tenant's member. Tools expect a unique one, but it cannot be
-// dialed, because tenant members communicate through their hosts.
+// SeatURL returns the peer URL of a tenant's member. Tools expect each member to have a unique peer
+// URL. This URL cannot be dialed, because tenant members communicate through their hosts.
 func SeatURL(t *kvdpb.Tenant, member uint64) string {
 	return fmt.Sprintf("http://seat-%d.invalid:2380", member-t.ClusterId)
 }

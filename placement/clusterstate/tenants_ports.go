@@ -5,14 +5,16 @@ import (
 	"slices"
 )
 
-// portSet is a bitmap of positions in --tenant-ports. It is replaced, never modified.
+// portSet is a bitmap of tenant ports, each identified by its position in the --tenant-ports flag.
+// A portSet is replaced, never modified in place.
 type portSet []byte
 
 func (s portSet) has(position uint32) bool {
 	return int(position/8) < len(s) && s[position/8]&(1<<(position%8)) != 0
 }
 
-// with returns the set with one more position. It ignores 0 (no port) and impossible positions.
+// with returns a set that also contains position. It returns s unchanged if position is 0 (no port)
+// or too large for a port.
 func (s portSet) with(position uint32) portSet {
 	if position == 0 || position > math.MaxUint16 || s.has(position) {
 		return s
@@ -22,7 +24,7 @@ func (s portSet) with(position uint32) portSet {
 	return next
 }
 
-// TenantPortWasUsed reports whether a tenant has given up this position in --tenant-ports, or may
-// still hold it. Clients of that tenant may still connect to the port. The cluster records this
-// from level 5 on.
+// TenantPortWasUsed reports whether a tenant has given up the port at this position in
+// --tenant-ports. Clients of that tenant may still connect to the port. The result may also be true
+// for a port that a tenant still holds. The cluster records this from compatibility level 5 on.
 func (v *View) TenantPortWasUsed(position uint32) bool { return v.usedPorts.has(position) }

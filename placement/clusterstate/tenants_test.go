@@ -128,7 +128,7 @@ func TestTenantsArePersisted(t *testing.T) {
 	require.True(t, proto.Equal(s.Proto(), loaded.Proto()))
 }
 
-func TestNewTenantStartsAtLevel4(t *testing.T) {
+func TestNewTenantStartsAtCompatibilityLevelOfItsRecord(t *testing.T) {
 	birth, err := TenantBirth(newTenant(tenantState(t), "a"), [][]byte{[]byte("m")})
 	require.NoError(t, err)
 	birth.Init.Revision, birth.Init.CompactRevision = 9, 5

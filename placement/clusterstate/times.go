@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Moment is a revision timestamp: Revision was the newest revision at that time, by the sequencer's
-// clock.
+// Moment is a revision timestamp. It states that Revision was the newest revision at the time
+// UnixMillis, according to the sequencer's clock.
 type Moment struct{ Revision, UnixMillis int64 }
 
 // Times is an immutable list of revision timestamps, in revision order. The timestamps increase
@@ -18,7 +18,7 @@ type Moment struct{ Revision, UnixMillis int64 }
 // sequencer.
 type Times struct{ blocks []*kvdpb.RevisionTimes }
 
-// All yields all moments, the oldest first.
+// All yields all revision timestamps, oldest first.
 func (t Times) All() iter.Seq[Moment] {
 	return func(yield func(Moment) bool) {
 		for _, b := range t.blocks {
@@ -31,7 +31,8 @@ func (t Times) All() iter.Seq[Moment] {
 	}
 }
 
-// momentsOf decodes a block, up to the first malformed number.
+// momentsOf yields the revision timestamps that are encoded in a block. It stops at the first
+// malformed varint.
 func momentsOf(b *kvdpb.RevisionTimes) iter.Seq[Moment] {
 	return func(yield func(Moment) bool) {
 		m, rest := Moment{b.GetRevision(), b.GetUnixMillis()}, b.GetMore()
@@ -49,7 +50,7 @@ func momentsOf(b *kvdpb.RevisionTimes) iter.Seq[Moment] {
 	}
 }
 
-// Newest returns the last moment; false if there is none.
+// Newest returns the timestamp of the highest revision. ok is false if there are no timestamps.
 func (t Times) Newest() (newest Moment, ok bool) {
 	if len(t.blocks) == 0 {
 		return newest, false
@@ -60,8 +61,9 @@ func (t Times) Newest() (newest Moment, ok bool) {
 	return newest, true
 }
 
-// Of returns the first moment at or above a revision, which is when the revision was created. It
-// returns false before the first and after the last recorded moment.
+// Of returns the first timestamp whose revision is at or above the given revision. That timestamp
+// shows when the revision was created. ok is false if the revision is below the first or above the
+// last recorded timestamp.
 func (t Times) Of(revision int64) (first Moment, ok bool) {
 	i := sort.Search(len(t.blocks), func(i int) bool { return t.blocks[i].Revision > revision })
 	if i == 0 {
@@ -77,8 +79,8 @@ func (t Times) Of(revision int64) (first Moment, ok bool) {
 	return first, false
 }
 
-// At returns the moments whose revision was the newest at the given time. There are several if the
-// clock was set back, and none for a time before the first moment.
+// At returns the timestamps whose revision was the newest at the given time. There can be several
+// if the clock was set back. There is none if the time precedes the first timestamp.
 func (t Times) At(unixMillis int64) (at []Moment) {
 	var before Moment
 	for m := range t.All() {

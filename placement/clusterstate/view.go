@@ -14,21 +14,23 @@ import (
 // View is a snapshot of the state that one replica of the placement group has applied. The view and
 // everything it refers to are immutable.
 type View struct {
-	// ClusterID is zero until the first entry is applied.
+	// ClusterID is zero until the bootstrap entry is applied.
 	ClusterID uint64
 	// Index is the raft index of the last applied entry.
 	Index uint64
-	// Map is never nil.
+	// Map maps keys to shards. It is never nil.
 	Map *Map
 	// Members is sorted by id.
 	Members []*kvdpb.Member
 	// Ownership identifies the owner of the placement group, which is the sequencer.
 	Ownership ownership.State
-	// WindowEnd is the first revision that no sequencer may assign yet.
+	// WindowEnd is the exclusive end of the revision window: the sequencer may assign only
+	// revisions below it.
 	WindowEnd int64
 	// CompactRevision is the oldest revision that clients can read through etcd's API.
 	CompactRevision int64
-	// Released is the last Release command, or nil once the next sequencer serves.
+	// Released is the Release command with which the previous sequencer gave up its role. It is nil
+	// once the next sequencer serves.
 	Released *kvdpb.PlacementRelease
 	// Auth holds users and roles. It is never nil.
 	Auth *authstate.State
@@ -45,7 +47,8 @@ type View struct {
 	compactedBefore *int64
 
 	level version.Level
-	// historyFloor and times are described in history.go.
+	// historyFloor is the oldest revision that replicas keep, and times holds the revision
+	// timestamps. See history.go.
 	historyFloor int64
 	times        Times
 	backup       *kvdpb.NoteBackup
@@ -66,7 +69,7 @@ type View struct {
 	origin    *kvdpb.StandbyOrigin
 }
 
-// Initialized reports whether the first entry has been applied.
+// Initialized reports whether the bootstrap entry, which creates the cluster, has been applied.
 func (v *View) Initialized() bool { return v.ClusterID != 0 }
 
 // Member returns a member by id; nil if there is none.
@@ -78,7 +81,8 @@ func (v *View) Member(id uint64) *kvdpb.Member {
 	return v.Members[i]
 }
 
-// Peer returns the current or departing member with the given ID, or nil.
+// Peer returns the member with the given ID, or nil. Unlike Member, it also finds a member that is
+// being removed.
 func (v *View) Peer(id uint64) *kvdpb.Member {
 	if m := v.Member(id); m != nil {
 		return m
@@ -110,8 +114,9 @@ func (v *View) Dead(shard uint64) bool {
 	return ok
 }
 
-// CompactedBefore returns the compaction revision that preceded rev, or rev if this process has not
-// seen it. As in etcd, it is kept only in memory.
+// CompactedBefore returns the compaction revision that was in effect before the compaction at rev.
+// It returns rev if this process has not seen the earlier value. As in etcd, the earlier value is
+// kept only in memory.
 func (v *View) CompactedBefore(rev int64) int64 {
 	switch {
 	case v.CompactRevision < rev: // This view has not applied the compaction yet.

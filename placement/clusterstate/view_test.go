@@ -7,7 +7,7 @@ import (
 )
 
 // A view knows the previous compaction revision if this process saw both compactions. It does not
-// know older ones.
+// know the compaction revisions before that.
 func TestViewRemembersPreviousCompactionRevision(t *testing.T) {
 	s := NewState()
 	at := func(old *View, compacted int64) *View {

@@ -10,16 +10,19 @@ import (
 )
 
 // The voters of the placement group are chosen when members join, leave or publish their zone. A
-// member never loses its vote, because raft cannot demote a voter. So voters are spread over zones
-// by choosing which members get a vote, by withholding votes, and by exceeding MaxVoters. Zones
-// exist from level 4 on.
+// member never loses its vote, because raft cannot demote a voter. That leaves three ways to spread
+// the voters over zones: choosing which members become voters, leaving members non-voting although
+// there are fewer than MaxVoters, and exceeding MaxVoters. Zones exist from compatibility level 4
+// on.
 
-// maxZoneVoters limits the voters if one zone has too many. It is enough to outvote MaxVoters in
-// one zone. Apply uses it, so it never changes (bounds.go).
+// maxZoneVoters is the maximum number of placement group voters when extra voters are added because
+// one zone has too many. It is enough for the other zones to outvote MaxVoters voters in one zone.
+// [State.Apply] uses it, so it must never change (see bounds.go).
 const maxZoneVoters = 11
 
-// assignVotes gives the placement group's free votes to members that are not learners, oldest
-// first.
+// assignVotes makes members voters of the placement group while the group has room for more voters.
+// It skips learners and prefers the oldest members. If members have zones, chooseByZone makes the
+// choice.
 func (s *State) assignVotes() {
 	var voters, waiting []*kvdpb.Member
 	for _, m := range s.Members {
@@ -52,13 +55,15 @@ func (s *State) zoned() bool {
 	return false
 }
 
-// chooseByZone returns the waiting members that get a vote, each from a zone with the fewest
-// voters. It builds the largest group of up to MaxVoters that survives the loss of any zone, or
-// else the smallest larger one. If there is none, it fills the group up to MaxVoters.
+// chooseByZone returns the members in waiting that should become voters of the placement group. It
+// picks each from a zone with the fewest voters. It aims for the largest set of at most MaxVoters
+// voters that keeps a quorum when any one zone is lost. If there is no such set, it aims for the
+// smallest larger set that does. If that does not exist either, it fills the group up to MaxVoters.
 func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
-	// A member that was never started has not published its zone.
+	// Skip members that were never started, because they have not published their zone.
 	waiting = slices.DeleteFunc(slices.Clone(waiting), func(m *kvdpb.Member) bool { return m.Name == "" })
-	// in counts the voters of each zone. A member without a zone counts as its own zone.
+	// The map in counts the voters of each zone, and most is the largest count. A member without a
+	// zone counts as its own zone.
 	in, most := map[string]int{}, 1
 	count := func(m *kvdpb.Member) {
 		if m.Zone != "" {

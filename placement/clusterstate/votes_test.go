@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// zonedState returns a cluster at level 4 with one member per character of zones, where "-" means
-// no zone. The first five members vote. The members publish their zones one at a time.
+// zonedState returns a cluster at compatibility level 4 with one member per character of zones,
+// where "-" means no zone. The first five members vote. The members publish their zones one at a
+// time.
 func zonedState(t *testing.T, zones string) *State {
 	s := servingState(t, len(zones))
 	s.Level = version.Level4
@@ -55,7 +56,7 @@ func TestInitialVotersAreSpreadOverZones(t *testing.T) {
 		"aaabcbcbc":   "aaabcbc",
 		"aaabbbccc":   "aaabbbc",
 		"aaaaabbbccc": "aaaaabbbccc",
-		"aaabbbb":     "aaabb", // with two zones, no choice survives the loss of either
+		"aaabbbb":     "aaabb", // with two zones, no set of voters can tolerate the loss of an arbitrary zone
 		"aaabc--":     "aaabc",
 	} {
 		require.Equal(t, voting, voters(zonedState(t, zones)), zones)
@@ -88,7 +89,7 @@ func TestVotersStaySpreadOverZonesAsMembersChange(t *testing.T) {
 	require.Equal(t, "----", voters(s), "no vote is held back once there are no zones")
 }
 
-func TestNoZoneBelowLevel4(t *testing.T) {
+func TestMemberZoneIsIgnoredBelowCompatibilityLevel4(t *testing.T) {
 	s := servingState(t, 3)
 	s.Level = version.Level3
 	publish(t, s, 1, 'a')
