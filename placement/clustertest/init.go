@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Cut builds a cluster's initial shards, one more than there are split keys. Pass
-// clusterstate.FirstShards, which this package cannot import.
+// Cut is a function that builds a cluster's initial shards by dividing the key space at the split
+// keys. Callers pass clusterstate.FirstShards, which this package cannot import.
 type Cut func(members []*kvdpb.Member, splitKeys [][]byte) ([]*kvdpb.Descriptor, error)
 
 // Init returns the bootstrap entry of a test cluster. The members have the IDs 1, 2, ... and the
