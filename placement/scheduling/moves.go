@@ -7,22 +7,23 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Replicas of healthy shards are moved for two reasons: so that fewer pairs of a shard's replicas
-// share a zone, and to equalize the replica counts of members. The first kind of move lowers the
-// number of such pairs. The second does not raise it, and narrows a difference of two or more. So
-// moves never form a cycle.
+// Replicas of healthy shards are moved for two reasons. A zone move lowers the number of pairs of a
+// shard's replicas that share a zone. A balancing move narrows a difference of two or more between
+// the replica counts of members, and never raises the number of such pairs. So moves never form a
+// cycle.
 //
-// A member without a zone counts as its own zone. No replica moves there to improve zones, because
-// the member may just not have published its zone yet.
+// A member without a zone counts as its own zone. However, a zone move never targets such a member,
+// because the member may just not have published its zone yet.
 
 // mover picks a replica of the shard to move, and a destination among the members for which
 // canReceive is true. to is nil if there is no useful move.
 type mover func(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState)
 
-// moveAll plans the move that find returns for each fully replicated shard that has no operation in
-// progress, until the budget of concurrent changes is used up.
+// moveAll calls find for each fully replicated shard that has no operation in progress, and plans
+// the replica move that find returns. It stops when the limit on concurrent changes is reached.
 func (s *Plan) moveAll(find mover) {
-	// Start at a different shard for each version, or the first shards would be moved repeatedly.
+	// Start at a different shard for each version of the shard map. Otherwise the same first shards
+	// would be moved again and again.
 	live := s.view.Map.Live()
 	start := int(s.view.Map.Version() * 0x9e3779b97f4a7c15 >> 1 % uint64(max(len(live), 1)))
 	free := func(st *memberState) bool { return st.alive && st.incoming < maxIncoming }

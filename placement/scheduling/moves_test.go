@@ -103,7 +103,7 @@ func TestReplicasSpreadOverZones(t *testing.T) {
 	}
 }
 
-func TestReplicasStayInTheirZones(t *testing.T) {
+func TestReplicasStaySpreadOverZonesAfterMemberRemovalOrOutage(t *testing.T) {
 	z := newZoned(t, "abccc", 1, 2, 3)
 	z.RemoveMember(&kvdpb.RemoveMember{Id: 3})
 	shards, _ := z.settle()
@@ -118,7 +118,7 @@ func TestReplicasStayInTheirZones(t *testing.T) {
 	require.Equal(t, map[string]int{"abc": 12}, shards, "the zone is back")
 }
 
-func TestZoneMovesWaitUntilBalancingIsAllowed(t *testing.T) {
+func TestReplicasMoveAcrossZonesOnlyWhenBalancingIsAllowed(t *testing.T) {
 	z := newZoned(t, "aabc", 1, 2, 3)
 	require.False(t, z.plan().Even())
 	require.Empty(t, z.plan().Decide(false), "a merge may be bringing replicas together")

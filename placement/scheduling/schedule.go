@@ -9,25 +9,31 @@ import (
 )
 
 // Schedule decides which replica changes to start now. It is a pure function. alive reports whether
-// a member is connected, and gone whether it has been away for so long that its replicas are
-// rebuilt elsewhere.
+// a member is connected. gone reports whether a member has been disconnected for so long that its
+// replicas should be rebuilt elsewhere.
 //
-// Repairs come first, starting with the shards that have the fewest healthy replicas. A replica on
-// a dead, removed member is dropped if the shard has a quorum without it. So is a replica on a
-// member that is gone, provided that another member can replace it. An under-replicated shard gets
-// a new replica. A replica on a live, removed member is moved, or dropped if no member can receive
-// it. An over-replicated shard loses a replica. If nothing needs repair, replicas that share a zone
-// are moved apart. Last, replicas move off members that hold at least two more than others.
+// Repairs come first, starting with the shards that have the fewest healthy replicas:
 //
-// A dead replica is removed before a new one is added, because a group of three with one dead
-// replica tolerates no more failures than a group of two, and the dead replica could not vouch for
-// the new replica's snapshot.
+//   - A replica on a removed member that is down is dropped if the shard has a quorum without it.
+//   - A replica on a member that is gone is dropped on the same condition, provided that another
+//     member can replace it.
+//   - An under-replicated shard gets a new replica.
+//   - A replica on a removed member that is still running is moved, or dropped if no member can
+//     receive it.
+//   - An over-replicated shard loses a replica.
+//
+// If nothing needs repair, replicas that share a zone are moved apart. Last, replicas move off
+// members that hold at least two more replicas than other members.
+//
+// A dead replica is removed before a new replica is added, for two reasons. A group of three with
+// one dead replica tolerates no more failures than a group of two. Also, the dead replica could not
+// vouch for the snapshot that the new replica receives.
 //
 // Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
 // the cluster has at most Settings.MaxChanges changes per [changesMembers] members. Balancing needs
 // a difference of two, counting changes in progress as done, so it never undoes its own moves.
 //
-// It looks at each shard a bounded number of times, whatever the number of members.
+// Schedule looks at each shard a bounded number of times, whatever the number of members.
 func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvdpb.PlacementCommand {
 	return NewPlan(v, alive, gone).Decide(true)
 }
@@ -57,9 +63,9 @@ const (
 	// maxIncoming limits how many replicas one member receives concurrently, because the member
 	// must download and write a copy of each shard.
 	maxIncoming = 4
-	// changesMembers is the number of members that Settings.MaxChanges applies to. Changes on
-	// different members are independent, and a fixed limit would make a rebuild slower the larger
-	// the cluster is.
+	// changesMembers scales the limit on concurrent replica changes: Settings.MaxChanges is allowed
+	// for every changesMembers members. Changes on different members are independent, and a fixed
+	// limit would make a rebuild slower the larger the cluster is.
 	changesMembers = 8
 )
 
@@ -68,8 +74,9 @@ type memberState struct {
 	id uint64
 	// zone is empty for a member that has none, or was removed.
 	zone string
-	// belongs is false if the member has been removed from the cluster. For alive and gone, see
-	// Schedule.
+	// belongs is false if the member has been removed from the cluster. alive is true if the member
+	// is connected. gone is true if it has been disconnected for so long that its replicas are
+	// rebuilt elsewhere.
 	belongs, alive, gone bool
 	// replicas is the number of replicas that the member will hold once the changes in progress
 	// have finished.
@@ -78,13 +85,14 @@ type memberState struct {
 	incoming int
 }
 
-// Plan is one snapshot of a cluster and the decisions made from it.
+// Plan holds a snapshot of the cluster's members and replicas, and the replica changes that were
+// decided from that snapshot.
 type Plan struct {
 	view    *clusterstate.View
 	members map[uint64]*memberState
 	// receivers are the members that may receive replicas, in ascending order of replica count.
 	receivers []*memberState
-	// zoned is true if at least one receiver has a zone.
+	// zoned is true if at least one of the members that may receive replicas has a zone.
 	zoned bool
 	// target is the desired number of replicas per shard.
 	target int
@@ -94,7 +102,7 @@ type Plan struct {
 	commands  []*kvdpb.PlacementCommand
 }
 
-// NewPlan builds a plan from a view.
+// NewPlan builds a Plan from a snapshot of the cluster state. For alive and gone, see Schedule.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing))}
 	for _, m := range v.Departing {
@@ -121,7 +129,8 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 	return s
 }
 
-// count accounts for a shard's change in progress.
+// count adds a shard's replica change in progress, if any, to the plan: it reduces the budget of
+// concurrent changes and adjusts the counts of the members involved.
 func (s *Plan) count(d *kvdpb.Descriptor) {
 	r := d.Changing()
 	if r == nil {
@@ -221,12 +230,14 @@ func (s *Plan) repairShard(p *repairCandidate) {
 	to := s.pickReceiver(p.Descriptor, cmp.Or(p.departing, p.gone))
 	switch {
 	case p.departing == nil && p.gone != nil:
-		// Keep the replica if no other member can take it, because its member may return.
+		// Remove the unreachable replica only if another member can replace it. Otherwise keep it,
+		// because its member may return.
 		if to != nil && s.survives(p.Descriptor, p.gone) {
 			s.remove(p.Descriptor, p.gone)
 		}
 	case p.staying < s.target && to != nil:
-		// The departing replica, if any, is removed once the new replica has become a voter.
+		// If the shard has a replica on a removed member, that replica is dropped once the new
+		// replica has become a voter.
 		s.add(p.Descriptor, to, p.departing)
 	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)):
 		s.remove(p.Descriptor, p.departing)
@@ -235,8 +246,9 @@ func (s *Plan) repairShard(p *repairCandidate) {
 	}
 }
 
-// survives reports whether the shard can remove r, whose member is absent. That needs a live
-// majority of all its replicas, counting r. Otherwise r must return.
+// survives reports whether the shard can remove the replica r, whose member is down. The removal
+// needs a running majority of all the shard's replicas, with r included in the total. Without that
+// majority, the shard has to wait until r's member returns.
 func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	up := 0
 	for _, o := range d.Replicas {
@@ -247,9 +259,10 @@ func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return up > len(d.Replicas)/2
 }
 
-// pickReceiver returns the member that gets a replica of the shard in place of out, which may be
-// nil: the least loaded member in the zones with the fewest of the shard's replicas. It returns nil
-// while all of those are at maxIncoming, because that is temporary.
+// pickReceiver chooses the member that gets a new replica of the shard. out is the replica to be
+// replaced, and may be nil. The choice is the least loaded member in the zones with the fewest of
+// the shard's replicas. If all members in those zones are already receiving maxIncoming replicas,
+// it returns nil instead of using a worse zone, because that condition is temporary.
 func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
 	fewest := len(d.Replicas) + 1
 	for _, st := range s.receivers {
@@ -274,8 +287,9 @@ func (s *Plan) hasReceiver(d *kvdpb.Descriptor) bool {
 	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil })
 }
 
-// surplus returns the best replica to remove: one on a dead member, or else the one on the most
-// loaded member in a zone with the most of the shard's replicas.
+// surplus returns the best replica of the shard to remove. It prefers a replica on a member that is
+// down. Otherwise it picks the most loaded member in the zones that have the most replicas of the
+// shard.
 func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
 	for _, r := range d.Replicas {
 		if !s.stateOf(r.Member).alive {

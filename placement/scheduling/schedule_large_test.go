@@ -59,8 +59,8 @@ func begin(tb testing.TB, s *clusterstate.State, commands []*kvdpb.PlacementComm
 	}
 }
 
-// An unreachable member keeps its replicas until it counts as gone and another member can receive
-// them.
+// An unreachable member keeps its replicas until it has been unreachable long enough to need repair
+// and another member can receive them.
 func TestScheduleRebuildsReplicasOfLostMember(t *testing.T) {
 	s := evenState(t, 3, 1)
 	three := func(m uint64) bool { return m == 3 }
@@ -118,7 +118,7 @@ func TestScheduleLimitsConcurrentChanges(t *testing.T) {
 
 // A replica that is being moved counts toward its destination, so concurrent moves neither
 // overshoot nor undo each other.
-func TestScheduleCountsMovesInProgress(t *testing.T) {
+func TestConcurrentReplicaMovesDoNotOvershootBalance(t *testing.T) {
 	s := evenState(t, 3, 8)
 	addMembers(t, s, 4)
 	moves := 0

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestScheduleConverges runs the scheduler against the real cluster state, completes each change
+// TestSchedulerConvergesToBalancedReplicaCounts runs the scheduler against the real cluster state, completes each change
 // immediately, and checks that the replicas end up balanced.
-func TestScheduleConverges(t *testing.T) {
+func TestSchedulerConvergesToBalancedReplicaCounts(t *testing.T) {
 	const shards = 20
 	in := &kvdpb.PlacementInit{ClusterId: 9}
 	for i := range uint64(5) {
