@@ -9,15 +9,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ForCluster is like New, for the tenants of a host cluster. The host cluster's replica count
-// determines how many seats each tenant gets.
+// ForCluster is like New, but takes the tenants from the host cluster's state. The host cluster's
+// replica count determines how many members each tenant gets.
 func ForCluster(hosts []Host, v *clusterstate.View) *Plan {
 	p := New(hosts, v.Tenants())
 	p.replicas, p.scales = v.WantedReplicas(), replication.Scales(v.Map.ByID(clusterstate.FirstShard))
 	return p
 }
 
-// Wanted returns how many seats a new tenant gets.
+// Wanted returns how many members a new tenant gets.
 func (p *Plan) Wanted() int {
 	if p.replicas >= replication.Large {
 		return min(replication.Large, len(p.hosts))
@@ -25,8 +25,10 @@ func (p *Plan) Wanted() int {
 	return min(Seats, len(p.hosts))
 }
 
-// bounds returns the number of seats that a tenant grows to, and the number that it shrinks to. A
-// fourth seat tolerates no further failure, so it is kept while a host is replaced but never added.
+// bounds returns the range for a tenant's member count. A tenant with fewer than low members grows,
+// and a tenant with more than high members shrinks. Four members tolerate no more failures than
+// three, so a fourth member is kept while a host is being replaced, but a tenant never grows to
+// four.
 func (p *Plan) bounds(t *kvdpb.Tenant) (low, high int) {
 	if !p.scales && t.Founders <= Seats {
 		return min(Seats, len(p.hosts)), Seats
@@ -34,8 +36,9 @@ func (p *Plan) bounds(t *kvdpb.Tenant) (low, high int) {
 	return p.Wanted(), min(max(p.replicas, Seats), replication.Large)
 }
 
-// surplus returns the index of the host whose seat should leave: the most loaded one in the zones
-// with the most seats.
+// surplus takes the hosts that run a tenant's members, and returns the index of the host whose
+// tenant member should be removed. It picks the most loaded host in the zones that have the most of
+// these hosts.
 func (p *Plan) surplus(hosts []Host) int {
 	crowd := func(h Host) int { return max(inZone(hosts, h), 1) }
 	return slices.Index(hosts, slices.MaxFunc(hosts, func(a, b Host) int {

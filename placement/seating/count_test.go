@@ -12,7 +12,8 @@ func TestTenantMemberCountFollowsReplicaCount(t *testing.T) {
 	for _, row := range []struct {
 		why, hosts, seats, want string
 		replicas                int
-		// founders is set for a tenant in a cluster without the scaling default.
+		// founders is the tenant's initial member count. It is set only for a tenant in a cluster
+		// whose default replica count does not grow with the cluster's size.
 		founders uint32
 	}{
 		{"five hosts", "1 2 3 4 5", "1 2 3", "1 2 3 +4 +5", 5, 0},

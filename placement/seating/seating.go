@@ -11,9 +11,10 @@ import (
 const (
 	// Seats is the number of members of a tenant, unless its host cluster has five replicas.
 	Seats = 3
-	// maxConcurrentChanges limits the tenants whose seats change at a time.
+	// maxConcurrentChanges limits how many tenants change their members at the same time.
 	maxConcurrentChanges = 32
-	// Hosts count as balanced while they differ by less than 1/unevenShare of their seats.
+	// Two hosts count as balanced while the numbers of tenant members on them differ by less than
+	// 1/unevenShare of the larger number.
 	unevenShare = 10
 )
 
@@ -22,15 +23,17 @@ const (
 type Host struct {
 	ID   uint64
 	Zone string
-	// Lost means that the host has been down for so long that its seats are moved.
+	// Alive is true if the host is running. Lost is true if the host has been down for so long that
+	// its tenant members are moved to other hosts.
 	Alive, Lost bool
 }
 
-// Plan tracks the seats on each host, including those that the plan itself has assigned.
+// Plan decides which hosts run the tenants' members. It tracks the number of tenant members on each
+// host, including the members that the plan itself has assigned.
 type Plan struct {
 	hosts   []Host
 	tenants []*kvdpb.Tenant
-	// load counts the seats that stay on each host.
+	// load counts the tenant members on each host, without the members that are leaving.
 	load map[uint64]int
 	// replicas is the host cluster's replica count. scales is set if its default replica count
 	// grows with the cluster (see package replication).
@@ -38,7 +41,7 @@ type Plan struct {
 	scales   bool
 }
 
-// New returns a plan that starts from the tenants' current seats.
+// New returns a Plan that starts from the current placement of the tenants' members.
 func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
 	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}}
 	for _, t := range tenants {
@@ -51,9 +54,10 @@ func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
 	return p
 }
 
-// Founders chooses a new tenant's initial seats on running hosts. If there are too few and all is
-// set, it also uses other hosts. The first seat will be the leader, so it rotates with the tenant's
-// number.
+// Founders chooses the hosts for a new tenant's initial members. It prefers running hosts. If there
+// are too few and all is set, it also uses hosts that are down. The first member in the result will
+// be the tenant's leader, so the order is rotated by the tenant's number to spread the leaders over
+// the hosts.
 func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	var chosen []Host
 	choose := func(may func(Host) bool) {
@@ -79,8 +83,9 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	return seats
 }
 
-// best chooses a host for another seat, among the hosts for which may returns true. It prefers the
-// zone with the fewest of the hosts in beside, and then the host with the fewest seats.
+// best chooses a host for one more tenant member, among the hosts for which may returns true.
+// beside lists the hosts of the tenant's other members. best prefers the zone that has the fewest
+// of those hosts, and then the host with the fewest tenant members.
 func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
 	for _, h := range p.hosts {
 		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
@@ -107,8 +112,8 @@ func (p *Plan) host(id uint64) (Host, bool) {
 	return Host{}, false
 }
 
-// Decide returns the next versions of the records that should change. If even is set, it also moves
-// seats just to balance the hosts.
+// Decide returns updated records for the tenants whose members should be added, removed or moved.
+// If even is set, it also moves tenant members just to balance the hosts.
 func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	room := maxConcurrentChanges
 	for _, t := range p.tenants {
@@ -118,7 +123,9 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	}
 	for _, step := range []func(*kvdpb.Tenant) *kvdpb.Tenant{p.repair, func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) }} {
 		for _, t := range p.tenants {
-			// Changes in progress continue. A blocked change does not count against the limit.
+			// Apply the concurrency limit only to a change that is new and can make progress. A
+			// tenant that is already changing may continue, and a tenant without quorum does not
+			// count.
 			counts := !changes(t) && p.runs(t)
 			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) ||
 				slices.ContainsFunc(next, func(n *kvdpb.Tenant) bool { return n.Number == t.Number }) {
@@ -134,7 +141,7 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	return next
 }
 
-// changes reports whether one of a tenant's seats is joining or leaving.
+// changes reports whether one of a tenant's members is joining or leaving.
 func changes(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
 }
@@ -154,7 +161,8 @@ func (p *Plan) runs(t *kvdpb.Tenant) bool {
 	return seats-down > seats/2
 }
 
-// spare returns the best host for one more seat of a tenant.
+// spare returns the best running host for one more member of a tenant, among the hosts that do not
+// run a member of that tenant yet.
 func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	return p.best(beside, func(h Host) bool {
 		_, seat := clusterstate.SeatOn(t, h.ID)
@@ -162,9 +170,9 @@ func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	})
 }
 
-// vacates reports whether a tenant's seat is leaving a running host, which will then be free for
-// another seat. The tenant does not remove a running member while another is lost, so the lost seat
-// must leave first.
+// vacates reports whether one of the tenant's members is leaving a running host. That host will
+// then be free to replace a member on a lost host. The tenant does not remove a running member
+// while another member is lost, so the caller must remove the lost member first.
 func (p *Plan) vacates(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool {
 		h, known := p.host(s.Host)
@@ -172,8 +180,8 @@ func (p *Plan) vacates(t *kvdpb.Tenant) bool {
 	})
 }
 
-// repair removes seats from departing hosts and adds missing ones. It returns nil if nothing
-// changes.
+// repair marks a tenant's members on removed or lost hosts as leaving, and adds members if the
+// tenant has too few. It returns the updated record, or nil if nothing changes.
 func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 	change := func() *kvdpb.Tenant {
 		if next == nil {
@@ -190,7 +198,8 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		}
 		h, stays := p.host(seat.Host)
 		if stays && h.Lost {
-			// A tenant without quorum can only wait for its hosts to return.
+			// Keep the member on the lost host if no other host can replace it, or if the tenant
+			// has no quorum. Without quorum, a tenant can only wait for its hosts to return.
 			_, replaceable := p.spare(t, nil)
 			replaceable = replaceable || p.vacates(t)
 			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))
@@ -212,8 +221,8 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 	return next
 }
 
-// improve removes a surplus seat or moves a seat to a better host. It returns nil if nothing
-// changes.
+// improve removes a surplus member of a tenant, or moves a member to a better host. It returns the
+// updated record, or nil if nothing changes.
 func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
 	var hosts []Host
 	var members []uint64

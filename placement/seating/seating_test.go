@@ -27,7 +27,8 @@ func hostsOf(text string) (all []Host) {
 
 var marks = map[kvdpb.Seat_State]string{kvdpb.Seat_SEATED: "", kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-", kvdpb.Seat_GONE: "x"}
 
-// tenantOf parses the hosts of a tenant's seats, such as "1 2 -3 +4". See marks for the prefixes.
+// tenantOf builds a tenant from the host IDs of its members, such as "1 2 -3 +4". The variable
+// marks lists the prefixes that give a member's state.
 func tenantOf(number int, text string) *kvdpb.Tenant {
 	t := &kvdpb.Tenant{Number: uint32(number), ClusterId: 100}
 	for _, word := range strings.Fields(text) {
@@ -76,7 +77,7 @@ func TestDecideRepairsAndBalancesTenantMembers(t *testing.T) {
 	}
 }
 
-func TestConcurrentSeatMovesAreLimited(t *testing.T) {
+func TestConcurrentTenantMemberMovesAreLimited(t *testing.T) {
 	var tenants []*kvdpb.Tenant
 	for i := range 200 {
 		tenants = append(tenants, tenantOf(i+1, "1 2 3"))
@@ -93,7 +94,7 @@ func TestConcurrentSeatMovesAreLimited(t *testing.T) {
 	require.Empty(t, New(hosts, tenants).Decide(true))
 }
 
-func TestChoiceOfInitialTenantHosts(t *testing.T) {
+func TestNewTenantPrefersRunningHostsInDifferentZones(t *testing.T) {
 	founders := func(hosts string, number uint32, all bool) string {
 		return words(New(hostsOf(hosts), nil).Founders(number, all))
 	}
