@@ -21,7 +21,7 @@ var ErrBusy = errors.New("placement: too many requests wait for the sequencer")
 var ErrClosed = errors.New("placement: node is closed")
 
 const (
-	// maxWaiting bounds the callers that wait on one lane.
+	// maxWaiting limits the number of callers in each of the client's queues.
 	maxWaiting = 1 << 16
 	// MaxAllocate is the maximum number of revisions that one caller may request.
 	MaxAllocate = 1 << 16
@@ -33,29 +33,30 @@ const (
 	Later = 160 * time.Millisecond
 )
 
-// Client is one member's connection to the sequencer. It has at most one message in flight per
-// lane, and batches the requests that arrive meanwhile into the next. An idle client sends
-// immediately. Requests for the current revision bypass the lanes while a remote sequencer responds
-// normally (see readings).
+// Client is one member's connection to the sequencer. It has two independent message streams
+// (lanes): the main lane for revisions, and the probe lane for reading the sequencer's clock. Each
+// lane has at most one message in flight, and batches the requests that arrive meanwhile into its
+// next message. An idle client sends immediately. Requests for the current revision bypass the
+// lanes while a remote sequencer responds normally (see readings).
 //
 // Rules:
 //
 //  1. The callers of a message are fixed when it is first sent. Later callers wait for the next
-//     one.
+//     message.
 //  2. A message on the main lane keeps its number when it is resent, so the same sequencer, or its
-//     successor after a graceful hand-over, returns the same revisions. A probe assigns nothing and
-//     gets a new number each time, for all callers that are waiting by then.
+//     successor after a graceful handover, returns the same revisions. A probe assigns nothing, so
+//     it gets a new number each time and serves all callers that are waiting by then.
 //  3. A response counts only if it has the number of the message in flight. Late responses are
 //     dropped, because their callers have been served.
-//  4. The main lane serves its callers in order of arrival: a caller's response is as if each
-//     caller had been served alone, in that order.
-//  5. A message carries one auth version. If it is outdated, the sequencer assigns nothing. Callers
-//     of Allocate then get ownership.ErrOldAuth, while callers of Current succeed.
+//  4. The main lane serves its callers in order of arrival: each caller gets the result that it
+//     would get if the callers were served one by one.
+//  5. A message carries one auth version. If that version is outdated, the sequencer assigns
+//     nothing. Callers of Allocate then get ownership.ErrOldAuth, while callers of Current succeed.
 type Client struct {
 	Me          uint64
 	Incarnation uint64
-	// Post sends a request to a member. The local member responds synchronously if it can. An error
-	// means that the request was not sent.
+	// Post sends a request to a member. If that is the local member and it can respond immediately,
+	// Post returns the response with now set to true. An error means that the request was not sent.
 	Post func(to uint64, a Ask) (out Answer, now bool, err error)
 	// Sequencer returns the member to ask, and the epoch in which it is known to be the sequencer.
 	Sequencer func() (member, epoch uint64)
@@ -65,13 +66,16 @@ type Client struct {
 	NewTimer func(f func()) timer
 	Stats    *Counters
 	Closed   chan struct{}
-	// waiters is a pool. A waiter belongs to its lane until the lane has sent its outcome, and then
-	// to the caller, which releases it. The waiter of a canceled caller is not reused.
+	// waiters is a pool of *waiter. The client owns a waiter until it has sent the result on the
+	// waiter's channel. Then the caller owns the waiter and returns it to the pool. The waiter of a
+	// canceled caller is not reused.
 	waiters sync.Pool
-	// Waiting counts the unanswered callers on the main lane, so that the local fast path does not
-	// overtake them.
+	// Waiting counts the callers that wait for a response on [MainLane]. While it is not zero, new
+	// local callers must not call the sequencer directly, because they would overtake the waiting
+	// callers.
 	Waiting atomic.Int64
-	// Quorum is set if reads use a quorum instead of a lease. The client then sends no readings.
+	// Quorum is set if reads use a quorum instead of a lease. The client then does not pipeline
+	// requests for the current revision (see readings).
 	Quorum bool
 	// clock replaces time.Now in tests.
 	clock func() time.Time
@@ -91,7 +95,8 @@ type laneState struct {
 	inFlight []*waiter
 	busy     bool
 	ask      Ask
-	// target is the member that the message was last sent to, as the sequencer of epoch.
+	// target is the member that the message was last sent to, and epoch is the epoch in which that
+	// member was believed to be the sequencer.
 	target, epoch uint64
 	// tries counts the failed sends of the message.
 	tries int
@@ -151,7 +156,9 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	}
 }
 
-// admit adds a caller to the readings if it can, and otherwise to its lane.
+// admit queues a caller and returns its waiter. A request for the current revision goes to the
+// pipelined path (see readings) if that path is available. All other requests go to the queue of
+// lane l.
 func (c *Client) admit(l Lane, n int64, auth uint64) (*waiter, error) {
 	if l == ProbeLane {
 		defer c.stopReadings()
@@ -194,16 +201,18 @@ func (c *Client) newWaiter(n int64, auth uint64) *waiter {
 	return w
 }
 
-// countLocked updates Waiting. Callers that have a response but have not run yet do not count, or
-// heavy load would disable the local fast path permanently.
+// countLocked adds n to c.Waiting if l is the main lane. A caller stops counting as soon as its
+// response is delivered, even if its goroutine has not run yet. Otherwise Waiting would never reach
+// zero under heavy load, which would permanently disable the local fast path.
 func (c *Client) countLocked(l Lane, n int) {
 	if l == MainLane {
 		c.Waiting.Add(int64(n))
 	}
 }
 
-// leave removes a canceled caller. If its message was already sent, it takes the response if that
-// has arrived. Otherwise its revisions are lost.
+// leave removes a canceled caller from the queue. If the caller's response has already arrived,
+// leave returns that response, and otherwise err. If the request was sent but not yet answered, the
+// revisions that are assigned to the caller are never used.
 func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	c.mu.Lock()
 	ls := &c.mu.lanes[l]
@@ -250,8 +259,8 @@ func (c *Client) nextLocked(l Lane) bool {
 	return true
 }
 
-// drive sends the lane's current message. It continues with the following messages as long as the
-// responses are synchronous.
+// drive sends the current batch of requests on lane l to the sequencer. As long as the responses
+// are synchronous, it continues with the following batches.
 func (c *Client) drive(l Lane) {
 	for {
 		target, epoch := c.target()
@@ -290,8 +299,9 @@ func (c *Client) drive(l Lane) {
 	}
 }
 
-// probeRetryFactor lengthens RetryAfter for probes. A retried probe has a new number and discards
-// the response to its predecessor, so a slow sequencer needs time to respond.
+// probeRetryFactor multiplies RetryAfter for probes (requests for the sequencer's clock). A retried
+// probe gets a new number, so the response to the earlier attempt is discarded. With a short
+// timeout, a slow sequencer could never respond in time.
 const probeRetryFactor = 4
 
 func (c *Client) retryAfter(l Lane) time.Duration {
@@ -313,7 +323,8 @@ func (c *Client) target() (member, epoch uint64) {
 	return member, epoch
 }
 
-// await starts the retry timer for a message that the local sequencer has parked.
+// await starts the retry timer for a message that the local sequencer has queued instead of
+// answering immediately.
 func (c *Client) await(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -363,7 +374,8 @@ func (c *Client) resend(l Lane) {
 	}
 }
 
-// prepareResendLocked prepares the message in progress to be sent once more.
+// prepareResendLocked prepares the message in flight on lane l to be resent. It returns false if no
+// message is in flight.
 func (c *Client) prepareResendLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if !ls.busy {
@@ -372,8 +384,8 @@ func (c *Client) prepareResendLocked(l Lane) bool {
 	c.Stats.Resent.Add(1)
 	ls.resent = true
 	if l == ProbeLane {
-		// A probe is not tied to its callers, so those that are waiting by now join it under a new
-		// number.
+		// A probe assigns no revisions, so it can take on more callers. Add the callers that have
+		// queued up since, and give the message a new number.
 		ls.ask.Number++
 		ls.inFlight = append(ls.inFlight, ls.queue...)
 		clear(ls.queue)
@@ -402,8 +414,8 @@ func (c *Client) Kick() {
 }
 
 // PeerDown schedules a resend of the messages that were in flight to a member whose connection was
-// lost. It must not resend them at once: a host returns each frame for a tenant member that is not
-// running, and each returned frame causes another call.
+// lost. It must back off instead of resending immediately. A host bounces each message for a tenant
+// member that is not running, and each bounced message causes another call of PeerDown.
 func (c *Client) PeerDown(member uint64) {
 	defer c.stopReadingsIf(func(m, _ uint64) bool { return m == member })
 	c.mu.Lock()
@@ -447,7 +459,8 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		c.backOffLocked(a.lane)
 		return false
 	case a.verdict == notServing && a.lane == MainLane:
-		// Callers on this lane wait until a sequencer serves.
+		// The sequencer is not serving yet. Callers on the main lane must wait until it is, so
+		// retry after a backoff.
 		defer c.mu.Unlock()
 		c.backOffLocked(a.lane)
 		return false
@@ -470,7 +483,7 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	return ready
 }
 
-// outcomeFor returns the result of one of the callers that a response serves.
+// outcomeFor extracts one caller's result from the response to a batch of requests.
 func (a *Answer) outcomeFor(w *waiter) outcome {
 	g := ownership.Grant{First: a.first + w.offset, Stamp: a.stamp}
 	switch {

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestQueueIsBounded(t *testing.T) {
+func TestSequencerClientReturnsErrBusyWhenQueueIsFull(t *testing.T) {
 	var stats Counters
 	c := &Client{Closed: make(chan struct{}), Stats: &stats, NewTimer: func(func()) timer { return noopTimer{} },
 		Sequencer: func() (uint64, uint64) { return 0, 0 }}
@@ -22,9 +22,10 @@ func TestQueueIsBounded(t *testing.T) {
 	require.NotPanics(t, func() { c.PeerDown(3) })
 }
 
-// A host returns each frame for a tenant member that is not running. If each returned frame made
-// both lanes resend, the number of frames would double with every round trip.
-func TestPeerDownDoesNotResendAtOnce(t *testing.T) {
+// A host bounces each frame for a tenant member that is not running, which causes a call of
+// PeerDown. If each call made both of the client's message streams (lanes) resend, the number of
+// frames would double with every round trip.
+func TestSequencerClientBacksOffBeforeResendAfterConnectionLoss(t *testing.T) {
 	var posts int
 	var timers []func()
 	c := &Client{

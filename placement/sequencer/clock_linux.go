@@ -18,7 +18,8 @@ func BootClock() time.Duration {
 	var ts syscall.Timespec
 	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, clockBoottime, uintptr(unsafe.Pointer(&ts)), 0)
 	if errno != 0 {
-		// Every Linux since 2.6.39 has this clock: without it no lease is safe.
+		// Every Linux since 2.6.39 has this clock. Panic if it fails, because read leases are not
+		// safe without it.
 		panic("placement: CLOCK_BOOTTIME cannot be read: " + errno.Error())
 	}
 	return time.Duration(ts.Nano())

@@ -8,9 +8,10 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// SequencerCore is the sequencer's decision core without a node, raft group or network, for
-// simulations of very large clusters on a virtual clock. Its methods are the steps that [Node]
-// takes. Requests and responses are encoded and decoded as on the wire.
+// SequencerCore is the sequencer's logic without a node, raft group or network, for simulations of
+// very large clusters on a virtual clock. The simulation calls its methods in the places where
+// [Node] would drive the real sequencer. Requests and responses are encoded and decoded as on the
+// wire.
 //
 // It must be used by one goroutine.
 type SequencerCore struct {
@@ -31,15 +32,17 @@ type SequencerHost struct {
 	// allotted is false if the request was rejected, for example because this member is not the
 	// sequencer or does not serve yet.
 	Reply func(member, number uint64, first int64, allotted bool)
-	// Renew asks the host to call Renewal, and Extend asks it to call Extension. Both are called
-	// with the core's lock held, so they must not call the core synchronously.
+	// Renew asks the simulation to call SequencerCore.Renewal, and Extend asks it to call
+	// SequencerCore.Extension. Both are called with the core's lock held, so they must not call the
+	// core synchronously.
 	Renew, Extend func()
 }
 
 // coreIncarnation is the incarnation used in all requests to a SequencerCore.
 const coreIncarnation = 1
 
-// NewSequencerCore returns the core of a member's process.
+// NewSequencerCore returns a SequencerCore for the simulated process with the given member ID,
+// replica ID and incarnation.
 func NewSequencerCore(member, replica, incarnation uint64, host SequencerHost) *SequencerCore {
 	c := &SequencerCore{host: host}
 	c.seq = &Sequencer{
@@ -56,7 +59,7 @@ func (c *SequencerCore) reply(to uint64, a Answer) {
 	c.host.Reply(to, a.number, got.first, err == nil && got.verdict == answered)
 }
 
-// Observe processes a view that was just applied.
+// Observe passes a newly applied cluster state to the sequencer.
 func (c *SequencerCore) Observe(v *clusterstate.View) { c.seq.Observe(v) }
 
 // Ask processes a member's request for count revisions, or for the current revision if count is
@@ -72,7 +75,8 @@ func (c *SequencerCore) Ask(member, number uint64, count int64) error {
 	return nil
 }
 
-// Try is the fast path for callers on the sequencer's own member. ok is false if they must wait.
+// Try assigns count revisions without a message, as for callers on the sequencer's own member. ok
+// is false if the request cannot be served immediately.
 func (c *SequencerCore) Try(count int64) (first int64, ok bool) {
 	g, ok, err := c.seq.Try(count, ownership.AuthExempt)
 	return g.First, ok && err == nil
@@ -86,21 +90,24 @@ func (c *SequencerCore) Renewal() (end func(proven bool) (again bool), ok bool) 
 	return func(proven bool) bool { return c.seq.RenewEnd(r, proven) }, ok
 }
 
-// Extension plans the next window entry. ok is false if none is needed.
+// Extension returns the command that reserves more revisions for the sequencer (extends the
+// revision window). ok is false if no extension is needed.
 func (c *SequencerCore) Extension() (cmd *kvdpb.PlacementCommand, ok bool) {
 	w, ok := c.seq.Extension()
 	return clusterstate.Command(w), ok
 }
 
-// Retreat plans to shrink a window that is larger than recent use justifies. ok is false if the
-// window may stay, and mayShrink then reports whether to call Retreat again later.
+// Retreat returns a command that shrinks the revision window (the reserved revisions) if the window
+// is larger than recent use justifies. ok is false if the window can stay as it is. In that case,
+// mayShrink reports whether to call Retreat again later.
 func (c *SequencerCore) Retreat() (cmd *kvdpb.PlacementCommand, ok, mayShrink bool) {
 	w, ok := c.seq.Retreat()
 	return clusterstate.Command(w), ok, c.seq.Watchful()
 }
 
-// WindowEnd must be called once a window entry is applied and observed. It reports whether to call
-// Extension again immediately, and whether to call Retreat later.
+// WindowEnd must be called after a command from Extension or Retreat has been applied and passed to
+// Observe. It reports whether to call Extension again immediately, and whether to call Retreat
+// later.
 func (c *SequencerCore) WindowEnd(cmd *kvdpb.PlacementCommand) (again, later bool) {
 	return c.seq.WindowEnd(cmd.GetExtendWindow(), false)
 }

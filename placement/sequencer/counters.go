@@ -6,18 +6,20 @@ import (
 
 // Counters holds a node's monotonically increasing metrics.
 type Counters struct {
-	// Claims counts the ownership claims of this process that were applied. Rejected counts its
-	// ownership and window proposals that failed.
+	// Claims counts this process's applied claims of the placement group's ownership. Rejected
+	// counts its failed proposals to change the ownership or the revision window.
 	Claims, Rejected atomic.Uint64
 	// Renewals and RenewalFailures count the successful and failed renewals of the sequencer's
 	// lease.
 	Renewals, RenewalFailures atomic.Uint64
-	// Windows counts window entries; WindowWaits, how often a caller had to wait
-	// for one.
+	// Windows counts the applied changes of the revision window (the revisions that the sequencer
+	// has reserved). WindowWaits counts how often a caller had to wait for the window to be
+	// extended.
 	Windows, WindowWaits atomic.Uint64
-	// Parked counts requests that waited for a lease or a window extension. Repeated counts
-	// duplicate requests that got their earlier response again. NotServing counts requests that
-	// arrived after the claim but before the sequencer began serving.
+	// Parked counts requests that had to wait for a lease renewal or for more revisions to be
+	// reserved. Repeated counts duplicate requests that got their earlier response again.
+	// NotServing counts requests that arrived after this member claimed the sequencer role but
+	// before it began serving.
 	Parked, Repeated, NotServing atomic.Uint64
 	// Messages counts messages to the sequencer, and Resent counts their retries. Late counts
 	// responses that were dropped because no caller was waiting for them.

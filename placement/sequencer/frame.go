@@ -11,18 +11,20 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Kinds of placement's frames on the request channel between members.
+// Types of the messages (frames) that package placement sends on the request channel between
+// members. The type is the first byte of a frame.
 const (
 	FrameAsk    = peerframe.SequencerAsk
 	FrameAnswer = peerframe.SequencerAnswer
 	FrameLeave  = peerframe.SequencerLeave
 	FrameTake   = peerframe.SequencerTake
-	// FrameKindMax is the largest kind that Node.HandleFrame takes.
+	// FrameKindMax is the largest frame type that Node.HandleFrame accepts.
 	FrameKindMax = peerframe.LastSequencer
 )
 
-// Lane distinguishes a member's two independent message streams. The main lane may assign
-// revisions. The probe lane never waits for a sequencer that does not serve yet.
+// Lane identifies one of a member's two independent message streams to the sequencer. Requests on
+// the main lane may assign revisions. Requests on the probe lane assign none, and never wait for a
+// sequencer that is not serving yet.
 type Lane uint8
 
 const (
@@ -31,8 +33,8 @@ const (
 	lanes
 )
 
-// Ask is one message to the sequencer. On the main lane a message that is sent
-// again keeps its number and gets the same answer.
+// Ask is one request message to the sequencer. When a message on [MainLane] is resent, it keeps its
+// Number and gets the same response.
 type Ask struct {
 	lane        Lane
 	Incarnation uint64
@@ -50,7 +52,8 @@ type verdict uint8
 const (
 	// answered means success. The fields first and stamp are valid.
 	answered verdict = iota
-	// notServing means that the sequencer has claimed the stamp's epoch but does not serve yet.
+	// notServing means that the responding member has claimed the sequencer role, in the epoch
+	// stamp.SeqEpoch, but is not serving yet.
 	notServing
 	// notSequencer means that the responding member is not the sequencer. hint may name the
 	// sequencer.
@@ -72,7 +75,8 @@ type Answer struct {
 	// first - 1.
 	first int64
 	stamp ownership.Stamp
-	// hint names the owner of the stamp's epoch, as far as the asked member knows.
+	// hint is the member that the responder believes to be the sequencer in the epoch
+	// stamp.SeqEpoch, or zero if unknown.
 	hint uint64
 }
 
@@ -100,7 +104,8 @@ type Take struct{ Epoch uint64 }
 
 var ErrFrame = errors.New("malformed placement frame")
 
-// maxCount limits the revisions that one message may request, so that no peer can exhaust them.
+// maxCount limits how many revisions one message may request, so that no peer can use up the
+// revision numbers.
 const maxCount = 1 << 24
 
 // AppendAsk encodes a request to the sequencer.
@@ -193,10 +198,12 @@ func DecodeLeave(b []byte) (Leave, error) {
 	return l, nil
 }
 
-// AppendTake encodes the request to lead the placement group.
+// AppendTake encodes a [Take] message, which asks a member to become the leader of the placement
+// group.
 func AppendTake(b []byte, t Take) []byte { return binary.AppendUvarint(append(b, FrameTake), t.Epoch) }
 
-// DecodeTake decodes the request to lead the placement group.
+// DecodeTake decodes a [Take] message, which asks a member to become the leader of the placement
+// group.
 func DecodeTake(b []byte) (Take, error) {
 	r := reader{b: b}
 	r.kind(FrameTake)

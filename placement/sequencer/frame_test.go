@@ -24,7 +24,7 @@ var frameSamples = [][]byte{
 	AppendTake(nil, Take{Epoch: 300}),
 }
 
-func TestFramesRefuseGarbage(t *testing.T) {
+func TestMalformedSequencerFramesAreRejected(t *testing.T) {
 	for _, f := range frameSamples {
 		require.NoError(t, decodeAny(t, f))
 		for i := range f {

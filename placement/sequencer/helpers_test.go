@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// testInit is the first entry of a cluster of n members with ids 1 to n.
+// testInit returns the bootstrap entry of a cluster whose members have the IDs 1 to members.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
 	return clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...)

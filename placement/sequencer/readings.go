@@ -5,28 +5,31 @@ import (
 	"time"
 )
 
-// readings lets requests for the current revision overlap on their way to a remote sequencer. They
-// assign nothing, so they need no order among themselves or with the main lane. On the wire they
-// are probes, which every release answers with the current revision.
+// readings pipelines requests for the current revision to a remote sequencer. Each such message is
+// called a reading. Readings assign no revisions, so several can be in flight, and they need no
+// order among themselves or with the main lane (the client's ordered message stream). On the wire
+// they are probes, which every kvd release answers with the current revision.
 //
 // Rules:
 //
-//  1. A response serves the callers of its own message and of all earlier ones. All of them were
-//     waiting when that message was sent.
-//  2. A message is sent once, and no number is reused. After any failure, all callers move to the
-//     main lane, which alone retries and follows redirects.
-//  3. Readings go only to the sequencer that answered the last message of the main lane without a
-//     retry.
-//  4. Readings stop while the probe lane is busy. An older sequencer parks only a member's latest
-//     probe, so the messages would displace each other. For the same reason, there are no readings
-//     with quorum reads, where every request is parked.
+//  1. A response serves the callers of its own message and of all earlier messages. All of
+//     these callers were waiting when that message was sent.
+//  2. A message is sent once, and no number is reused. After any failure, all callers move
+//     to the main lane, because only the main lane retries and follows redirects.
+//  3. Readings go only to the sequencer that answered the last message of the main lane
+//     without a retry.
+//  4. Readings stop while the probe lane is busy. A sequencer of an older release queues
+//     only a member's latest probe, so the messages would displace each other. For the same reason,
+//     there are no readings with quorum reads, where the sequencer queues every request.
 //
 // Client.mu guards all fields.
 type readings struct {
-	// target is the sequencer of epoch, or 0 while callers must use the main lane.
+	// target is the member that pipelined requests go to, and epoch is the epoch in which it is the
+	// sequencer. target is 0 while pipelining is off and callers must use [MainLane].
 	target, epoch uint64
 	queue         []*waiter
-	// inFlight is ordered by number. count is the number of messages that were ever sent.
+	// inFlight holds the unanswered messages, ordered by message number. count is the total number
+	// of messages sent so far.
 	inFlight []reading
 	count    uint64
 	// latency is the round trip of the last answered message.
@@ -34,7 +37,8 @@ type readings struct {
 	timer   timer
 }
 
-// reading is a message in flight.
+// reading is one pipelined request for the current revision that is in flight, with the callers
+// that wait for it.
 type reading struct {
 	number  uint64
 	sent    time.Time
@@ -42,15 +46,20 @@ type reading struct {
 }
 
 const (
-	// firstReading keeps the numbers of readings apart from those of the probe lane.
+	// firstReading is the base for the message numbers of pipelined current-revision requests.
+	// These requests are sent as probes, and the high base keeps their numbers apart from those of
+	// ordinary probes.
 	firstReading = 1 << 62
-	// maxReadings limits the messages in flight, which are spread evenly over a round trip.
+	// maxReadings limits the pipelined current-revision requests in flight. They are sent at even
+	// intervals over one round-trip time.
 	maxReadings = 8
-	// minReadingInterval keeps batches large where round trips are short.
+	// minReadingInterval is the minimum time between two pipelined current-revision requests that
+	// are in flight together. It keeps batches large when round trips are short.
 	minReadingInterval = 500 * time.Microsecond
 )
 
-// slot distinguishes the messages that a member can have in flight at the same time.
+// slot returns a number that differs among all the messages that one member can have in flight at
+// the same time. The sequencer queues at most one request per member and slot.
 func (a *Ask) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
 		return uint64(lanes) + a.Number%maxReadings
@@ -58,7 +67,9 @@ func (a *Ask) slot() uint64 {
 	return uint64(a.lane)
 }
 
-// enqueueReading returns nil if the caller must use the main lane.
+// enqueueReading queues a caller for the next pipelined current-revision request, and returns its
+// waiter. It returns nil if pipelining is unavailable, in which case the caller must use
+// [MainLane].
 func (c *Client) enqueueReading() *waiter {
 	c.mu.Lock()
 	r := &c.mu.readings
@@ -76,7 +87,8 @@ func (c *Client) enqueueReading() *waiter {
 	return w
 }
 
-// advanceReadings sends the next message if it is due, and detects a lost one.
+// advanceReadings sends the next pipelined current-revision request if it is due. If the oldest
+// request in flight has timed out, it stops pipelining instead.
 func (c *Client) advanceReadings() {
 	now := c.now()
 	c.mu.Lock()
@@ -104,8 +116,8 @@ func (c *Client) advanceReadings() {
 	}
 }
 
-// nextSend returns when to send the queued callers. ok is false if there are none, or if they must
-// wait for a response.
+// nextSend returns when to send the request for the queued callers. ok is false if no caller is
+// queued, or if maxReadings requests are already in flight.
 func (r *readings) nextSend() (due time.Time, ok bool) {
 	n := len(r.inFlight)
 	if n > 0 {
@@ -114,7 +126,8 @@ func (r *readings) nextSend() (due time.Time, ok bool) {
 	return due, len(r.queue) > 0 && n < maxReadings
 }
 
-// armReadingsLocked sets the timer for the next message or for the timeout of the oldest one.
+// armReadingsLocked sets the timer to fire when the next pipelined request is due, or when the
+// oldest request in flight times out, whichever comes first.
 func (c *Client) armReadingsLocked(now time.Time) {
 	r := &c.mu.readings
 	if len(r.inFlight) == 0 {
@@ -137,7 +150,8 @@ func (r *readings) stopTimer() {
 	}
 }
 
-// answerReading processes the response to a reading.
+// answerReading processes the response to a pipelined current-revision request. The response also
+// serves the callers of all earlier requests that are still in flight.
 func (c *Client) answerReading(a *Answer) {
 	now := c.now()
 	c.mu.Lock()
@@ -164,10 +178,12 @@ func (c *Client) answerReading(a *Answer) {
 	c.advanceReadings()
 }
 
-// stopReadings moves all callers to the main lane (rule 2).
+// stopReadings stops pipelining current-revision requests, and moves all their callers to the queue
+// of [MainLane] (see rule 2 at readings).
 func (c *Client) stopReadings() { c.stopReadingsIf(func(uint64, uint64) bool { return true }) }
 
-// stopReadingsIf is like stopReadings, if obsolete holds for the sequencer that readings go to.
+// stopReadingsIf is like stopReadings, but acts only if obsolete returns true for the sequencer
+// that the pipelined requests currently go to.
 func (c *Client) stopReadingsIf(obsolete func(member, epoch uint64) bool) {
 	c.mu.Lock()
 	r, main := &c.mu.readings, &c.mu.lanes[MainLane]
@@ -190,7 +206,9 @@ func (c *Client) stopReadingsIf(obsolete func(member, epoch uint64) bool) {
 	}
 }
 
-// allowReadingsLocked is called when a message of the main lane has been answered (rule 3).
+// allowReadingsLocked is called when a message on [MainLane] has been answered. If a remote
+// sequencer answered without a retry, it enables pipelined current-revision requests to that
+// sequencer (see rule 3 at readings).
 func (c *Client) allowReadingsLocked() {
 	r, main := &c.mu.readings, &c.mu.lanes[MainLane]
 	if r.target == 0 && main.target != c.Me && !main.resent {

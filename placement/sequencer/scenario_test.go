@@ -19,7 +19,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// scenarioWindow is the initial window size in most scenarios.
+// scenarioWindow is the number of revisions that a new sequencer starts with reserved in most
+// scenarios.
 const scenarioWindow = 256
 
 // scenario is a cluster of sequencers and clients without goroutines, timers or network. Each
@@ -48,7 +49,8 @@ type scenarioMember struct {
 	wire    []scenarioFrame
 	callers []*scenarioCaller
 	renewal renewal
-	// late is a window proposal with an unknown outcome. The command "late" applies it.
+	// late is an ExtendWindow proposal whose outcome the sequencer does not know. The scenario
+	// command "late" applies it.
 	late  *kvdpb.ExtendWindow
 	wants map[string]bool
 	// broken holds the peers to which sends fail.
@@ -266,7 +268,8 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			break
 		}
 		begin, epoch := m.clock, m.view.Ownership.Epoch
-		// Most scenarios do not test the window, so they begin with a non-empty one.
+		// Most scenarios do not test the reservation of revisions, so the sequencer starts with
+		// some revisions already reserved.
 		end := m.view.WindowEnd
 		if !d.HasArg("closed") {
 			end += scenarioWindow
@@ -324,7 +327,8 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		if d.HasArg("exempt") {
 			auth = ownership.AuthExempt
 		}
-		// "current" always uses the main lane.
+		// The command "current" always uses the ordered request queue (MainLane). The command
+		// "reading" may use the pipelined path.
 		enqueue := m.client.enqueue
 		if d.Cmd == "reading" || l == ProbeLane {
 			enqueue = m.client.admit
@@ -504,7 +508,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 	return lines(s.out)
 }
 
-func TestSequencerScenarios(t *testing.T) {
+func TestSequencerAndClientMatchDataDrivenScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var s *scenario
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

@@ -19,56 +19,63 @@ const DriftMargin = ownership.LeaseDuration / driftShare
 
 const driftShare = 8
 
-// maxRenewAfter limits the age at which a lease is renewed while there is traffic. Package
-// placement notices new revisions by these renewals and expects one within a second.
+// maxRenewAfter is the maximum age of the sequencer's lease before a request triggers its renewal.
+// Package placement uses these renewals to notice that new revisions were assigned, and expects a
+// renewal within a second.
 const maxRenewAfter = 500 * time.Millisecond
 
 // Identity names one run of one member.
 type Identity struct{ Member, Replica, Incarnation uint64 }
 
-// Sequencer assigns revisions while this process owns the placement group. It is a decision core
-// with a lock and an injected clock, but no goroutine, timer or socket.
+// Sequencer assigns revisions while this process owns the placement group. It contains only the
+// logic: it has a lock and an injected clock, but no goroutine, timer or socket. It may assign only
+// the revisions that it has reserved through raft (the revision window).
 //
-// Its life cycle:
+// Its life cycle has four steps:
 //
-//  1. Observe sees this process's claim applied. In the phase Claimed, every request gets "not yet
-//     serving", which proves to waiting owners that their claims applied before this epoch's first
-//     reading.
-//  2. Observe sees Serving applied. The next revision is the window end that the predecessor left,
-//     and the window stays empty until the first revision is requested. So an epoch that assigns
-//     nothing, which is common while a cluster starts on a slow machine, skips no revision however
-//     it ends. An epoch that does assign some pays one extra entry.
-//  3. A request is answered if the clock, read under the lock that guards the next revision, is
-//     inside the lease. Otherwise, or if the window is used up, the request is parked and a renewal
-//     or extension is triggered. RenewBegin and RenewEnd enclose a ReadIndex. The lease begins at
-//     the time before it and belongs to the epoch before it. A ReadIndex also proves the ownership
-//     for every request that arrived before it began, so those are answered even if it took longer
-//     than the lease.
-//  4. Close ends the epoch before a release is proposed, or Observe sees another owner. Parked
-//     requests are redirected.
+//  1. Observe sees that this process's ownership claim is applied. In the phase Claimed, every
+//     request gets the response "not yet serving". That response proves to a waiting shard owner
+//     that its own claim was applied before this sequencer reported its clock for the first time.
+//  2. Observe sees that the Serving command is applied. The next revision is the window end that
+//     the predecessor left, and the window stays empty until the first revision is requested. So an
+//     epoch that assigns nothing skips no revision, however it ends. Such epochs are common while a
+//     cluster starts on a slow machine. An epoch that does assign revisions needs one extra raft
+//     entry.
+//  3. A request is answered if the lease is valid, according to the clock as read under the lock
+//     that guards the next revision. If the lease has expired or the window is used up, the request
+//     is queued (parked) and a renewal or extension is triggered. RenewBegin and RenewEnd enclose a
+//     ReadIndex. The renewed lease starts at the time before the ReadIndex, and belongs to the
+//     epoch at that time. A ReadIndex also proves the ownership for every request that arrived
+//     before it began, so those requests are answered even if the ReadIndex took longer than the
+//     lease.
+//  4. The epoch ends when Close is called before a release is proposed, or when Observe sees
+//     another owner. Queued requests are redirected.
 //
 // Invariants: next <= limit <= the applied window end. A lease never outlives its epoch: each claim
-// resets it, so a process that hands over and returns cannot use its old lease. Within an epoch
-// next never decreases, and nothing is assigned in the phases Idle, Claimed and Closed.
+// resets the lease, so a process that hands the role over and gets it back cannot use its old
+// lease. Within an epoch, next never decreases. Nothing is assigned in the phases Idle, Claimed and
+// Closed.
 //
-// On a standby (package clusterstate), nothing is assigned. The window is empty, and the next
-// revision is its end, which the placement group moves. A request for revisions is rejected as if
-// its auth version were outdated, and the gateway's recheck then reports the standby.
+// On a standby (see package clusterstate), nothing is assigned. The window is empty, and the next
+// revision is the window's end, which the placement group moves. A request for revisions is
+// rejected as if its auth version were outdated. The gateway then checks the request again and
+// reports that the cluster is a standby.
 //
-// After the cutover to another cluster, clients' requests are rejected in the same way. Gateways
-// reject them first, except for one that was paused or cut off and has not applied the alarm yet.
+// After the cutover to another cluster, clients' requests are rejected in the same way. Normally a
+// gateway rejects them first, but a gateway that was paused or partitioned may not have applied the
+// cutover alarm yet.
 //
 // Reading the clock once per batch of waiting requests is enough, because all of them arrived
-// before. Reading it before taking the lock would be wrong: a pause between the two would pair a
-// stale next with a reading that looks fresh.
+// before that. Reading the clock before taking the lock would be wrong: a pause between the two
+// steps would pair a stale next revision with a time that looks fresh.
 type Sequencer struct {
 	Me     Identity
 	Clock  func() time.Duration
 	Quorum bool
 	// Reply sends a response. It is called without the lock.
 	Reply func(to uint64, a Answer)
-	// WakeRenew and WakeWindow ask the driver (package placement) to renew the lease and to extend
-	// the window. They must not block.
+	// WakeRenew asks package placement to renew the sequencer's lease. WakeWindow asks it to
+	// reserve more revisions (extend the revision window). Neither may block.
 	WakeRenew, WakeWindow func()
 	Stats                 *Counters
 
@@ -87,27 +94,29 @@ type Sequencer struct {
 		inherited int64
 		// used is true once the epoch has assigned a revision.
 		used bool
-		// leased reports whether there is a lease, which began at begin and lasts for lease.
+		// leased is true if the sequencer has obtained a lease in this epoch. The lease started at
+		// the time begin and has the duration lease.
 		leased       bool
 		begin, lease time.Duration
 
 		answers map[uint64]lastAnswer
 		parked  []parked
-		// arrivals is the sequence number of the most recently parked request.
+		// arrivals is the sequence number of the request that was most recently added to parked.
 		arrivals  uint64
 		renewing  bool
 		extending bool
 
 		window window
-		// shrinking is true while a proposal to lower the window's end to shrinkEnd may still be
-		// applied. The lower end is enforced from before the proposal until an entry with the
-		// sequence number shrinkSeq is applied.
+		// shrinking is true while a proposal to lower the end of the revision window to shrinkEnd
+		// may still be applied. The sequencer respects the lower end from before the proposal until
+		// an entry with the sequence number shrinkSeq is applied.
 		shrinking bool
 		shrinkSeq uint64
 		shrinkEnd int64
 		// standby is true while the cluster is the standby of a migration.
 		standby bool
-		// cutOver is true while the alarm alarmid.Cutover is active.
+		// cutOver is true after a migration has cut over to another cluster, that is, while the
+		// alarm alarmid.Cutover is active.
 		cutOver bool
 		seq     uint64
 		applied int64
@@ -124,22 +133,23 @@ type Phase uint8
 const (
 	// Idle means that another process owns the group, or that the group has no owner.
 	Idle Phase = iota
-	// Claimed means that this process's claim is applied, but its Serving command is not.
+	// Claimed means that this process's ownership claim is applied, but it does not assign
+	// revisions yet, because its Serving command is not applied.
 	Claimed
-	// Serving means that this process's Serving command is applied.
+	// Serving means that this process is the active sequencer: its Serving command is applied.
 	Serving
-	// Closed means that this process has ended its epoch.
+	// Closed means that this process has stopped serving as the sequencer in its current epoch.
 	Closed
 )
 
-// lastAnswer is the last main-lane response to a member, kept so that a retry gets the same
-// revisions. A count below the requested count means that the request was refused.
+// lastAnswer is the last response to a member's request on [MainLane]. It is kept so that a retry
+// gets the same revisions. A count below the requested count means that the request was refused.
 type lastAnswer struct {
 	incarnation, number uint64
 	first, count        int64
 }
 
-// parked is a request that waits for a lease renewal or a window extension.
+// parked is a queued request that waits until the lease is renewed or more revisions are reserved.
 type parked struct {
 	from    uint64
 	ask     Ask
@@ -152,7 +162,8 @@ type outgoing struct {
 	answer Answer
 }
 
-// Observe processes a view that has just been applied. The apply goroutine calls it, in order.
+// Observe updates the sequencer from a cluster state that has just been applied. The apply
+// goroutine calls it for each state, in order.
 func (s *Sequencer) Observe(v *clusterstate.View) {
 	now := s.Clock()
 	s.mu.Lock()
@@ -200,11 +211,12 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 	s.send(out)
 }
 
-// claimedLocked initializes a new epoch after this process's claim was applied.
+// claimedLocked initializes the sequencer for a new epoch, after this process's ownership claim was
+// applied.
 func (s *Sequencer) claimedLocked(v *clusterstate.View, now time.Duration) {
 	own := v.Ownership
-	// A process that directly succeeds its own epoch keeps its position, because no other sequencer
-	// can have assigned revisions in between.
+	// If this process also owned the directly preceding epoch, it keeps its next revision and its
+	// recorded responses, because no other sequencer can have assigned revisions in between.
 	direct := s.mu.phase == Closed && own.Epoch == s.mu.epoch+1
 	if !direct {
 		s.mu.next, s.mu.inherited = v.WindowEnd, v.WindowEnd-1
@@ -234,7 +246,8 @@ func (s *Sequencer) setLimitLocked() {
 }
 
 // Try is the non-blocking fast path for callers on the sequencer's own member. It assigns n
-// revisions, or returns the current one if n is zero. An error means that auth is outdated.
+// revisions, or returns the current revision if n is zero. The boolean result is false if the
+// request cannot be served immediately. An error means that the auth version is outdated.
 func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 	if s.Quorum {
 		return ownership.Grant{}, false, nil
@@ -263,8 +276,9 @@ func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 	return g, true, nil
 }
 
-// Newest returns the newest revision that this sequencer assigned. Unlike with Try, a successor may
-// have assigned more, so use it only for bookkeeping. ok is false if this is not the sequencer.
+// Newest returns the newest revision that this sequencer assigned. Unlike Try, it does not check
+// the lease, so a successor may have assigned later revisions. Use the result only for bookkeeping.
+// ok is false if this process is not the serving sequencer.
 func (s *Sequencer) Newest() (revision int64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -278,7 +292,9 @@ func (s *Sequencer) Inherited() int64 {
 	return s.mu.inherited
 }
 
-// refusesLocked reports whether requests with an auth version get no revisions.
+// refusesLocked reports whether a request with the given auth version must be denied revisions.
+// That is the case on a standby. Unless the request is exempt from auth, it is also the case after
+// a migration's cutover or if the version is not the current version.
 func (s *Sequencer) refusesLocked(auth uint64) bool {
 	return s.mu.standby || ((s.mu.cutOver || auth != s.mu.authVersion) && auth != ownership.AuthExempt)
 }
@@ -289,10 +305,11 @@ func (s *Sequencer) advanceLocked(n int64) {
 	s.mu.used = s.mu.used || n > 0
 }
 
-// lowLocked reports whether the window is running low and should be extended in advance.
+// lowLocked reports whether so few reserved revisions remain that the revision window should be
+// extended in advance.
 func (s *Sequencer) lowLocked() bool { return s.mu.used && s.mu.window.low(s.mu.limit-s.mu.next) }
 
-// leasedLocked reports whether the lease holds at now.
+// leasedLocked reports whether the sequencer's lease is valid at the time now.
 func (s *Sequencer) leasedLocked(now time.Duration) bool {
 	return s.mu.leased && now < s.mu.begin+s.mu.lease
 }
@@ -307,8 +324,8 @@ func (s *Sequencer) stampLocked(now time.Duration) ownership.Stamp {
 	}
 }
 
-// wakeDriverLocked triggers a renewal if the lease is due for one, and an extension if the window
-// is running low.
+// wakeDriverLocked triggers a lease renewal if one is due, and an extension of the revision window
+// if few reserved revisions remain.
 func (s *Sequencer) wakeDriverLocked(now time.Duration) {
 	if !s.Quorum && !s.mu.renewing && (!s.mu.leased || now >= s.mu.begin+min(s.mu.lease/3, maxRenewAfter)) {
 		s.mu.renewing = true
@@ -320,8 +337,9 @@ func (s *Sequencer) wakeDriverLocked(now time.Duration) {
 	}
 }
 
-// Take processes a request. ok is false if there is no response now: the request is parked and will
-// be answered through Reply, or it is a late duplicate whose successor has been answered.
+// Take processes a request and returns its response. ok is false if there is no immediate response.
+// In that case the request was either queued, to be answered later through Reply, or ignored
+// because a newer request from the same member has already been answered.
 func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -368,8 +386,8 @@ func (s *Sequencer) redirectLocked(a Ask) Answer {
 	return out
 }
 
-// answerLocked builds the response to a request, if the window allows. The caller has checked the
-// lease.
+// answerLocked builds the response to a request. It returns false if too few reserved revisions
+// remain for the request. The caller must have checked the lease.
 func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer, bool) {
 	out := Answer{lane: a.lane, verdict: answered, incarnation: a.Incarnation, number: a.Number, stamp: s.stampLocked(now)}
 	if a.lane == ProbeLane {
@@ -399,8 +417,8 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	return out, true
 }
 
-// parkLocked queues a request until it can be answered. It keeps one request per member and slot,
-// which bounds the queue.
+// parkLocked queues a request until it can be answered. A newer request replaces a queued request
+// with the same member and [Ask.slot], which bounds the queue.
 func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	s.mu.arrivals++
 	i := slices.IndexFunc(s.mu.parked, func(p parked) bool { return p.from == from && p.ask.slot() == a.slot() })
@@ -413,7 +431,8 @@ func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	}
 }
 
-// wakeForParkedLocked triggers the lease renewal or window extension that the parked requests need.
+// wakeForParkedLocked triggers the lease renewal or the reservation of more revisions that the
+// queued requests are waiting for.
 func (s *Sequencer) wakeForParkedLocked(now time.Duration) {
 	if !s.mu.renewing && (s.Quorum || !s.leasedLocked(now)) {
 		s.mu.renewing = true
@@ -429,8 +448,8 @@ func (s *Sequencer) wakeForParkedLocked(now time.Duration) {
 	}
 }
 
-// needLocked returns the total number of revisions that the parked requests need. It is zero on a
-// standby, which assigns none.
+// needLocked returns the total number of revisions that the queued requests need. It is zero on a
+// standby, which assigns no revisions.
 func (s *Sequencer) needLocked() (n int64) {
 	if s.mu.standby {
 		return 0
@@ -441,8 +460,8 @@ func (s *Sequencer) needLocked() (n int64) {
 	return n
 }
 
-// serveLocked answers the parked requests with arrival numbers up to upTo, if the lease is valid.
-// With quorum reads it does nothing, because only RenewEnd may answer then.
+// serveLocked answers the queued requests with arrival numbers up to upTo, if the lease is valid.
+// With quorum reads it does nothing, because in that mode only RenewEnd may answer requests.
 func (s *Sequencer) serveLocked(now time.Duration, upTo uint64) (out []outgoing) {
 	if len(s.mu.parked) == 0 || s.Quorum || !s.leasedLocked(now) {
 		return nil
@@ -464,7 +483,8 @@ func (s *Sequencer) answerParkedLocked(now time.Duration, upTo uint64) (out []ou
 	return out
 }
 
-// redirectParkedLocked redirects all parked requests.
+// redirectParkedLocked empties the queue of waiting requests, and returns a "not the sequencer"
+// response for each.
 func (s *Sequencer) redirectParkedLocked() (out []outgoing) {
 	for _, p := range s.mu.parked {
 		out = append(out, outgoing{p.from, s.redirectLocked(p.ask)})
@@ -479,16 +499,16 @@ func (s *Sequencer) send(out []outgoing) {
 	}
 }
 
-// renewal describes a ReadIndex in flight.
+// renewal describes a lease renewal in progress, whose ReadIndex has not returned yet.
 type renewal struct {
 	epoch uint64
 	begin time.Duration
-	// upTo is the arrival number of the last request that was parked before the ReadIndex began.
+	// upTo is the arrival number of the last request that was queued before the ReadIndex began.
 	upTo uint64
 }
 
-// RenewBegin is called before a ReadIndex. ok is false if there is nothing to
-// renew.
+// RenewBegin starts a lease renewal. Call it before the ReadIndex, and pass its result to RenewEnd.
+// ok is false if this process is not the serving sequencer.
 func (s *Sequencer) RenewBegin() (r renewal, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -499,12 +519,13 @@ func (s *Sequencer) RenewBegin() (r renewal, ok bool) {
 	return renewal{epoch: s.mu.epoch, begin: s.Clock(), upTo: s.mu.arrivals}, true
 }
 
-// RenewEnd is called after a ReadIndex, once everything up to it is applied. It reports whether
-// another one is needed at once.
+// RenewEnd finishes a lease renewal. Call it after the ReadIndex has returned and all entries up to
+// the read index are applied. proven is true if the ReadIndex succeeded. RenewEnd reports whether
+// another renewal is needed immediately.
 func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 	s.mu.Lock()
-	// The ReadIndex proves nothing if the epoch has changed, even if this process also owns the new
-	// epoch.
+	// If the epoch has changed since the renewal began, the ReadIndex does not confirm the
+	// ownership, even if this process also owns the new epoch.
 	if s.mu.phase != Serving || s.mu.epoch != r.epoch {
 		again = s.mu.phase == Serving && len(s.mu.parked) > 0
 		s.mu.renewing = again
@@ -524,7 +545,8 @@ func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 		out = s.answerParkedLocked(now, upTo)
 	}
 	if s.Quorum {
-		// Requests that only wait for a window extension get another ReadIndex after it (see
+		// Renew again only for requests that this ReadIndex did not cover. Requests that only wait
+		// for more revisions to be reserved get another ReadIndex after the reservation (see
 		// WindowEnd).
 		again = slices.ContainsFunc(s.mu.parked, func(p parked) bool { return p.arrival > r.upTo || !proven })
 	} else {
@@ -546,8 +568,9 @@ func (s *Sequencer) leaseLocked(begin time.Duration) {
 	}
 }
 
-// Proposed starts a lease at begin, the time before a now applied command of the epoch was
-// proposed. Like a ReadIndex, the command proves that no later claim was committed at that time.
+// Proposed grants the sequencer a lease after one of its commands in the given epoch was applied.
+// The lease starts at begin, a time just before the command was proposed. Like a ReadIndex, the
+// applied command proves that no other ownership claim had been committed at that time.
 func (s *Sequencer) Proposed(epoch uint64, begin time.Duration) {
 	s.mu.Lock()
 	var out []outgoing
@@ -559,7 +582,8 @@ func (s *Sequencer) Proposed(epoch uint64, begin time.Duration) {
 	s.send(out)
 }
 
-// Extension plans the next window entry. ok is false if none is needed.
+// Extension returns the command that reserves more revisions for the sequencer (extends the
+// revision window). ok is false if no extension is needed.
 func (s *Sequencer) Extension() (cmd *kvdpb.ExtendWindow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -573,8 +597,9 @@ func (s *Sequencer) Extension() (cmd *kvdpb.ExtendWindow, ok bool) {
 	return &kvdpb.ExtendWindow{Epoch: s.mu.epoch, Seq: s.mu.seq, End: max(end, s.mu.applied)}, true
 }
 
-// Retreat plans to shrink a window that is larger than recent use justifies. From now on nothing
-// above the lower end is assigned. ok is false if the window may stay.
+// Retreat returns a command that shrinks the revision window (the reserved revisions) if the window
+// is larger than recent use justifies. From this call on, the sequencer assigns no revision beyond
+// the new end. ok is false if the window can stay as it is.
 func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -591,9 +616,10 @@ func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 	return &kvdpb.ExtendWindow{Epoch: s.mu.epoch, Seq: s.mu.seq, End: s.mu.shrinkEnd}, true
 }
 
-// WindowEnd is called when a window entry's proposal has ended. never means that it was not
-// appended. It reports whether to check the window again immediately, and whether it is large
-// enough to be checked later.
+// WindowEnd must be called when the proposal of a command from Extension or Retreat has finished.
+// never is true if the command was certainly not appended to the raft log. again reports whether to
+// call Extension immediately. later reports whether the revision window is large enough that
+// Retreat should be called later.
 func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later bool) {
 	s.mu.Lock()
 	var out []outgoing
@@ -618,14 +644,16 @@ func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later
 	return again, later
 }
 
-// Watchful reports whether the window may need to shrink once traffic stops.
+// Watchful reports whether the sequencer has so many unused revisions reserved that the revision
+// window must shrink if traffic stops.
 func (s *Sequencer) Watchful() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.phase == Serving && mayShrink(s.mu.limit-s.mu.next)
 }
 
-// WaitOut returns the time left until the claimed epoch may start serving, and the current phase.
+// WaitOut returns how long the sequencer of the given epoch must still wait for its predecessor's
+// lease to expire before it may serve. It also returns the current phase.
 func (s *Sequencer) WaitOut(epoch uint64) (remaining time.Duration, ph Phase) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

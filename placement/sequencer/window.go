@@ -5,12 +5,14 @@ import (
 )
 
 const (
-	// MinWindow is the size of an idle sequencer's window, and therefore the maximum number of
-	// revisions that a crash of an idle cluster skips.
+	// MinWindow is the number of revisions that an idle sequencer reserves in advance. It is
+	// therefore the maximum number of revisions that are skipped when an idle cluster crashes.
 	MinWindow = 128
-	// maxWindow is the maximum window size under any load.
+	// maxWindow limits the number of revisions that the sequencer reserves in advance, under any
+	// load.
 	maxWindow = 1 << 20
-	// WindowIdle is how often an oversized window is checked.
+	// WindowIdle is how often the sequencer checks whether it has reserved more revisions than it
+	// needs, while its reservation is larger than the minimum.
 	WindowIdle = 500 * time.Millisecond
 	// windowSpan is the period over which revision use is measured, and windowMarks is the number
 	// of samples in that period.
@@ -18,14 +20,16 @@ const (
 	windowMarks = 16
 )
 
-// window sizes the revision window by the number of revisions used in the last half second. It is
-// pure, and the sequencer reports all events to it.
+// window decides the size of the revision window, the range of revisions that the sequencer
+// reserves in advance. It bases the size on the number of revisions used in the last half second.
+// It is pure: the sequencer reports all events to it.
 //
 // A crash skips the unused part of the window. So the window never holds more than the largest of
-// recent use, MinWindow, and twice what callers are waiting for. Predicting future use would skip
-// more whenever the prediction is wrong, as after a burst or several failovers in a row. The window
-// is extended when half of it is used, which leaves a quarter of a second. If use grows faster,
-// callers wait for a few extensions, each 50% larger than the last.
+// these three: the recent use, MinWindow, and twice the number of revisions that callers are
+// waiting for. Predicting future use would skip more revisions whenever the prediction is wrong, as
+// after a burst or after several failovers in a row. The window is extended when half of it is
+// used, which leaves a quarter of a second for the extension. If use grows faster, callers wait for
+// a few extensions, each 50% larger than the last.
 type window struct {
 	size int64
 	// marks are samples of the next revision during the last windowSpan, oldest first.
@@ -42,7 +46,7 @@ func (w *window) reset(now time.Duration, next int64) {
 	*w = window{size: MinWindow, marks: append(w.marks[:0], windowMark{now, next})}
 }
 
-// low reports whether so little of the window is left that it should be extended.
+// low reports whether so few reserved revisions remain that the window should be extended.
 func (w *window) low(remaining int64) bool { return remaining < w.size/2 }
 
 // used returns how many revisions were assigned within the last windowSpan. It may underestimate,
@@ -59,15 +63,15 @@ func (w *window) used(now time.Duration, next int64) int64 {
 	return next - w.marks[0].next
 }
 
-// extend returns the size of the new window, counted from the next revision. need is the number of
-// revisions that callers are already waiting for.
+// extend returns how many revisions to reserve, counted from the next revision. need is the number
+// of revisions that callers are already waiting for.
 func (w *window) extend(now time.Duration, next, need int64) int64 {
 	w.size = min(max(w.used(now, next), MinWindow), maxWindow)
 	return max(w.size, 2*need)
 }
 
-// shrink decides how many of the window's remaining unused revisions to keep. ok is false if the
-// window need not shrink.
+// shrink decides how many of the remaining reserved but unused revisions to keep. ok is false if
+// the window need not shrink.
 func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, ok bool) {
 	keep = min(max(w.used(now, next), MinWindow), maxWindow)
 	if remaining <= keep+keep/4 {
@@ -77,6 +81,6 @@ func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, o
 	return keep, true
 }
 
-// mayShrink reports whether the window is so large that shrink would reduce it if traffic stopped
-// now.
+// mayShrink reports whether so many reserved revisions remain that [window.shrink] would reduce
+// them if traffic stopped now.
 func mayShrink(remaining int64) bool { return remaining > MinWindow+MinWindow/4 }

@@ -8,9 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestWindowIsBoundedByRecentUse drives a window with random load, and checks its size against a
+// TestReservedRevisionCountIsBoundedByRecentUse drives a window with random load, and checks its size against a
 // complete record of the revisions used.
-func TestWindowIsBoundedByRecentUse(t *testing.T) {
+func TestReservedRevisionCountIsBoundedByRecentUse(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type use struct {
 			at   time.Duration
