@@ -22,7 +22,7 @@ type ShardInfo struct {
 	Status *kvdpb.ReplicaStatus
 	// Operation is the operation in progress on the shard, or empty.
 	Operation clusterstate.Operation
-	// Child is the shard that is being split off, or nil.
+	// Child is the new shard that is being split off this shard, or nil.
 	Child *kvdpb.Descriptor
 	// Joining is the status of a new replica that is catching up. It is nil if there is no such
 	// replica or if it could not be reached.
@@ -47,7 +47,8 @@ func (r *Router) ShardsBriefly(ctx context.Context) ([]ShardInfo, uint64, error)
 	return survey{courier: r.courier, brief: true}.among(ctx, nil)
 }
 
-// survey is one round of status queries to the replicas of some shards.
+// survey queries the replicas of a set of shards for their status. If brief is set, the replicas
+// omit sizes and key counts.
 type survey struct {
 	courier *courier
 	brief   bool
@@ -89,11 +90,11 @@ const askTimeout = 1500 * time.Millisecond
 // question lists the shards whose status is requested from one member.
 type question struct {
 	shards []uint64
-	// answers maps each shard ID to the variable that receives its status.
+	// answers maps each shard ID to the variable in which the status from the member is stored.
 	answers map[uint64]**kvdpb.ReplicaStatus
 }
 
-// questions holds the status queries by member ID.
+// questions maps each member ID to the shard status query for that member.
 type questions map[uint64]*question
 
 func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
@@ -106,9 +107,9 @@ func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
 	q.answers[shard] = answer
 }
 
-// describe queries the last known owner of each shard. If that member does not respond as the
-// owner, describe queries the other replicas: one of them may be the new owner, and a follower's
-// status is better than none.
+// describe returns the status of the given shards. It queries the last known owner of each shard.
+// If that member does not respond as the owner, describe queries the other replicas: one of them
+// may be the new owner, and a follower's status is better than none.
 func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInfo {
 	infos, asked := make([]ShardInfo, len(ds)), make([]uint64, len(ds))
 	first := questions{}
@@ -175,8 +176,8 @@ func moreAuthoritative(a, b *kvdpb.ReplicaStatus) bool {
 	return a.AppliedIndex > b.AppliedIndex
 }
 
-// put sends the queries in parallel and returns the members that did not respond. Each status is
-// stored in its own variable, so the results need no lock.
+// put sends the status queries to their members in parallel, and returns the members that did not
+// respond. Each status is stored in its own variable, so the results need no lock.
 func (v survey) put(ctx context.Context, all questions) (silent map[uint64]bool) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex

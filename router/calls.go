@@ -19,9 +19,10 @@ func (co *courier) conn(member uint64) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// callOwner makes one attempt at a call whose response embeds shard errors. It calls here if this
-// member owns the shard, and otherwise calls there with a connection to the owner. A nil descriptor
-// means that the key has no route.
+// callOwner makes one attempt at a call to a shard's owner. It is for calls whose response message
+// carries the shard's error in a Failure field. If this member owns the shard, callOwner runs the
+// function here with the local replica. Otherwise it runs the function there with a connection to
+// the owner. A nil descriptor means that the key has no route.
 func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *courier, d *kvdpb.Descriptor, attempt int,
 	here func(Replica) (A, error), there func(*grpc.ClientConn) (A, error),
 ) (none A, err error) {
@@ -53,7 +54,8 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *cour
 	return answer, err
 }
 
-// failureOf decodes the error embedded in a member's response, if any.
+// failureOf decodes the Failure field of a member's response into an error. It returns nil if the
+// field is empty.
 func failureOf(member uint64, failure []byte) error {
 	if len(failure) == 0 {
 		return nil

@@ -28,8 +28,9 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	defer cancel()
 	current, err := r.cfg.Placement.Compact(wait, req.Revision)
 	if req.Physical && r.cfg.Forget != nil && errors.Is(clientError(err), rpctypes.ErrGRPCCompacted) {
-		// The revision is already compacted for clients, but retained history may remain to be
-		// removed.
+		// The revision is already compacted for clients, but replicas may still retain older
+		// history. In that case, treat the compaction as successful and continue with removing that
+		// history.
 		if oldest, g, oerr := r.Oldest(wait); oerr == nil && oldest < req.Revision {
 			current, err = g.First, nil
 		}
@@ -58,8 +59,8 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	return &pb.CompactionResponse{Header: &pb.ResponseHeader{Revision: current}}, nil
 }
 
-// compactNothing handles a revision of zero or less. Like etcd, it accepts zero if nothing has been
-// compacted yet.
+// compactNothing handles a compaction request for a revision of zero or less. Like etcd, it accepts
+// zero if nothing has been compacted yet.
 func (r *Router) compactNothing(ctx context.Context, rev int64) (*pb.CompactionResponse, error) {
 	g, err := r.courier.current(ctx)
 	if err != nil {

@@ -21,20 +21,22 @@ import (
 
 // Replica is the router's interface to a local replica.
 type Replica interface {
-	// Do submits a request to the replica, which must be the owner (see shard.Replica). It never
-	// blocks for long.
+	// Do submits a request to the replica, which must be the shard's owner (see shard.Replica). It
+	// never blocks for long.
 	Do(req *shard.Request)
 	// Descriptor returns the shard's descriptor, which the caller must not modify.
 	Descriptor() *kvdpb.Descriptor
-	// Owner returns the owner according to this replica's log. member is 0 if there is none.
+	// Owner returns the shard's owner and its epoch, according to this replica's log. member is 0
+	// if the shard has no owner.
 	Owner() (member, epoch uint64)
-	// Resolve returns the shard's resolved revision once it is at least rev. Only the owner can
-	// serve it.
+	// Resolve waits until the shard's resolved revision is at least rev, and returns it. The
+	// resolved revision is the revision up to which all writes to the shard are known to be
+	// applied. Only the owner can serve this call.
 	Resolve(ctx context.Context, rev int64) (shard.Resolved, error)
 	// View waits until the replica has applied the given raft index, and opens a snapshot for
-	// reading at rev (0 means the snapshot's own revision). It returns ErrStaleView if that
-	// snapshot has a different generation (0 matches any), or if history needed for rev has been
-	// garbage-collected.
+	// reading at rev (0 means the snapshot's own revision). It returns ErrStaleView if the
+	// snapshot's descriptor generation differs from generation (0 matches any), or if history
+	// needed for rev has been garbage-collected.
 	View(ctx context.Context, generation, applied uint64, rev int64) (View, error)
 	// Lease executes a client lease operation on the owner.
 	Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
@@ -73,8 +75,8 @@ type Replicas interface {
 	// CancelSplits cancels the splits of a shard that this member has started and that can still be
 	// aborted. It returns their split keys.
 	CancelSplits(shard uint64) (keys [][]byte)
-	// CollectedRevision is the smallest revision to which every local replica has
-	// removed compacted history, or math.MaxInt64 if there is no local replica.
+	// CollectedRevision returns the revision up to which all local replicas have garbage-collected
+	// compacted history, or math.MaxInt64 if there is no local replica.
 	CollectedRevision() int64
 }
 
@@ -82,7 +84,8 @@ type Replicas interface {
 type Placement interface {
 	// Current gets the current revision from the sequencer; see shard.Sequencer.
 	Current(ctx context.Context) (ownership.Grant, error)
-	// TryCurrent is like Current, but succeeds only if no network request is needed.
+	// TryCurrent is like Current, but succeeds only if the revision is available without a network
+	// request.
 	TryCurrent() (ownership.Grant, bool)
 	// Map returns this member's copy of the range map.
 	Map() *clusterstate.Map
@@ -108,25 +111,29 @@ type Config struct {
 	// Connected reports whether requests can be sent to a member, and starts a dial if not. Nil
 	// means always connected.
 	Connected func(member uint64) bool
-	// Ask returns the connection for small internal requests to a member. Nil means Mesh.Conn.
+	// Ask returns the gRPC connection for small internal requests to a member. If Ask is nil, the
+	// router uses Mesh.Conn.
 	Ask    func(member uint64) (grpc.ClientConnInterface, error)
 	Logger *zap.Logger
 	// RequestTimeout limits every non-streaming request, regardless of its deadline. The default of
 	// 7 s matches etcd's 5 s plus two election timeouts of 1 s.
 	RequestTimeout time.Duration
-	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
-	// default.
+	// Election is raft's election timeout. The router's internal timeouts are scaled by it. Zero
+	// means the default.
 	Election time.Duration
-	// ResolveInterval is how often the resolved revisions of local replicas are
-	// refreshed for serializable reads: 1 s by default, negative is never.
+	// ResolveInterval is how often the router asks shard owners up to which revision the local
+	// replicas are complete (their resolved revision), for serializable reads. The default is 1 s.
+	// A negative value disables the refresh.
 	ResolveInterval time.Duration
 	// AuthOff reports whether authentication is disabled, as far as this member knows. Nil means
 	// disabled. If it is enabled, requests are forwarded with the auth version from their context.
 	AuthOff func() bool
-	// Bulk admits the requests that other members forward to a tenant member. Nil admits all.
+	// Bulk applies admission control to the requests that other members forward to this member, if
+	// it is a tenant member. If Bulk is nil, all requests are admitted.
 	Bulk room.Admitter
-	// Fenced reports whether the local replica of a shard has diverged, and so must not serve reads
-	// in place of the owner. Nil means that no replica is fenced.
+	// Fenced reports whether the local replica of a shard has diverged from the other replicas, and
+	// so must not serve reads in place of the owner. If Fenced is nil, no replica counts as
+	// diverged.
 	Fenced func(shard uint64) bool
 	// Near returns the other members in this member's zone whose replicas of a shard may serve
 	// reads in place of the owner. It may be nil.
@@ -134,23 +141,23 @@ type Config struct {
 	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
 	// has enough. It may be nil.
 	NoRoom func() string
-	// CompactedBefore returns the compaction revision that preceded rev, or rev if that is unknown.
-	// It may be nil.
+	// CompactedBefore returns the compaction revision that was in effect before the compaction at
+	// rev, or rev if that is unknown. It may be nil.
 	CompactedBefore func(rev int64) int64
-	// Oldest returns the history floor, which may be below the compaction revision. It is nil if no
-	// compacted history is retained.
+	// Oldest returns the oldest revision that replicas keep (the history floor), which may be below
+	// the compaction revision. It is nil if no compacted history is retained.
 	Oldest func() int64
 	// Compacted returns the compaction revision that this member has applied. Forget makes the
-	// replicas discard history below a compacted revision. Both are nil if the replicas follow the
-	// compaction revision directly.
+	// replicas discard the history below a compacted revision. Both are nil if the replicas retain
+	// no history below the compaction revision.
 	Compacted func() int64
 	Forget    func(ctx context.Context, revision int64) error
 	// Reclaim frees the disk space of the data that this member's replicas have deleted. It may be
 	// nil.
 	Reclaim func(ctx context.Context) error
 	// Standby reports whether the cluster is a standby, according to this member's applied state.
-	// Nil means no. A standby serves ranges at the revision that it has fully replicated, although
-	// some shards may be ahead.
+	// If the field is nil, the cluster is not a standby. A standby serves ranges at the revision
+	// that it has fully replicated, although some shards may be ahead.
 	Standby func() bool
 	// Level returns the cluster compatibility level that this member has applied. If it is nil, the
 	// router uses the newest level of this build.

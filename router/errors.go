@@ -20,7 +20,8 @@ var (
 	errConnectionLost = errors.New("the connection to the owner was lost")
 	// errNoRoute means that the range map or the shard's owner is not known yet.
 	errNoRoute = errors.New("no owner is known")
-	// errTooLarge means that the response is too large for the request channel.
+	// errTooLarge means that the response is too large for the request channel, the connection on
+	// which members exchange small requests and replies.
 	errTooLarge = errors.New("the response is too large for the request channel")
 	// errTimeout means that the server-side request timeout has expired.
 	errTimeout = errors.New("request timeout")
@@ -34,13 +35,15 @@ var (
 type verdict int
 
 const (
-	// final: the error is returned to the client.
+	// final means that the request is not retried, and the error is returned to the client.
 	final verdict = iota
-	// stale: the route was out of date, and the error carries newer routing information.
+	// stale means that the route was out of date. The error carries newer routing information for a
+	// retry.
 	stale
-	// later: nothing was written and the shard cannot serve now.
+	// later means that the shard cannot serve the request now. Nothing was written, so the request
+	// can be retried later.
 	later
-	// unknown: the request may have been carried out.
+	// unknown means that the request may or may not have been executed.
 	unknown
 )
 
@@ -126,7 +129,8 @@ func timeoutError(err error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// endOf returns errTimeout, wrapping the reason for the request's last wait, if any.
+// endOf returns the error for a request that timed out while it waited for a retry. It wraps
+// errTimeout and, if it is not nil, the error that caused the wait.
 func endOf(cause error) error {
 	if cause == nil {
 		return errTimeout

@@ -57,7 +57,7 @@ type world struct {
 	mu      sync.Mutex
 	rev     int64
 	compact int64
-	// oldest is the history floor, or 0 if it equals compact.
+	// oldest is the oldest revision that replicas keep, or 0 if that equals compact.
 	oldest int64
 	index  uint64
 	epoch  uint64
@@ -82,13 +82,13 @@ type fakeShard struct {
 	epoch uint64
 	// fail, if set, is called before each request, and can reject it with an error.
 	fail func(member uint64, req *shard.Request) error
-	// hold, if set, keeps requests at the owner until it is closed.
+	// hold, if set, makes the owner block requests until the channel is closed.
 	hold chan struct{}
-	// ignoreCancel makes a held request execute even if its context is canceled.
+	// ignoreCancel makes a request that is blocked on hold execute even if its context is canceled.
 	ignoreCancel bool
 	// instant, if set, is the immediate reply to every request.
 	instant *shard.Reply
-	// part responds to the steps of cross-shard transactions.
+	// part, if set, handles the steps of cross-shard transactions.
 	part func(*kvdpb.PartRequest) (*kvdpb.PartReply, error)
 }
 
@@ -100,7 +100,7 @@ type fakeMember struct {
 	lagging *clusterstate.Map
 	// without holds the shards that have no replica on this member.
 	without map[uint64]bool
-	// staleCopies makes every View fail.
+	// staleCopies makes every call of View on this member's replicas fail with ErrStaleView.
 	staleCopies bool
 	// closesAt makes the nth View fail as if its replica had closed during the read. 0 disables it.
 	closesAt int

@@ -36,11 +36,12 @@ const (
 	drainPollInterval = time.Millisecond
 	// drainLinger gives peers time to read the farewell frame before the connections close.
 	drainLinger = 50 * time.Millisecond
-	// leftMost is the longest time for which no requests are sent to a drained member whose
-	// connections stay open.
+	// leftMost is the longest time for which this member sends no requests to a peer that has
+	// announced its shutdown. It applies if the connections to the peer stay open.
 	leftMost = 20 * time.Second
-	// leftAfter is how long no requests are sent to a drained member after one of its connections
-	// has closed. The connection in the other direction closes at about the same time.
+	// leftAfter is how long this member continues to avoid a peer that has announced its shutdown,
+	// once one of the connections to that peer has closed. The connection in the other direction
+	// closes at about the same time.
 	leftAfter = 100 * time.Millisecond
 )
 
@@ -96,11 +97,13 @@ func (ls *links) farewell(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// idle reports whether every accepted request has been replied to.
+// idle reports whether this member has sent a reply to every request that it accepted from the
+// peer.
 func (l *link) idle() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// A request leaves served only after it was counted in unsent.
+	// No reply can be missed between the two checks, because a request is counted in l.unsent
+	// before it is removed from l.mu.served.
 	return len(l.mu.served) == 0 && l.unsent.Load() == 0
 }
 
@@ -112,8 +115,9 @@ func (l *link) accepted() {
 	l.mu.Unlock()
 }
 
-// left handles a farewell frame. Outstanding requests that were sent after the peer's connection
-// was accepted were not executed, and fail with a retryable error. Older requests fail when the
+// left handles the peer's announcement that it has drained and is shutting down (the farewell
+// frame). The peer did not execute the outstanding requests that were sent after its current
+// connection was accepted, so they fail with a retryable error. Older requests fail when the
 // connections close.
 func (l *link) left() {
 	l.closedUntil.Store(monotime.After(leftMost))
@@ -133,8 +137,9 @@ func (l *link) left() {
 	}
 }
 
-// gone is called when a connection closes. If the peer has drained, gone shortens the time for
-// which sends to it are blocked, so that it is reachable soon after a restart.
+// gone is called when a connection to the peer closes. If the peer has announced its shutdown, gone
+// shortens the time for which sends to the peer are blocked, so that the peer is reachable soon
+// after it restarts.
 func (l *link) gone() {
 	if until := l.closedUntil.Load(); until != 0 {
 		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(leftAfter)))

@@ -54,7 +54,7 @@ func eventually(t *testing.T, cond func() bool) {
 	require.Eventually(t, cond, time.Minute, time.Millisecond)
 }
 
-// leave drains a member and makes heir the owner of its shard.
+// leave drains a member for shutdown, and makes successor the owner of its shard.
 func (w *world) leave(t *testing.T, member, successor uint64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -88,8 +88,8 @@ func TestDrainFinishesAcceptedRequests(t *testing.T) {
 	require.True(t, refuses(owner.router.links.to(3)))
 }
 
-// A draining member does not execute a request that arrives after its farewell frame. The gateway
-// retries the request on another member.
+// A draining member does not execute a request that arrives after it has sent its shutdown
+// announcement (the farewell frame). The gateway retries the request on another member.
 func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
@@ -111,9 +111,9 @@ func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 	require.Equal(t, 2, w.written())
 }
 
-// If the farewell frame arrives on a new connection, a reply may have been lost with the old one.
-// The request's outcome is then unknown.
-func TestDrainAfterReconnectLeavesOutcomeUnknown(t *testing.T) {
+// If the peer's shutdown announcement arrives on a new connection, a reply may have been lost with
+// the old connection. The request's outcome is then unknown.
+func TestWriteOutcomeIsUnknownIfOwnerDrainsAfterReconnect(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	var lost atomic.Int64
@@ -151,7 +151,8 @@ func TestUndeliveredWriteIsRetried(t *testing.T) {
 	returned, head := putAsync(gateway.router, "a"), <-kept
 	taken, frame := putAsync(gateway.router, "b"), <-kept
 	gateway.keepFrames(nil)
-	// An undelivered reply has one of the peer's call IDs, which may equal one of ours.
+	// An undelivered reply must be ignored. It carries a call ID of the peer, which may equal a
+	// call ID of this member.
 	gateway.router.Undelivered(1, append([]byte{frameReply}, frame[1:]...))
 	gateway.router.Undelivered(1, frame[:5])
 	gateway.router.Undelivered(1, append(appendWriter(nil, &writers.Writer{User: "ann"}), head[:9]...))
@@ -162,7 +163,8 @@ func TestUndeliveredWriteIsRetried(t *testing.T) {
 	require.Equal(t, 2, w.written())
 }
 
-// A member that has dropped a reply must not claim that requests without a reply were not executed.
+// A member that has dropped a reply must not send its shutdown announcement, because the
+// announcement tells the gateway that requests without a reply were not executed.
 func TestDrainFailsAfterDroppedReply(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
@@ -206,7 +208,7 @@ func TestDrainWaitsForRequestOfBrokenConnection(t *testing.T) {
 
 // After the owner has drained, queries for resolved revisions find the new owner without a
 // redirect.
-func TestResolveFindsNewOwnerAfterDrain(t *testing.T) {
+func TestResolvedRevisionQueryFindsNewOwnerAfterDrain(t *testing.T) {
 	w, gateway := newGatewayWithLearnedOwner(t)
 	w.leave(t, 2, 1)
 	eventually(t, func() bool { return gateway.router.links.hasLeft(2) })
@@ -220,7 +222,7 @@ func TestResolveFindsNewOwnerAfterDrain(t *testing.T) {
 }
 
 // A drain gives up on a stuck request when its context expires.
-func TestDrainTimesOut(t *testing.T) {
+func TestDrainTimesOutIfRequestIsStuck(t *testing.T) {
 	w := newWorld(t, 3)
 	hold := make(chan struct{})
 	w.edit(100, func(s *fakeShard) { s.hold = hold })

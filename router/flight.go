@@ -38,20 +38,25 @@ var errSplit = errors.New("the span lies in several shards")
 // maxRedirects is how many redirects a request follows before it starts to back off.
 const maxRedirects = 3
 
-// ownerGrace is added to a forwarded request's timeout, so that the gateway times out first.
+// ownerGrace is added to the timeout that a forwarded request carries, so that the gateway times
+// out before the owner does.
 const ownerGrace = 500 * time.Millisecond
 
-// flight is the state of one request across its attempts. Flights are pooled. A flight, and any
-// span in its buf, belongs to one goroutine from takeFlight until putFlight. That goroutine lends
-// the call to a replica or link for each attempt, and replaces the call if it does not get it back.
+// flight holds the state of one request across all its attempts. Flights are pooled. A flight,
+// including any span that points into its buf, belongs to one goroutine from takeFlight until
+// putFlight. For each attempt, that goroutine hands the flight's call to a local replica or to a
+// link. If the call may still be completed after the goroutine has stopped waiting, the goroutine
+// replaces it with a new call.
 type flight struct {
 	call  *call
 	timer *time.Timer
 	buf   []byte
 	began time.Time
-	// ticking is set once timer has been started. The timer covers all attempts.
+	// ticking is set once timer has been started. The timer enforces the request timeout across all
+	// attempts.
 	ticking bool
-	// waited is the queue in which the request last waited, if any.
+	// waited identifies the wait queue (see shardWaits) in which the request last waited for a
+	// retry, if any.
 	waited queue
 	// redirects counts the redirects that the request has followed.
 	redirects int
@@ -69,7 +74,7 @@ func (co *courier) takeFlight() *flight {
 	return f
 }
 
-// putFlight returns a flight to the pool.
+// putFlight resets a request's state and returns it to the pool.
 func (co *courier) putFlight(f *flight) {
 	if f.ticking {
 		f.timer.Stop()
@@ -78,7 +83,8 @@ func (co *courier) putFlight(f *flight) {
 	f.waited = queue{}
 	f.call.res, f.call.partial, f.call.err = result{}, nil, nil
 	if invariants.Enabled {
-		// A replica or link that completes the old call now panics.
+		// Detect use after release: a replica or link that completes the old call from now on
+		// causes a panic.
 		invariants.RecycleChan(f.call.done)
 		invariants.Poison(f.buf)
 		f.call = newCall()
@@ -95,7 +101,8 @@ func (co *courier) askOwner(ctx context.Context, q *op) (result, error) {
 	return res, err
 }
 
-// askOwnerIn is askOwner for a caller that has a flight.
+// askOwnerIn is like askOwner, but uses the caller's per-request state f instead of taking one from
+// the pool.
 func (co *courier) askOwnerIn(ctx context.Context, f *flight, q *op) (result, error) {
 	for attempt := 0; ; {
 		d := co.routes.lookup(q.span.Start)
@@ -201,7 +208,8 @@ func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descripto
 	return res, err
 }
 
-// owner returns the last known owner of a shard, and the local replica if there is one.
+// owner returns the last known owner of a shard. It also returns the local replica, and sets here,
+// if this member has one.
 func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) {
 	if rep, here = co.cfg.Replicas.Replica(shard); here {
 		own.member, own.epoch = rep.Owner()
@@ -212,8 +220,9 @@ func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) 
 	return own, rep, here
 }
 
-// answered records that another member has responded as a shard's owner. An owner that was found by
-// trying the replicas in turn sends no redirect, so the routes would otherwise never learn of it.
+// answered records that another member has responded as a shard's owner. The route cache normally
+// learns owners from redirects. But if the owner was found by trying the replicas one by one, there
+// was no redirect, and the cache would never be updated.
 func (co *courier) answered(shard, member uint64) {
 	if own, _, _ := co.owner(shard); own.member != member {
 		co.routes.learnAnswer(shard, member)
@@ -234,7 +243,8 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	case own.member != 0 && attempt%2 == 0 && !co.links.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
-	// The owner is unknown or may be unreachable, so try the other members in turn.
+	// The owner is unknown or may be unreachable, so try the members with other replicas, a
+	// different one on each attempt.
 	if others := co.others(d, own.member); len(others) > 0 {
 		if own.member != 0 {
 			attempt /= 2 // every other try goes to the owner
@@ -251,8 +261,9 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	return nil, 0, fmt.Errorf("%w of shard %d", errNoRoute, d.Shard)
 }
 
-// others returns the voting members, apart from this member and the known owner, that could name
-// the shard's current owner. It returns disconnected members only if none is connected.
+// others returns the members that could name the shard's current owner: those with a voting
+// replica, apart from this member and the last known owner. It returns disconnected members only if
+// none of these members is connected.
 func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	var there, lost []uint64
 	for _, c := range d.Replicas {
@@ -270,8 +281,8 @@ func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	return there
 }
 
-// ownerNext rounds attempt up to an odd number, so that the next attempt goes to the known owner
-// (see target).
+// ownerNext rounds attempt up to an odd number. The next attempt then has an even number, which
+// makes [courier.target] send it to the known owner.
 func ownerNext(attempt int) int { return attempt | 1 }
 
 func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
@@ -301,7 +312,8 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 	if q.write && co.level() >= version.Level3 {
 		frame.writer = auth.Writer(ctx)
 	}
-	// The gateway normally cancels the request. The owner's deadline is only a fallback.
+	// The gateway normally cancels the request at the owner when it times out. The timeout in the
+	// frame is only a fallback.
 	frame.timeout = max(co.remaining(ctx, f), 0) + ownerGrace
 	if tracing.Sampled(ctx) {
 		frame.parent = tracing.AppendParent(nil, ctx)
@@ -319,7 +331,8 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 	return f.call.res, nil
 }
 
-// exchange sends a frame to a member and waits until the flight's call is completed.
+// exchange sends a request frame to a member, and waits until the reply or an error has completed
+// f.call.
 func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size int, encode func(b []byte, id uint64) []byte) error {
 	l := co.links.to(member)
 	id, err := l.send(f.call, size, encode)
@@ -330,7 +343,8 @@ func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size 
 		if l.cancel(id) {
 			return err
 		}
-		// The call was completed concurrently.
+		// It was too late to cancel, because another goroutine is already completing the call. Wait
+		// for its result.
 		<-f.call.done
 	}
 	return ownerContextError(f.call.err)
@@ -359,7 +373,7 @@ func ownerContextError(err error) error {
 	case codes.DeadlineExceeded:
 		return errTimeout
 	case codes.Canceled:
-		// The owner has lost the connection.
+		// The owner canceled the request because it lost its connection to this member.
 		return errConnectionLost
 	}
 	return err
@@ -374,7 +388,8 @@ func (co *courier) remaining(ctx context.Context, f *flight) time.Duration {
 	return left
 }
 
-// await waits for the flight's call, and returns nil if the call has completed.
+// await waits until the current attempt (f.call) has completed, and then returns nil. It returns an
+// error if ctx ends, the request times out or the router closes first.
 func (co *courier) await(ctx context.Context, f *flight) error {
 	if !f.ticking {
 		f.ticking = true

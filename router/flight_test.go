@@ -11,7 +11,7 @@ import (
 
 // A replica may read a request after it has responded, for example to finish a write whose client
 // has timed out. The router must therefore neither clear a request nor use it for another attempt.
-func TestRequestIsUnchangedAfterItsResponse(t *testing.T) {
+func TestRouterDoesNotReuseRequestAfterReplicaResponds(t *testing.T) {
 	w := newWorld(t, 1)
 	var kept []*shard.Request
 	w.mu.Lock()

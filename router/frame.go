@@ -16,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Kinds of the router's frames on the request channel. Number new kinds in package peerframe.
+// Types of the router's messages (frames) on the request channel between members. The numbers are
+// allocated in package peerframe, so add new types there.
 const (
 	FirstFrameKind = peerframe.FirstRouter
 	LastFrameKind  = peerframe.LastRouter
@@ -27,7 +28,8 @@ const (
 	frameResolve      = peerframe.RouterResolve
 	frameResolveReply = peerframe.RouterResolveReply
 	frameFarewell     = peerframe.RouterFarewell
-	// frameWritten is a request frame prefixed with the client's identity. It requires level 3.
+	// frameWritten is a request frame that is prefixed with the identity of the writing client. It
+	// requires compatibility level 3.
 	frameWritten = peerframe.RouterRequestWithWriter
 )
 
@@ -39,7 +41,7 @@ const (
 	opPut
 	opDelete
 	opTxn
-	// opPart is a step of a transaction over several shards.
+	// opPart is a step of a cross-shard transaction, such as latch, prepare or commit.
 	opPart
 )
 
@@ -63,13 +65,15 @@ type requestFrame struct {
 	op      opKind
 	confirm bool
 	shard   uint64
-	// timeout is what is left of the request's time at the gateway; 0 is no limit.
+	// timeout is the time that remains until the request times out at the gateway. 0 means no
+	// limit.
 	timeout time.Duration
 	readRev int64
 	stamp   ownership.Stamp
-	// parent is the gateway's span (tracing.AppendParent), if the request is traced.
+	// parent identifies the gateway's trace span (see tracing.AppendParent), if the request is
+	// traced.
 	parent []byte
-	// auth is the auth version under which the request was checked.
+	// auth is the auth version under which the client's permissions were checked.
 	auth uint64
 	// body is the request's protobuf. After decoding it aliases the frame.
 	body []byte
@@ -126,7 +130,8 @@ func appendWriter(b []byte, w *writers.Writer) []byte {
 	return b
 }
 
-// writer reads the optional prefix that appendWriter produces.
+// writer reads the optional client identity that appendWriter puts in front of a request frame.
+// told is false if the frame has none.
 func (r *frameReader) writer() (encoded []byte, told bool) {
 	if len(r.b) == 0 || r.b[0] != frameWritten {
 		return nil, false
@@ -202,7 +207,7 @@ type replyFrame struct {
 	generation uint64
 }
 
-// appendReplyHead appends a successful reply up to its body.
+// appendReplyHead appends all fields of a successful reply frame that precede the response body.
 func appendReplyHead(b []byte, id uint64, rep *shard.Reply) []byte {
 	b = append(b, frameReply)
 	b = binary.LittleEndian.AppendUint64(b, id)
@@ -278,7 +283,8 @@ func decodeResolveFrame(b []byte) (f resolveFrame, err error) {
 	return f, r.end("resolve")
 }
 
-// resolved is one shard's result in a query for resolved revisions.
+// resolved is one shard's result in a query for resolved revisions: the revision up to which all
+// writes to the shard are applied, or an error.
 type resolved struct {
 	shard.Resolved
 	err error
@@ -339,7 +345,8 @@ func decodeResolveReply(b []byte) (id uint64, answers []resolved, more bool, err
 	return id, answers, more, r.end("resolve reply")
 }
 
-// appendReplyBody appends the response of a reply without its header.
+// appendReplyBody appends the encoded response message of a shard's reply, without the message's
+// response header.
 func appendReplyBody(b []byte, rep *shard.Reply) []byte {
 	if rep.Part != nil {
 		// Marshalling a message without required fields does not fail.
@@ -350,7 +357,7 @@ func appendReplyBody(b []byte, rep *shard.Reply) []byte {
 	return b
 }
 
-// response returns the response of a reply; nil if it has none.
+// response returns the response message that a shard's reply holds, or nil if it holds none.
 func response(rep *shard.Reply) proto.Message {
 	switch {
 	case rep.Range != nil:

@@ -31,8 +31,8 @@ const (
 )
 
 const (
-	// maxErrorText limits the length of an error message, maxDescriptors the descriptors in one
-	// error, and maxResolve the shards in one resolve frame.
+	// maxErrorText limits the length of an encoded error message. maxDescriptors limits the shard
+	// descriptors in one error. maxResolve limits the shards in one query for resolved revisions.
 	maxErrorText   = 4 << 10
 	maxDescriptors = 1 << 10
 	maxResolve     = 1 << 16

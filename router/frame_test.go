@@ -25,7 +25,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-func TestFrameRoundTrip(t *testing.T) {
+func TestRouterFramesSurviveEncodingRoundTrip(t *testing.T) {
 	q := requestFrame{id: 1 << 63, op: opTxn, confirm: true, shard: 300, timeout: 7 * time.Second, readRev: 1 << 40,
 		stamp: ownership.Stamp{SeqEpoch: 3, Reading: -4 * time.Second, MapVersion: 5, AuthVersion: 6, CompactRevision: 7}, auth: 8, body: []byte("body")}
 	got, err := decodeRequestFrame(appendRequestFrame(nil, &q))
@@ -82,7 +82,7 @@ func TestFrameRoundTrip(t *testing.T) {
 }
 
 // Every error that affects routing keeps its meaning when it is encoded and decoded.
-func TestErrorRoundTrip(t *testing.T) {
+func TestRoutingErrorsSurviveEncodingRoundTrip(t *testing.T) {
 	d := &kvdpb.Descriptor{Shard: 4, Start: []byte{1}, End: []byte{2}, Generation: 5}
 	for _, err := range []error{
 		&shard.NotOwnerError{Shard: 1, Owner: 1 << 63, Epoch: 3},

@@ -16,15 +16,17 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// EmptySum is etcd's checksum of an empty store. Zero would look like a missing value in JSON.
+// EmptySum is the checksum that etcd reports for an empty store. It replaces a sum of zero, which
+// would look like a missing value in JSON.
 const EmptySum = 1084519789
 
 // Hash is a checksum of the state of the whole key space at a revision.
 type Hash struct {
 	Sum uint32
-	// Revision is the hashed revision, and CompactRevision the compaction revision. If the hash was
-	// requested exactly at the compaction revision, CompactRevision is the previous one. As in
-	// etcd, compacting to a revision does not change the response for that revision.
+	// Revision is the hashed revision, and CompactRevision is the compaction revision. If the hash
+	// was requested exactly at the compaction revision, CompactRevision is the compaction revision
+	// before that. So, as in etcd, compacting to a revision does not change the response for that
+	// revision.
 	Revision, CompactRevision int64
 	// Current is the cluster's revision.
 	Current int64
@@ -58,7 +60,8 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 		if !mendable(err) && (rev != 0 || !isCompacted(err)) {
 			return Hash{}, err
 		}
-		// Hashing a large store is slow, so only waiting counts toward the request timeout.
+		// Hashing a large store is slow, so exclude the hashing time from the request timeout. Only
+		// the time spent waiting counts.
 		f.began = f.began.Add(busy)
 		if err := r.courier.pause(ctx, f, nil, attempt, err); err != nil {
 			return Hash{}, err
@@ -66,7 +69,8 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 	}
 }
 
-// hashAt sets h.Sum, and returns the time spent hashing after the owners had responded.
+// hashAt computes h.Sum over all shards at h.Revision. It returns the time that it spent hashing,
+// which excludes the initial wait for the shard owners.
 func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err error) {
 	m := r.cfg.Placement.Map()
 	live := m.Live()
@@ -98,10 +102,11 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 	return time.Since(began), nil
 }
 
-// matchMap fails with ErrStaleView unless every owner serves exactly the range that the map assigns
-// to its shard. The map's ranges cover each key once, but a shard applies a split or merge at
-// another time than the map does. Replicas are hashed only at the owner's generation, which fixes
-// their range.
+// matchMap returns ErrStaleView unless every owner reports exactly the key range and generation
+// that the range map has for its shard. The check ensures that each key is hashed exactly once. The
+// map's ranges cover each key once, but a shard applies a split or merge at a different time than
+// the map does. Checking the owners is enough, because a replica is hashed only if it is at the
+// owner's generation, which determines its range.
 func matchMap(m *clusterstate.Map, owners []shard.Resolved) error {
 	for _, res := range owners {
 		d := m.ByID(res.Shard)
@@ -146,7 +151,8 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	return resp.Sum, nil
 }
 
-// readHash computes the checksum of a replica, once it has reached the owner's applied index.
+// readHash computes the checksum of a local replica, after waiting for the replica to reach the
+// owner's applied index.
 func (c *copies) readHash(ctx context.Context, rep Replica, req *kvdpb.HashRequest) (*kvdpb.HashResponse, error) {
 	view, err := rep.View(ctx, req.Generation, req.Applied, req.Revision)
 	if err != nil {

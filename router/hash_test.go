@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// While the shards and the range map disagree, a sum would omit keys or count them twice.
-func TestHashWaitsForTheRangeMap(t *testing.T) {
+// HashKV must wait while a shard's key range differs from the range map during a split or merge,
+// because the checksum would omit keys or count them twice.
+func TestHashKVWaitsUntilRangeMapReflectsSplitOrMerge(t *testing.T) {
 	for _, change := range []string{"split", "merge"} {
 		t.Run(change, func(t *testing.T) {
 			w := newWorld(t, 2, "m")

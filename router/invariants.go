@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// checkLearned asserts invariant 2 of routes: the descriptors are sorted and do not overlap.
+// checkLearned asserts that the descriptors learned from redirects are sorted and do not overlap
+// (invariant 2 of [routes]).
 func checkLearned(learned []*kvdpb.Descriptor) {
 	for i := 1; i < len(learned); i++ {
 		a, b := learned[i-1], learned[i]
@@ -18,7 +19,8 @@ func checkLearned(learned []*kvdpb.Descriptor) {
 	}
 }
 
-// checkPieces asserts that pieces cover a span exactly once, each within its shard.
+// checkPieces asserts that the per-shard pieces of a span cover the span exactly once, and that
+// each piece lies within its shard.
 func checkPieces(span keyspace.Span, pieces []piece) {
 	at := span.Start
 	for _, p := range pieces {
@@ -30,8 +32,9 @@ func checkPieces(span keyspace.Span, pieces []piece) {
 	invariants.Assert(span.Empty() || bytes.Equal(at, span.End), "router: the pieces of %v end at %q", span, at)
 }
 
-// checkRangeAt asserts that a cross-shard range keeps to its limit, has each key once, and has
-// nothing newer than the revision at which all shards were read.
+// checkRangeAt asserts that the response to a cross-shard range respects the request's limit,
+// contains each key only once, and contains no version newer than the revision at which the shards
+// were read.
 func checkRangeAt(req *pb.RangeRequest, resp *pb.RangeResponse, revision int64) {
 	invariants.Assert(req.Limit <= 0 || int64(len(resp.Kvs)) <= req.Limit, "router: %d keys exceed the limit of %d", len(resp.Kvs), req.Limit)
 	seen := make(map[string]bool, len(resp.Kvs))
@@ -42,7 +45,8 @@ func checkRangeAt(req *pb.RangeRequest, resp *pb.RangeResponse, revision int64) 
 	}
 }
 
-// checkPrepared asserts that the commit is sent only after every other part is prepared.
+// checkPrepared asserts that a cross-shard transaction is prepared on all other shards before the
+// commit is sent to the last shard (the anchor).
 func (a *coordinator) checkPrepared() {
 	for _, p := range a.parts[:len(a.parts)-1] {
 		invariants.Assert(p.prepared, "router: a transaction commits before its part %v is prepared", p.extent)

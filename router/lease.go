@@ -11,9 +11,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Lease sends a client lease operation to the owner of the shard that holds the encoded key, with
-// redirects and retries. Lease operations are safe to repeat, so it also retries after a lost
-// response, and then sets unsure. It modifies call.
+// Lease sends a client lease operation to the owner of the shard that holds the encoded key. It
+// follows redirects and retries. Lease operations are safe to repeat, so Lease also retries after a
+// lost response. In that case it sets unsure, because the earlier attempt may have taken effect.
+// Lease modifies call.
 func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
@@ -46,8 +47,8 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	}
 }
 
-// forwardLease sends a call to another member. If that member is too old to check the call's auth
-// version, this member checks it.
+// forwardLease sends a lease operation to the owner on another member. If the owner runs a release
+// that is too old to check the operation's auth version, this member checks the version instead.
 func (r *Router) forwardLease(ctx context.Context, owner kvdpb.LeasesClient, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	if call.Auth != nil {
 		answer, err := owner.Call(ctx, &kvdpb.LeaseCall{Shard: call.Shard, Step: &kvdpb.LeaseCall_Checked{Checked: call}})

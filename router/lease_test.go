@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// leaseOwner is a fake owner that records its calls. It can act as an older release, which does not
-// support the step "checked".
+// leaseOwner is a fake shard owner that records the lease calls that it gets. It can act as an
+// older release, which does not support LeaseCall.Checked.
 type leaseOwner struct {
 	old   bool
 	calls []*kvdpb.LeaseCall
@@ -39,7 +39,7 @@ func (a authAt) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{Stamp: ownership.Stamp{AuthVersion: a.version}}, true
 }
 
-func TestGatewayChecksAuthForOldLeaseOwner(t *testing.T) {
+func TestGatewayChecksLeaseAuthIfOwnerRunsOlderRelease(t *testing.T) {
 	call := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Revoke{Revoke: 7}, Auth: new(uint64)}
 	forward := func(owner *leaseOwner, current uint64) error {
 		r := &Router{courier: &courier{cfg: &Config{Placement: authAt{version: current}}}}

@@ -25,17 +25,18 @@ const (
 	maxServed = 1 << 16
 )
 
-// call is one pending attempt of a request. It is completed exactly once per attempt: by the local
-// replica that accepted it, or by the goroutine that removes it from its link.
+// call is one pending attempt of a request. It is completed exactly once per attempt. For a local
+// attempt, the replica that accepted the request completes it. For a remote attempt, the goroutine
+// that removes the call from [link]'s table of pending calls completes it.
 type call struct {
 	// done holds one token once res or err is set.
 	done chan struct{}
 	res  result
 	err  error
-	// partial receives the results of a resolve frame as they arrive.
+	// partial, if set, receives the results of a query for resolved revisions as they arrive.
 	partial func([]resolved)
 
-	// onDone is finishLocal, bound once to save an allocation per request.
+	// onDone is the method value c.finishLocal, created once to save an allocation per request.
 	onDone func(*shard.Reply, error)
 	bytes  int
 }
@@ -76,27 +77,30 @@ type link struct {
 		// session is canceled, through hangUp, when a connection to the peer is lost.
 		session context.Context
 		hangUp  context.CancelFunc
-		// refuses is set when this member drains and rejects the peer's new requests.
+		// refuses is set once this member is draining for shutdown. The link then rejects the
+		// peer's new requests.
 		refuses bool
-		// firstOnConn is the first call ID issued since the peer's current connection was accepted.
-		// A reply to this or a later call always arrives before a farewell frame (farewell.go).
+		// firstOnConn is the first call ID that was issued after the peer's current connection was
+		// accepted. The reply to this call or a later call always arrives before the peer's
+		// shutdown announcement (see farewell.go).
 		firstOnConn uint64
 	}
 	// unsent counts the replies that are being sent. dropped is set once a reply was discarded.
 	unsent  atomic.Int64
 	dropped atomic.Bool
-	// closedUntil is the monotime reading until which no requests are sent, because the peer has
-	// announced its shutdown. It is 0 otherwise.
+	// closedUntil is the monotonic time (see package monotime) until which no requests are sent,
+	// because the peer has announced its shutdown. It is 0 otherwise.
 	closedUntil atomic.Int64
-	// replies limits the goroutines that wait for a connection in order to send a reply.
+	// replies is a semaphore that limits the goroutines that wait for a connection in order to send
+	// a reply.
 	replies chan struct{}
 }
 
 // maxLateReplies is how many replies may wait for a connection.
 const maxLateReplies = 256
 
-// newLink creates a link whose call IDs start at first. They must not collide with IDs from before
-// a restart, whose replies may still arrive.
+// newLink creates a link whose call IDs start at first. The IDs must not collide with those used
+// before this member restarted, because replies to those calls may still arrive.
 func newLink(member, first uint64, cfg *Config, t *tasks) *link {
 	l := &link{member: member, cfg: cfg, tasks: t, first: first, replies: make(chan struct{}, maxLateReplies)}
 	l.mu.next, l.mu.firstOnConn = first, first
@@ -147,7 +151,8 @@ func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) 
 		return id, nil
 	}
 	if l.take(id) == nil {
-		// A concurrent connection loss has taken the call. Consume its completion.
+		// The connection was lost concurrently, and link.lost has already removed the call and will
+		// complete it. Drain c.done, so that the call can be reused.
 		<-c.done
 	}
 	return 0, err
@@ -166,20 +171,21 @@ func (l *link) take(id uint64) *call {
 	return c
 }
 
-// cancel abandons a call and notifies the peer. It returns false if the call has already been taken
-// for completion.
+// cancel abandons a call and notifies the peer. It returns false if another goroutine has already
+// removed the call in order to complete it.
 func (l *link) cancel(id uint64) (ok bool) {
 	if l.take(id) == nil {
 		return false
 	}
 	var b [9]byte
-	// Best effort: if the send fails, the connection loss or the deadline ends the owner's work.
+	// Ignore the error. If the cancel frame is not sent, the owner stops its work anyway when the
+	// connection is lost or the deadline passes.
 	_ = l.cfg.Mesh.Send(l.member, peer.ChannelRequest, appendCancelFrame(b[:0], id))
 	return true
 }
 
-// lost handles a lost connection: it fails outgoing calls and cancels incoming requests. An
-// incoming request stays in served until its replica has finished with it.
+// lost handles a lost connection: it fails the outgoing calls and cancels the incoming requests. An
+// incoming request stays in l.mu.served until its replica has finished with it.
 func (l *link) lost() {
 	l.gone()
 	l.mu.Lock()
@@ -214,7 +220,8 @@ func (l *link) reply(frame []byte) error {
 	return nil
 }
 
-// resolveReply delivers the results in a resolve reply. The final reply completes the call.
+// resolveReply handles a reply to a query for resolved revisions, and passes its results to the
+// waiting call. A query may get several replies, and the last reply completes the call.
 func (l *link) resolveReply(frame []byte) error {
 	id, answers, more, err := decodeResolveReply(frame)
 	if err != nil {

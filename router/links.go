@@ -7,7 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// links holds one link per peer. Links are created on first use.
+// links holds one [link] per peer member, which tracks the requests in flight to and from that
+// peer. Links are created on first use.
 type links struct {
 	cfg   *Config
 	tasks *tasks
@@ -15,7 +16,8 @@ type links struct {
 	byMember atomic.Pointer[map[uint64]*link]
 	mu       struct {
 		sync.Mutex
-		// farewell is set when this member drains, so that new links also reject requests.
+		// farewell is set once this member is draining for shutdown, so that links that are created
+		// later also reject requests.
 		farewell bool
 	}
 }

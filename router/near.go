@@ -20,9 +20,10 @@ const (
 	nearCooldown = 5 * time.Second
 )
 
-// nearCopies chooses a replica in this member's zone to stream keys when the owner is in another
-// zone. This only saves cross-zone traffic: the replica makes the same freshness checks as a local
-// one, and if it fails, the read continues at the owner.
+// nearCopies chooses a replica in this member's zone from which to stream keys when the shard's
+// owner is in another zone. The only purpose is to save cross-zone traffic. The chosen replica
+// makes the same freshness checks as a local replica would. If the read from that replica fails, it
+// continues at the owner.
 type nearCopies struct {
 	cfg *Config
 	// failed maps a member ID (uint64) to the time.Time of its last failed read.
@@ -65,7 +66,9 @@ func (c nearChunks) next(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	return kvs, c.recordFailure(ctx, err)
 }
 
-// recordFailure records a failure against the member, unless the client's context has ended.
+// recordFailure records that a read from c.member has failed, so that the member is avoided for a
+// while, and wraps err in ErrStaleView. It does neither if err is nil or the client's context has
+// ended.
 func (c nearChunks) recordFailure(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err

@@ -46,7 +46,7 @@ func readsNear(t *testing.T, w *world, req *pb.RangeRequest) bool {
 
 func everyKey() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")} }
 
-func TestLargeRangesAreReadInTheZone(t *testing.T) {
+func TestLargeRangesAreReadFromReplicaInSameZone(t *testing.T) {
 	w, gateway := zonedWorld(t, 2)
 	for name, c := range map[string]struct {
 		change func(*pb.RangeRequest)
@@ -72,7 +72,7 @@ func TestLargeRangesAreReadInTheZone(t *testing.T) {
 	require.False(t, readsNear(t, w, everyKey()), "the owner is as near")
 }
 
-func TestFailedZoneReplicaFallsBackToOwner(t *testing.T) {
+func TestReadFallsBackToOwnerIfSameZoneReplicaFails(t *testing.T) {
 	w, gateway := zonedWorld(t, 2)
 	w.member(2).staleCopies = true
 	require.True(t, readsNear(t, w, everyKey()))
@@ -94,7 +94,7 @@ func (c silentChunks) next(context.Context) ([]*mvccpb.KeyValue, error) {
 
 func (c silentChunks) close() { close(c) }
 
-func TestUnresponsiveZoneReplicaTimesOut(t *testing.T) {
+func TestReadFromUnresponsiveSameZoneReplicaTimesOut(t *testing.T) {
 	_, err := nearChunks{chunks: make(silentChunks), copies: &nearCopies{}, member: 2}.next(t.Context())
 	require.ErrorIs(t, err, ErrStaleView)
 }

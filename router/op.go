@@ -18,12 +18,12 @@ import (
 // op is a single-shard request, for a local or remote owner.
 type op struct {
 	kind opKind
-	// kind selects which one of the following fields is set.
+	// Exactly one of the following request fields is set, depending on kind.
 	rng *pb.RangeRequest
 	put *pb.PutRequest
 	del *pb.DeleteRangeRequest
 	txn *pb.TxnRequest
-	// part is a step of a cross-shard transaction. The other fields are etcd's requests.
+	// part is a step of a cross-shard transaction. The fields above it hold etcd's request types.
 	part *kvdpb.PartRequest
 	// raw is the client's own encoding of the request, if it is known.
 	raw []byte
@@ -85,7 +85,7 @@ func pointSpan(buf, key []byte) (keyspace.Span, []byte) {
 func subRange(req *pb.RangeRequest, span keyspace.Span) *pb.RangeRequest {
 	key, ok := keyspace.UserKey(span.Start)
 	if !ok || len(key) == 0 {
-		// No user key sorts before this one.
+		// The span starts before all user keys, so use "\x00", the smallest possible user key.
 		key = []byte{0}
 	}
 	end, ok := keyspace.UserKey(span.End)
@@ -101,8 +101,9 @@ func subRange(req *pb.RangeRequest, span keyspace.Span) *pb.RangeRequest {
 	}
 }
 
-// result is a shard's response. A local owner sets msg, whose header has the revision. A remote
-// owner yields body, the encoded message without a header. A confirmation has no payload.
+// result is a shard's response. If the owner is local, msg holds the response message, whose header
+// has the revision. If the owner is remote, body holds the encoded message without a header.
+// Neither holds data if the request only asked the owner to confirm a revision.
 type result struct {
 	msg        proto.Message
 	body       mem.Buffer

@@ -14,7 +14,7 @@ import (
 )
 
 // A single-shard response names the shard and its owner, whichever gateway and replica served it.
-func TestResponseNamesItsOwner(t *testing.T) {
+func TestSingleShardResponseIdentifiesShardAndOwner(t *testing.T) {
 	w := newWorld(t, 3, "g", "p")
 	for _, m := range w.members {
 		for key, want := range map[string]struct{ shard, owner uint64 }{"a": {100, 1}, "h": {101, 2}, "z": {102, 3}} {
@@ -81,9 +81,9 @@ func TestRetriesSkipDisconnectedOwner(t *testing.T) {
 	require.Subset(t, []uint64{1, 3}, asked(5), "somebody is asked where nobody is connected")
 }
 
-// A member without a replica has cached an owner that is gone for good. The new owner responds
-// without a redirect, so the member must learn the route from the response.
-func TestHashAvoidsCachedDeadOwner(t *testing.T) {
+// A member without a replica has cached an owner that is gone permanently. The new owner responds
+// without a redirect, so the member must learn the new owner from that response.
+func TestHashKVSucceedsWhenCachedShardOwnerIsDead(t *testing.T) {
 	w := newWorld(t, 3, "m")
 	put(t, w.member(1).router, "a", "a")
 	want, err := w.member(1).router.HashKV(t.Context(), 0)
@@ -120,7 +120,7 @@ func (m meshWithout) Conn(to uint64) (*grpc.ClientConn, error) {
 
 // A successful response updates the known owner. A late response from the previous owner costs only
 // one redirect.
-func TestOwnerIsLearnedFromResponses(t *testing.T) {
+func TestRouteCacheLearnsShardOwnerFromResponses(t *testing.T) {
 	w := newWorld(t, 3)
 	gateway := w.member(3)
 	gateway.without[100] = true

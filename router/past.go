@@ -28,8 +28,8 @@ type PastQuery struct {
 type PastPage struct {
 	// Revision is the revision that was read. Request further pages at the same revision.
 	Revision int64
-	// Kvs are in key order and belong to the caller. A page ends with the key that takes it past
-	// about 512 KiB.
+	// Kvs holds the page's keys in key order. The caller owns the slice. A page ends with the key
+	// that brings its size to about 512 KiB.
 	Kvs []*mvccpb.KeyValue
 	// Next is the Key for the query of the next page, or nil after the last page. The next page may
 	// be empty.
@@ -37,8 +37,8 @@ type PastPage struct {
 }
 
 // ReadPast reads one page of a range as of a revision. Unlike Range, it can read below the
-// compaction revision, down to the history floor. Older revisions fail as compacted. No resources
-// are held between pages.
+// compaction revision, down to the oldest revision that replicas keep (the history floor). For
+// older revisions it returns etcd's "compacted" error. No resources are held between pages.
 func (r *Router) ReadPast(ctx context.Context, q PastQuery) (*PastPage, error) {
 	p, _, err := r.reads.pastAt(ctx, q.Revision)
 	if err != nil {
@@ -86,7 +86,8 @@ func streamable(req *pb.RangeRequest) bool {
 	return !req.CountOnly && req.SortTarget == pb.RangeRequest_KEY && req.SortOrder != pb.RangeRequest_DESCEND && !eval.HasRevisionFilters(req)
 }
 
-// Oldest returns the oldest readable revision, and the sequencer's response with the current one.
+// Oldest returns the oldest revision that ReadPast can read. It also returns the sequencer's
+// response, which holds the current revision.
 func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
 	g, err := r.courier.current(ctx)
 	if err != nil {
@@ -102,7 +103,8 @@ func (r *reader) oldest(g ownership.Grant) int64 {
 	return min(r.cfg.Oldest(), g.Stamp.CompactRevision)
 }
 
-// pastAt is like readAt, but allows revisions down to the history floor.
+// pastAt validates the revision of a read, like [courier.readAt]. It also accepts compacted
+// revisions, as long as the replicas still keep them.
 func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
 	g, err := r.courier.current(ctx)
 	p := readPoint{at: revision, stamp: g.Stamp}
@@ -118,8 +120,8 @@ func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 	return p, g, err
 }
 
-// pastError is like clientError, but returns ErrGRPCCompacted if the history floor has passed the
-// revision. Replicas report that case only as a stale view.
+// pastError is like clientError, but returns ErrGRPCCompacted if the history at the revision has
+// been discarded in the meantime. The replicas report that case only as ErrStaleView.
 func (r *reader) pastError(at int64, err error) error {
 	if err != nil && r.cfg.Oldest != nil && at < r.cfg.Oldest() {
 		return rpctypes.ErrGRPCCompacted

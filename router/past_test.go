@@ -15,7 +15,7 @@ import (
 )
 
 // PastRange matches the reference model, also below the compaction revision, where Range fails.
-func TestPastRangeMatchesModel(t *testing.T) {
+func TestHistoricalRangeMatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")
 		drawWorld(rt, w)
@@ -53,7 +53,7 @@ func TestPastRangeMatchesModel(t *testing.T) {
 	})
 }
 
-func TestReadPastPagination(t *testing.T) {
+func TestPaginatedHistoricalReadReturnsEveryKeyOnce(t *testing.T) {
 	w := newWorld(t, 2, "k0040")
 	w.fill(100, 64<<10)
 	w.member(2).without[100] = true
@@ -85,7 +85,7 @@ func TestReadPastPagination(t *testing.T) {
 	requireStatus(t, rpctypes.ErrGRPCFutureRev, err)
 }
 
-func TestVersionsOfAKey(t *testing.T) {
+func TestKeyVersionsAreListedNewestFirst(t *testing.T) {
 	w := newWorld(t, 2)
 	r := w.member(1).router
 	for _, value := range []string{"a", "b", "", "c"} { // revisions 2 to 5

@@ -24,7 +24,8 @@ type VersionLister interface {
 const versionsBytes = 1 << 20
 
 // Versions lists the versions of a key, newest first. The caller must have filled in the request's
-// defaults. Each Moment in the response has a revision but no time.
+// defaults. In the response, the Moment field of each version has its revision set, but not its
+// time.
 func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	oldest, g, err := r.Oldest(ctx)
 	if err != nil {
@@ -54,7 +55,9 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	}
 }
 
-// tryVersions has the owner confirm the newest revision, and reads a replica.
+// tryVersions makes one attempt to list a key's versions. It asks the shard's owner to confirm that
+// all writes up to the read revision are applied, and then reads the versions from a local replica
+// or from the owner's member.
 func (r *reader) tryVersions(ctx context.Context, key keyspace.Span, p readPoint, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	spec, rep, member, err := r.confirmed(ctx, scanSpec{span: key}, p)
 	if err != nil {
@@ -91,7 +94,8 @@ func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 	if !ok {
 		return nil, status.Error(codes.Unimplemented, "kvd: reading key history is not supported on this member")
 	}
-	// The replica's history floor may have risen in the meantime.
+	// The replica may have discarded more history since the request was built, so report the later
+	// of the two oldest revisions.
 	resp := &kvdpb.HistoryVersionsResponse{Oldest: max(req.Oldest, view.CompactRevision())}
 	if resp.Oldest > req.Newest {
 		return resp, nil
@@ -99,7 +103,7 @@ func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 	size := 0
 	err = lister.Versions(ctx, span, resp.Oldest, req.Newest, func(v *mvcc.Version) error {
 		switch n := len(resp.Versions); {
-		case v.Passing: // never visible to readers
+		case v.Passing: // skip a version that was never visible to readers
 			return nil
 		case n >= int(req.Versions.Limit), n > 0 && size >= versionsBytes:
 			resp.Next = resp.Versions[n-1].Moment.Revision

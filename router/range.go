@@ -26,8 +26,9 @@ const (
 	compactedRetries = 3
 )
 
-// reader serves all reads at a single revision: ranges, key streams, history, trees and hashes. It
-// reads from the shard's owner, or from a replica that has applied what the owner confirmed.
+// reader serves all reads that see a single revision: ranges, key streams, history reads, tree
+// listings and hashes. It reads from the shard's owner, or from another replica once that replica
+// has reached the raft index that the owner reported.
 type reader struct {
 	cfg     *Config
 	courier *courier
@@ -129,7 +130,8 @@ func isCompacted(err error) bool {
 	return errors.Is(clientError(err), rpctypes.ErrGRPCCompacted)
 }
 
-// readPoint is the revision at which all shards of a cross-shard read are read.
+// readPoint is the revision at which a cross-shard read reads all its shards, together with the
+// metadata from the sequencer's response.
 type readPoint struct {
 	at    int64
 	stamp ownership.Stamp
@@ -173,7 +175,8 @@ func shallowCopy(req *pb.RangeRequest) *pb.RangeRequest {
 	}
 }
 
-// limited answers a limited range in key order.
+// limited serves a cross-shard range that has a limit and is sorted by key. It reads the shards one
+// by one until it reaches the limit, and counts the keys of the later shards in parallel.
 func (r *reader) limited(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint, desc bool) (*pb.RangeResponse, error) {
 	pieces, ok := r.courier.routes.split(span)
 	if !ok {
@@ -226,7 +229,8 @@ type counted struct {
 	err error
 }
 
-// countPieces counts the keys of all pieces.
+// countPieces returns the total number of keys in the given per-shard spans, which it counts in
+// parallel.
 func (r *reader) countPieces(ctx context.Context, pieces []piece, p readPoint) (c counted) {
 	counts := make([]int64, len(pieces))
 	group, ctx := errgroup.WithContext(ctx)
@@ -279,7 +283,7 @@ func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace
 }
 
 // gatherPiece reads a span that the caller found to be within one shard. If the shard has been
-// split since, it falls back to gather.
+// split since, it calls [reader.gather] to read the span from the new shards.
 func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
 	sub := subRange(req, span)
 	q := op{kind: opRange, rng: sub, span: span, readRev: p.at, stamp: p.stamp}

@@ -14,11 +14,13 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 )
 
-// chunkBytes is the approximate size of a chunk, which limits the memory of a stream.
+// chunkBytes is the approximate size of one batch of keys (a chunk) in a streamed range. It limits
+// the memory that a stream uses.
 const chunkBytes = 512 << 10
 
-// scanSpec describes a scan of one shard, with the generation and applied index that the owner has
-// confirmed for it.
+// scanSpec describes a scan of one shard. generation and applied come from the shard's owner: a
+// replica may serve the scan only if it has that descriptor generation and has applied that raft
+// index.
 type scanSpec struct {
 	shard               uint64
 	span                keyspace.Span
@@ -36,8 +38,8 @@ type chunks interface {
 	close()
 }
 
-// localChunks reads from a local replica. It opens and validates a new snapshot for each chunk, so
-// that a slow client does not pin one.
+// localChunks reads the chunks of a scan from a local replica. It opens and validates a new
+// snapshot for each chunk, so that a slow client does not keep a snapshot open.
 type localChunks struct {
 	copies *copies
 	rep    Replica
@@ -100,7 +102,8 @@ func (c *localChunks) advance(key []byte) {
 
 func (c *localChunks) close() {}
 
-// remoteChunks reads a replica of another member over the bulk connection.
+// remoteChunks reads the chunks of a scan from another member's replica, over a gRPC stream on the
+// connection for bulk data.
 type remoteChunks struct {
 	stream interface {
 		Recv() (*kvdpb.ScanChunk, error)
@@ -139,8 +142,9 @@ func (c *remoteChunks) next(context.Context) ([]*mvccpb.KeyValue, error) {
 
 func (c *remoteChunks) close() { c.cancel() }
 
-// open starts a scan of the first shard of spec.span (the last, if descending), once that shard's
-// owner has confirmed the revision. It also returns the part of the span that the scan covers.
+// open starts a scan of the first shard that overlaps spec.span (the last shard, if descending). It
+// first has the shard's owner confirm that all writes up to the read revision are applied. It also
+// returns the portion of the span that the scan covers.
 func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, keyspace.Span, error) {
 	spec, rep, member, err := r.confirmed(ctx, spec, p)
 	switch {
@@ -160,9 +164,10 @@ func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 	return near, spec.span, nil
 }
 
-// confirmed asks the owner of the first shard to be scanned to confirm the revision. It returns
-// spec narrowed to that shard, and where to read: a local replica or, if that is nil, the owner's
-// member ID.
+// confirmed prepares the scan of the first shard that spec covers. It asks the shard's owner to
+// confirm that all writes up to the read revision are applied, and at which raft index. It returns
+// spec narrowed to that shard, and where to read: from the returned local replica or, if that is
+// nil, from the returned member, which is the owner.
 func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
 	pieces, ok := r.courier.routes.split(spec.span)
 	if !ok {
@@ -205,7 +210,8 @@ func (r *reader) caughtUp(ctx context.Context, rep Replica, spec scanSpec) bool 
 	return err == nil
 }
 
-// passed advances the span past keys that have been delivered, and deducts them from the limit.
+// passed updates the scan after kvs have been delivered: it moves the span past these keys and
+// deducts their number from the limit.
 func (s *scanSpec) passed(kvs []*mvccpb.KeyValue) {
 	if len(kvs) == 0 {
 		return

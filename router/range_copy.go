@@ -12,16 +12,18 @@ import (
 )
 
 const (
-	// copyThreshold is the range limit above which it is cheaper to read the gateway's own replica.
+	// copyThreshold is the number of keys above which a range is cheaper to read from the gateway's
+	// own replica than from a remote owner. It is compared with the request's limit.
 	copyThreshold = 16
-	// copyWait is how long a gateway waits for its replica to catch up before it
-	// has the owner read.
+	// copyWait is how long a gateway waits for its own replica to catch up. After that, it reads
+	// from the owner instead.
 	copyWait = 50 * time.Millisecond
 )
 
-// readPiece reads a range within one shard. It uses the local replica if the range may be large and
-// the owner is remote, and otherwise the owner. errTooLarge tells the caller to stream the range,
-// because the response is large or because a replica in this zone can serve it.
+// readPiece reads a range within one shard. It reads the local replica if the range may be large
+// and the owner is remote, and otherwise reads from the owner. It returns errTooLarge to make the
+// caller stream the range instead, either because the response is large or because another member
+// in this zone can serve it.
 func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	rep, near := r.copyFor(q)
 	if near {
@@ -47,8 +49,9 @@ func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	return res, err
 }
 
-// copyFor chooses a replica other than the owner for a large range. It returns the local replica,
-// or sets near if a replica in this zone can serve the range.
+// copyFor decides whether a potentially large range should be read from a replica other than the
+// owner. It returns the local replica if that can be used. Otherwise it sets near if another member
+// in this zone can serve the range. If it does neither, the owner serves the range.
 func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	if q.rng.CountOnly || len(q.rng.RangeEnd) == 0 || (q.rng.Limit > 0 && q.rng.Limit <= copyThreshold) {
 		return nil, false
@@ -64,14 +67,16 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	case here && !r.cfg.Fenced(d.Shard):
 		return rep, false
 	case q.span.IsKey() || q.rng.SortTarget != pb.RangeRequest_KEY || eval.HasRevisionFilters(q.rng):
-		// Streaming all keys would transfer far more than the owner's sorted or filtered response.
+		// Let the owner serve this range. Streaming from a replica in this zone transfers all keys,
+		// which is far more than the owner's sorted or filtered response.
 		return nil, false
 	}
 	return nil, r.near.instead(d, owner.member) != 0
 }
 
-// readCopy asks the owner to confirm a revision, and reads the local replica at that revision. It
-// returns ErrStaleView if the replica cannot serve the read.
+// readCopy serves a range from the local replica, although the owner is remote. It asks the owner
+// for the revision and the raft index that the read must reflect, and waits until the replica has
+// applied that index. It returns ErrStaleView if the replica cannot serve the read.
 func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
 	confirm := *q
 	confirm.confirm = true

@@ -45,7 +45,8 @@ func noLimit(limit int64) int64 {
 	return limit
 }
 
-// streamAt streams a range as of p, and puts revision in the header of the last response.
+// streamAt streams the keys of a range as of the revision p.at. The argument revision goes into the
+// header of the last response.
 func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint, revision int64, send func(*pb.RangeResponse) error) error {
 	span, limit := keyspace.UserSpan(req.Key, req.RangeEnd), noLimit(req.Limit)
 	var count int64
@@ -132,20 +133,22 @@ func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 	return spec.span.Start, nil
 }
 
-// mendable reports whether a read can be retried, later or on another replica.
+// mendable reports whether a read that failed with err can be retried, later or on another replica.
 func mendable(err error) bool {
 	if errors.Is(err, ErrStaleView) || errors.Is(err, errSplit) || errors.Is(err, context.DeadlineExceeded) {
 		return true
 	}
 	if st, ok := status.FromError(err); ok {
-		// Canceled means that the connection was closed because its member was removed, or that the
-		// client canceled. In the second case the retry ends immediately.
+		// The code Canceled has two causes: the connection was closed because its member was
+		// removed, or the client canceled the request. Retrying is harmless in the second case,
+		// because the retry ends immediately.
 		return st.Code() == codes.Unavailable || st.Code() == codes.Aborted || st.Code() == codes.Canceled
 	}
 	return judge(err) != final
 }
 
-// readBulk serves a range whose response is too large for the request channel.
+// readBulk serves a range whose response is too large for a single reply frame. It streams the keys
+// from the shard and builds the response on this member.
 func (r *reader) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) (*pb.RangeResponse, error) {
 	m, err := eval.Range(ctx, &scanReader{r: r, p: p}, req, p.at)
 	if err != nil {

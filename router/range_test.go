@@ -119,9 +119,9 @@ func drawWorld(t *rapid.T, w *world) {
 	}
 }
 
-// TestRangeMatchesModel compares cross-shard ranges with those of a single store, also while routes
+// TestCrossShardRangeMatchesSingleStoreModel compares cross-shard ranges with those of a single store, also while routes
 // are stale.
-func TestRangeMatchesModel(t *testing.T) {
+func TestCrossShardRangeMatchesSingleStoreModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "c", "cc", "e")
 		defer func() {
@@ -155,9 +155,9 @@ func TestRangeMatchesModel(t *testing.T) {
 	})
 }
 
-// TestRangeStreamMatchesModel checks that a streamed range has the same result as an unstreamed
+// TestStreamedRangeMatchesSingleStoreModel checks that a streamed range has the same result as an unstreamed
 // one.
-func TestRangeStreamMatchesModel(t *testing.T) {
+func TestStreamedRangeMatchesSingleStoreModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")
 		drawWorld(rt, w)
@@ -241,7 +241,7 @@ func TestStreamIsCutIntoChunks(t *testing.T) {
 	}
 }
 
-func TestRangeStreamEndsWhenClientLeaves(t *testing.T) {
+func TestRangeStreamEndsWhenClientDisconnects(t *testing.T) {
 	w := newWorld(t, 2)
 	w.fill(100, 64<<10)
 	w.member(2).without[100] = true
@@ -254,7 +254,8 @@ func TestRangeStreamEndsWhenClientLeaves(t *testing.T) {
 	require.True(t, errors.Is(err, context.Canceled) || status.Code(err) == codes.Canceled, "%v", err)
 }
 
-// A gateway without a local replica streams responses that are too large for the request channel.
+// A gateway without a local replica uses a gRPC stream for responses that are too large for a
+// single reply frame.
 func TestLargeResponsesAreStreamed(t *testing.T) {
 	w := newWorld(t, 2, "k0040")
 	w.fill(60, 64<<10)
@@ -275,7 +276,8 @@ func TestLargeResponsesAreStreamed(t *testing.T) {
 	require.Len(t, get(t, w.member(2).router, "big"), 2*maxReply)
 }
 
-// A gateway reads a large range from its own replica, and asks the owner only for a confirmation.
+// A gateway reads a large range from its own replica. It asks the owner only for the revision and
+// raft index that the read must reflect.
 func TestLargeRangeReadsLocalReplica(t *testing.T) {
 	w := newWorld(t, 2)
 	w.fill(50, 10)
@@ -312,7 +314,7 @@ func TestLargeRangeReadsLocalReplica(t *testing.T) {
 }
 
 // A range succeeds even if the local replica closes during the read, as it does when it is moved.
-func TestReplicaClosesDuringRead(t *testing.T) {
+func TestRangeSucceedsIfLocalReplicaClosesDuringRead(t *testing.T) {
 	w := newWorld(t, 2)
 	w.fill(50, 10)
 	m, req := w.member(2), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
@@ -322,7 +324,8 @@ func TestReplicaClosesDuringRead(t *testing.T) {
 	require.True(t, proto.Equal(w.twin(req), got))
 	require.Equal(t, RangeStats{Asked: 1}, m.router.Ranges())
 
-	// A stream opens one additional view, to check that the replica has caught up.
+	// A stream opens one additional snapshot first, to check that the replica has caught up, so
+	// make the second snapshot fail.
 	m.closesAt = m.views + 2
 	require.True(t, proto.Equal(w.twin(req), collect(t, m.router, req)))
 	require.Greater(t, m.views, m.closesAt)

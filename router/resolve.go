@@ -14,9 +14,10 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// Resolve asks the owners of shards for a resolved revision of at least rev, with one message per
-// member. It calls answer once per shard, from any goroutine, with revision 0 if the query for that
-// shard failed. It returns when all shards have a result or ctx ends. Retrying is up to the caller.
+// Resolve asks the owners of shards for their resolved revisions (up to which all writes are
+// applied), which must be at least rev. It sends one message per member. It calls answer once per
+// shard, from any goroutine, with revision 0 if the query for that shard failed. It returns when
+// all shards have a result or ctx ends. Retrying is up to the caller.
 func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
 	resolveEach(ctx, r.courier, rev, shards, func(a resolved) {
 		if a.err != nil {
@@ -26,7 +27,8 @@ func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer
 	})
 }
 
-// resolveAll returns the results of the shards that responded, and the joined errors of the rest.
+// resolveAll is like [Router.Resolve], but collects the results. It returns the results of the
+// shards that responded, and the joined errors of the other shards.
 func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([]shard.Resolved, error) {
 	var all []shard.Resolved
 	var errs []error
@@ -40,7 +42,8 @@ func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([
 	return all, errors.Join(errs...)
 }
 
-// resolveEach calls answer with each shard's result. The calls are never concurrent.
+// resolveEach queries the resolved revisions of shards, and calls answer with each shard's result.
+// The calls are never concurrent.
 func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, answer func(resolved)) {
 	g := &resolveQuery{co: co, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
 	for _, id := range shards {
@@ -49,13 +52,15 @@ func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, a
 	g.ask(shards, 0)
 	g.leave()
 	<-g.over
-	// An empty replica on an earlier release does not name its shard in its response.
+	// Report an error for the shards that still have no result. This happens if an empty replica
+	// runs an earlier release, because its response does not name its shard.
 	for id := range g.open {
 		answer(resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
 	}
 }
 
-// askedReplica is a local replica with its shard. A replica that has just joined has no descriptor.
+// askedReplica is a local replica together with its shard ID. The ID is stored separately, because
+// a replica that has just joined has no descriptor yet.
 type askedReplica struct {
 	shard uint64
 	Replica
@@ -70,7 +75,7 @@ type resolveQuery struct {
 	answer func(resolved)
 
 	mu sync.Mutex
-	// open maps each shard without a result to the number of its current attempt.
+	// open maps each shard that has no result yet to the number of its current attempt.
 	open map[uint64]int
 	// running counts the goroutines that are querying. over is closed when it reaches zero.
 	running int
@@ -81,8 +86,9 @@ type resolveQuery struct {
 // owner. Attempts alternate between the known owner and the other replicas.
 const resolveTries = 2 * 5
 
-// ask sends one message to each remote owner of the shards, and queries the local owners directly.
-// It returns when the local owners have responded.
+// ask queries the resolved revisions of shards. It sends one message to each remote owner in the
+// background, and queries the local owners directly. It returns when the local owners have
+// responded.
 func (g *resolveQuery) ask(shards []uint64, attempt int) {
 	var local []askedReplica
 	remote := make(map[uint64][]uint64)
@@ -137,8 +143,8 @@ func (g *resolveQuery) leave() {
 	}
 }
 
-// take delivers the results of an attempt, and retries the failures that another member may be able
-// to serve.
+// take delivers the results of an attempt to the caller. It retries the shards that failed, if
+// another member may be able to serve them.
 func (g *resolveQuery) take(answers []resolved, attempt int) {
 	var again map[int][]uint64
 	g.mu.Lock()
@@ -159,7 +165,8 @@ func (g *resolveQuery) take(answers []resolved, attempt int) {
 	}
 	g.mu.Unlock()
 	for next, ids := range again {
-		// Use a new goroutine: this one may be the connection's reader, which must not block.
+		// Retry on a new goroutine, because the current goroutine may be the connection's reader,
+		// which must not block.
 		g.run(func() { g.ask(ids, next) })
 	}
 }
@@ -177,10 +184,12 @@ func (g *resolveQuery) nextAttempt(a resolved, attempt int) (next int) {
 	return 0
 }
 
-// maxResolving limits how many local shards one query waits for concurrently.
+// maxResolving limits how many local shards one query for resolved revisions waits for
+// concurrently.
 const maxResolving = 1024
 
-// resolveLocal queries local replicas concurrently, and returns when all have responded.
+// resolveLocal queries the resolved revisions of local replicas concurrently, and returns when all
+// have responded.
 func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer func(resolved)) {
 	one := func(rep askedReplica) {
 		res, err := rep.Resolve(ctx, rev)
@@ -205,7 +214,8 @@ func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer fu
 	wg.Wait()
 }
 
-// askMember asks another member about shards that it owns.
+// askMember asks another member for the resolved revisions of shards that it owns, and passes the
+// results to take.
 func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]resolved)) {
 	f := g.co.takeFlight()
 	f.call.partial = func(answers []resolved) {
@@ -232,7 +242,7 @@ func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]resolv
 	take(failed)
 }
 
-// resolve handles an incoming resolve frame.
+// resolve handles a peer's query for the resolved revisions of local shards.
 func (l *link) resolve(frame []byte) error {
 	q, err := decodeResolveFrame(frame)
 	if err != nil {

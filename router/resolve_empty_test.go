@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// emptyReplica has joined its shard and received nothing yet.
+// emptyReplica is a fake replica that has joined its shard but has not received any data or
+// descriptor yet.
 type emptyReplica struct{ Replica }
 
 func (emptyReplica) Descriptor() *kvdpb.Descriptor { return nil }
@@ -19,8 +20,9 @@ func (emptyReplica) Resolve(context.Context, int64) (shard.Resolved, error) {
 	return shard.Resolved{}, &shard.NotOwnerError{Shard: 7}
 }
 
-// An error without its shard would be dropped, and no other member would be asked.
-func TestResolveErrorOfEmptyReplicaNamesItsShard(t *testing.T) {
+// The error of an empty replica must carry its shard ID. Otherwise the query would drop the result
+// and would not try another member.
+func TestResolvedRevisionErrorOfEmptyReplicaIncludesShardID(t *testing.T) {
 	var got resolved
 	resolveLocal(t.Context(), 1, []askedReplica{{7, emptyReplica{}}}, func(a resolved) { got = a })
 	require.Error(t, got.err)

@@ -8,8 +8,9 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// warm refreshes the resolved revisions of shards that have had no recent serializable read. It
-// waits at most firstReadTimeout. For most reads it has nothing to do.
+// warm runs before a serializable read. For the shards that have had no recent serializable read,
+// it asks the owners up to which revision the local replicas are complete (their resolved
+// revision). It waits at most firstReadTimeout. For most reads it has nothing to do.
 func (r *staleReader) warm(ctx context.Context, pieces []piece) {
 	if len(r.table.touch(pieces, time.Now())) == 0 {
 		return
@@ -28,16 +29,19 @@ func (r *staleReader) warm(ctx context.Context, pieces []piece) {
 		return
 	}
 	r.refresh(ctx, r.cfg.Placement.Map(), cold)
-	// Mark the shards even if the refresh failed, so that later reads do not wait.
+	// Mark the shards as recently read even if the refresh failed, so that later reads do not wait
+	// for another refresh.
 	r.table.want(cold, time.Now())
 }
 
-// refreshResolved keeps the resolved revisions of local replicas fresh. While settled is true, it
-// sends no queries and wakes only every idleTicks intervals, or when a read arrives.
+// refreshResolved periodically refreshes the resolved revisions of the local replicas. While
+// [staleReader.settled] reports that nothing needs a refresh, it sends no queries and wakes only
+// every idleTicks intervals, or when a serializable read arrives.
 func (r *staleReader) refreshResolved(ctx context.Context) {
 	timer := time.NewTimer(r.cfg.ResolveInterval)
 	defer timer.Stop()
-	// read is non-nil only while refreshing is suspended.
+	// read is signaled by a serializable read of an idle shard. It is non-nil only while refreshing
+	// is suspended.
 	var read <-chan struct{}
 	for tick := uint64(0); ; tick++ {
 		select {
@@ -60,9 +64,9 @@ func (r *staleReader) refreshResolved(ctx context.Context) {
 	}
 }
 
-// settled reports whether refreshing is unnecessary: there are no recent serializable reads, every
-// shard has a local replica, and each is resolved up to the newest write and the compaction
-// revision.
+// settled reports whether the resolved revisions need no refresh. That is the case if there are no
+// recent serializable reads, every shard has a local replica, and each replica is known to be
+// complete up to both the newest write and the compaction revision.
 func (r *staleReader) settled() bool {
 	if r.table.wantedAny(time.Now()) {
 		return false
@@ -82,7 +86,8 @@ func (r *staleReader) settled() bool {
 	return resolved >= newest
 }
 
-// refreshOnce refreshes the shards that are due at the given tick.
+// refreshOnce refreshes the resolved revisions of the shards that are due at the given tick of the
+// refresh loop.
 func (r *staleReader) refreshOnce(ctx context.Context, tick uint64) {
 	now := time.Now()
 	r.refreshDue(ctx, func(shard uint64) bool { return r.table.due(shard, tick, now) })

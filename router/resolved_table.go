@@ -16,19 +16,21 @@ import (
 // errNotResolved means that the local replicas cannot serve a serializable read.
 var errNotResolved = status.Error(codes.Unavailable, "kvd: no local replica can answer")
 
-// resolvedTable caches the resolved revisions that owners have reported for local replicas. Without
-// it, serializable reads of an idle shard would stay at the revision of its last write.
+// resolvedTable caches the resolved revisions that owners have reported for local replicas. A
+// replica has every write up to its resolved revision. Without the cache, serializable reads of an
+// idle shard would stay at the revision of the shard's last write.
 //
-// A query costs the owner a Raft round unless it has other readers, so members must not query a
-// thousand unused shards every second. Shards with a serializable read within recentReadWindow are
-// refreshed on every tick, and the others every idleTicks ticks. That bounds how stale they are at
-// the moment when a member is partitioned. The first read of an idle shard waits up to
-// firstReadTimeout for a refresh. An idle cluster sends no queries at all (staleReader.settled).
+// A query costs the owner a Raft round trip unless the owner has other readers, so members must not
+// query a thousand unused shards every second. Shards with a serializable read within
+// recentReadWindow are refreshed on every tick, and the other shards every idleTicks ticks. This
+// bounds how stale the cache is at the moment when a member is partitioned. The first read of an
+// idle shard waits up to firstReadTimeout for a refresh. An idle cluster sends no queries at all
+// (see staleReader.settled).
 type resolvedTable struct {
 	mu     sync.RWMutex
 	shards map[uint64]shard.Resolved
-	// wanted is when a shard was last read, in nanoseconds of the monotonic clock
-	// since began.
+	// wanted holds the time of each shard's last serializable read, in nanoseconds since began on
+	// the monotonic clock.
 	wanted map[uint64]*atomic.Int64
 	began  time.Time
 
@@ -42,8 +44,8 @@ const (
 	recentReadWindow = time.Minute
 	idleTicks        = 5
 	firstReadTimeout = 250 * time.Millisecond
-	// lastReadGranularity is the granularity of last-read times. It saves most reads an atomic
-	// store.
+	// lastReadGranularity is the granularity of the recorded time of a shard's last read. Most
+	// reads therefore need no atomic store.
 	lastReadGranularity = time.Second
 )
 
@@ -86,7 +88,8 @@ func (t *resolvedTable) at(id uint64, v View) int64 {
 	return rev
 }
 
-// touch updates the last-read time of recently read shards, and returns the other shards.
+// touch records a serializable read of the given shards. It updates the last-read time of the
+// shards that were already read within recentReadWindow, and returns the IDs of the other shards.
 func (t *resolvedTable) touch(pieces []piece, now time.Time) (cold []uint64) {
 	at := int64(now.Sub(t.began))
 	t.mu.RLock()
@@ -148,7 +151,8 @@ func (t *resolvedTable) revision(d *kvdpb.Descriptor) int64 {
 	return 0
 }
 
-// due reports whether a shard should be refreshed at the given tick.
+// due reports whether a shard's resolved revision should be refreshed at the given tick of the
+// refresh loop.
 func (t *resolvedTable) due(id, tick uint64, now time.Time) bool {
 	if (id+tick)%idleTicks == 0 {
 		return true

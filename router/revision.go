@@ -36,8 +36,9 @@ func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
 	}
 }
 
-// readAt gets the current revision, and chooses the revision to read at: the requested one, or the
-// current one if the request has none.
+// readAt gets the current revision from the sequencer, and returns the revision to read at: the
+// requested revision, or the current revision if none was requested. It returns etcd's errors for a
+// future or compacted revision.
 func (co *courier) readAt(ctx context.Context, revision int64) (at int64, g ownership.Grant, err error) {
 	g, err = co.current(ctx)
 	switch {

@@ -84,8 +84,9 @@ func (r *Router) PeerDown(member uint64, ch peer.Channel) {
 	}
 }
 
-// Undelivered reports that a frame, which starts with head, certainly never reached a member's
-// handler. If the frame was a request, the request is retried.
+// Undelivered notifies the router that a frame which it sent to a member certainly never reached
+// that member's handler. head holds the first bytes of the frame. If the frame was a request, the
+// request is retried.
 func (r *Router) Undelivered(member uint64, head []byte) {
 	l := r.links.all()[member]
 	if id, ok := callID(head); ok && l != nil {
@@ -109,6 +110,6 @@ func (r *Router) MapChanged() {
 	r.courier.waits.all()
 }
 
-// OwnerChanged wakes the requests that wait for a shard. Calling it is optional
-// and shortens the waits after a change of owners.
+// OwnerChanged wakes the requests that are waiting to retry on a shard. Calling it is optional, but
+// shortens their wait after the shard's owner has changed.
 func (r *Router) OwnerChanged(shard uint64) { r.courier.waits.served(queue{shard: shard}) }

@@ -112,7 +112,7 @@ func TestStaleRouteIsCorrected(t *testing.T) {
 	require.Equal(t, "right", get(t, w.member(1).router, "z"))
 }
 
-func TestChangeOfOwnerIsFollowed(t *testing.T) {
+func TestGatewayFollowsShardOwnerChanges(t *testing.T) {
 	w := newWorld(t, 3, "m")
 	w.member(3).without[100] = true // member 3 learns this owner only from responses
 	put(t, w.member(3).router, "a", "1")
@@ -126,7 +126,7 @@ func TestChangeOfOwnerIsFollowed(t *testing.T) {
 	}
 }
 
-func TestRequestsWaitForMovingKeys(t *testing.T) {
+func TestRequestsWaitWhileTheirKeysMoveToAnotherShard(t *testing.T) {
 	w := newWorld(t, 2)
 	w.edit(100, func(s *fakeShard) { s.fail = func(uint64, *shard.Request) error { return shard.ErrSpanMoving } })
 	var wg sync.WaitGroup
@@ -188,7 +188,7 @@ func TestLostResponseRetriesOnlyReads(t *testing.T) {
 	}
 }
 
-func TestUnknownOutcomeReachesClient(t *testing.T) {
+func TestUnknownWriteOutcomeIsReportedToClientAsTimeout(t *testing.T) {
 	w := newWorld(t, 2)
 	w.edit(100, func(s *fakeShard) {
 		s.fail = func(uint64, *shard.Request) error {
@@ -215,7 +215,7 @@ func TestWriteWaitsForUnreachableOwner(t *testing.T) {
 	require.Equal(t, 1, w.writes)
 }
 
-func TestRequestTimeout(t *testing.T) {
+func TestBlockedRequestFailsAtServerTimeoutOrClientDeadline(t *testing.T) {
 	w := newWorld(t, 2)
 	hold := make(chan struct{})
 	defer close(hold)
@@ -237,7 +237,7 @@ func TestRequestTimeout(t *testing.T) {
 	w.edit(100, func(s *fakeShard) { s.hold = nil })
 }
 
-func TestCancelReachesTheOwner(t *testing.T) {
+func TestClientCancellationPropagatesToRemoteOwner(t *testing.T) {
 	w := newWorld(t, 2)
 	hold := make(chan struct{})
 	defer close(hold)
@@ -265,7 +265,7 @@ func TestCancelReachesTheOwner(t *testing.T) {
 	require.ErrorIs(t, at.Err(), context.Canceled)
 }
 
-func TestInFlightIsBounded(t *testing.T) {
+func TestForwardedRequestsAreRejectedWhenTooManyAreInFlight(t *testing.T) {
 	w := newWorld(t, 2)
 	l := w.member(2).router.links.to(1)
 	l.mu.Lock()
@@ -300,7 +300,7 @@ func TestInFlightIsBounded(t *testing.T) {
 }
 
 // If the owner has no connection to the gateway yet, it sends its reply once it has one.
-func TestReplyWaitsForConnection(t *testing.T) {
+func TestOwnerSendsReplyOnceConnectedToGateway(t *testing.T) {
 	w := newWorld(t, 2)
 	w.member(1).setDown(2, true)
 	done := make(chan error, 1)
@@ -318,7 +318,7 @@ func TestReplyWaitsForConnection(t *testing.T) {
 	require.Equal(t, 1, w.writes)
 }
 
-func TestEmptyTransaction(t *testing.T) {
+func TestEmptyTransactionSucceedsAtCurrentRevision(t *testing.T) {
 	w := newWorld(t, 2)
 	put(t, w.member(1).router, "a", "v")
 	for _, m := range w.members {
@@ -340,7 +340,7 @@ func TestEmptyTransaction(t *testing.T) {
 	}
 }
 
-func TestCompact(t *testing.T) {
+func TestCompactValidatesRevisionAndBlocksOlderReads(t *testing.T) {
 	w := newWorld(t, 2)
 	r := w.member(2).router
 	for range 5 {
@@ -365,7 +365,7 @@ func TestCompact(t *testing.T) {
 	requireStatus(t, rpctypes.ErrGRPCFutureRev, err)
 }
 
-func TestResolveAsksEachMemberOnce(t *testing.T) {
+func TestResolvedRevisionQuerySendsOneMessagePerMember(t *testing.T) {
 	w := newWorld(t, 3, "b", "c", "d", "e", "f")
 	gateway := w.member(1)
 	var mu sync.Mutex
@@ -413,7 +413,7 @@ func newGatewayWithLearnedOwner(t *testing.T) (*world, *fakeMember) {
 }
 
 // Resolve finds the new owner if the known owner is down, or has restarted without the shard.
-func TestResolveFindsNewOwnerAfterFailure(t *testing.T) {
+func TestResolvedRevisionQueryFindsNewOwnerAfterFailure(t *testing.T) {
 	w, gateway := newGatewayWithLearnedOwner(t)
 	ask := func() {
 		t.Helper()
@@ -436,7 +436,7 @@ func TestResolveFindsNewOwnerAfterFailure(t *testing.T) {
 }
 
 // A blocked shard does not delay the results of the other shards.
-func TestBlockedShardDoesNotDelayOtherResolveResults(t *testing.T) {
+func TestBlockedShardDoesNotDelayOtherShardsResolvedRevisions(t *testing.T) {
 	w := newWorld(t, 2, "b", "c", "d", "e")
 	hold := make(chan struct{})
 	w.edit(101, func(s *fakeShard) { s.hold = hold }) // owned by member 2
@@ -481,8 +481,8 @@ func TestSerializableRangeIsServedByLocalReplicas(t *testing.T) {
 	require.Equal(t, "y", string(m.Kvs[0].Key))
 	require.True(t, m.More)
 
-	// The read needs the owners if the resolved revision is compacted, or if there is no local
-	// replica.
+	// A serializable read falls back to the owners if the revision that the local replicas can
+	// serve is compacted, or if there is no local replica.
 	r.cfg.RequestTimeout = 20 * time.Millisecond
 	w.compact = w.rev + 1
 	_, err = r.Range(context.Background(), all)
@@ -498,9 +498,9 @@ func TestSerializableRangeIsServedByLocalReplicas(t *testing.T) {
 	require.Len(t, m.Kvs, 3)
 }
 
-// A member that is partitioned right after its first start has no resolved revisions. It can still
-// serve the empty state at revision 1.
-func TestSerializableRangeOnEmptyPartitionedMember(t *testing.T) {
+// A member that is partitioned right after its first start has never learned up to which revision
+// its replicas are complete. It can still serve the empty state at revision 1.
+func TestNewPartitionedMemberServesEmptySerializableRange(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	w.rev = 0 // no shard has applied a write
 	w.member(2).setDown(1, true)
@@ -510,8 +510,9 @@ func TestSerializableRangeOnEmptyPartitionedMember(t *testing.T) {
 	require.EqualValues(t, emptyRevision, m.Header.Revision)
 }
 
-// A shard without writes does not hold serializable reads back at an old revision.
-func TestIdleShardIsRefreshed(t *testing.T) {
+// A shard without writes does not keep serializable reads at an old revision, because its resolved
+// revision is refreshed.
+func TestResolvedRevisionOfIdleShardAdvances(t *testing.T) {
 	table := newResolvedTable()
 	v := &fakeView{fakeReader: fakeReader{at: 5}, applied: 20, desc: &kvdpb.Descriptor{Generation: 2, Start: keyspace.Min(), End: keyspace.Max()}}
 	require.Equal(t, int64(5), table.at(1, v))
@@ -536,9 +537,9 @@ func TestIdleShardIsRefreshed(t *testing.T) {
 	require.Len(t, w.member(2).router.stale.table.shards, 2)
 }
 
-// Shards without serializable reads are refreshed on every fifth tick. The first read triggers a
-// refresh, and then they are refreshed on every tick for a while.
-func TestIdleShardsAreRefreshedLessOften(t *testing.T) {
+// The resolved revision of a shard without serializable reads is refreshed on every fifth tick. The
+// first read triggers a refresh, and the shard is then refreshed on every tick for a while.
+func TestResolvedRevisionsOfUnreadShardsAreRefreshedLessOften(t *testing.T) {
 	w := newWorld(t, 2, "b", "c", "d", "e", "f", "g", "h", "i", "j") // ten shards
 	gateway := w.member(2)
 	questions := func(f func()) int {
@@ -624,7 +625,7 @@ func TestHashIsEqualOnAllMembers(t *testing.T) {
 }
 
 // HashKV waits for an unreachable owner, and reports a plain timeout instead of an internal error.
-func TestHashWaitsForAnOwner(t *testing.T) {
+func TestHashKVWaitsForUnreachableShardOwner(t *testing.T) {
 	w := newWorld(t, 3, "m")
 	put(t, w.member(1).router, "a", "a")
 	want, err := w.member(1).router.HashKV(t.Context(), 0)
@@ -664,7 +665,7 @@ func TestInternalErrorsBecomeEtcdErrors(t *testing.T) {
 	require.Equal(t, context.Canceled, clientError(fmt.Errorf("shard 3: %w", context.Canceled)))
 }
 
-func TestCloseEndsRequests(t *testing.T) {
+func TestClosingRouterFailsRequestsInFlight(t *testing.T) {
 	w := newWorld(t, 2)
 	hold := make(chan struct{})
 	defer close(hold)
@@ -690,7 +691,7 @@ func TestCloseEndsRequests(t *testing.T) {
 }
 
 // A member whose replica has diverged sends all reads to the owner, even serializable ones.
-func TestFencedReplicaIsNotRead(t *testing.T) {
+func TestDivergedLocalReplicaDoesNotServeReads(t *testing.T) {
 	w := newWorld(t, 2)
 	for i := range 2 * copyThreshold {
 		put(t, w.member(1).router, fmt.Sprintf("k%02d", i), "v")
@@ -727,7 +728,7 @@ func TestShardStatusFallsBackToFollower(t *testing.T) {
 	require.Equal(t, uint64(1), infos[0].Status.OwnerMember)
 }
 
-func TestReplicaStatusPrecedence(t *testing.T) {
+func TestReplicaStatusIsRankedByEpochOwnershipAndAppliedIndex(t *testing.T) {
 	follows := &kvdpb.ReplicaStatus{Epoch: 2, Phase: "following", AppliedIndex: 9}
 	owns := &kvdpb.ReplicaStatus{Epoch: 2, Phase: "serving", AppliedIndex: 7}
 	later := &kvdpb.ReplicaStatus{Epoch: 3, Phase: "following", AppliedIndex: 5}
@@ -739,7 +740,7 @@ func TestReplicaStatusPrecedence(t *testing.T) {
 }
 
 // Refreshing of resolved revisions is suspended until there is a write or a serializable read.
-func TestRefreshIsSuspendedWhileIdle(t *testing.T) {
+func TestResolvedRevisionRefreshIsSuspendedWhileClusterIsIdle(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	gateway := w.member(2)
 	stale := gateway.router.stale

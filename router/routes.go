@@ -36,14 +36,14 @@ type routes struct {
 	base    func() *clusterstate.Map
 	learned atomic.Pointer[[]*kvdpb.Descriptor]
 	owners  atomic.Pointer[map[uint64]knownOwner]
-	// mu serializes updates of learned and owners.
+	// mu serializes updates of the fields learned and owners.
 	mu sync.Mutex
 }
 
 type knownOwner struct {
 	member, epoch uint64
 	// answered is set if the owner was learned from a successful response and not from a redirect.
-	// Responses carry no epoch, so epoch is then the last known one.
+	// Responses carry no epoch, so the field epoch then keeps the last known value.
 	answered bool
 }
 
@@ -90,7 +90,8 @@ func (t *routes) split(span keyspace.Span) (pieces []piece, ok bool) {
 			return nil, false
 		}
 		end := d.End
-		// A learned descriptor of a higher generation may begin inside d.
+		// End the piece early if a newer descriptor, learned from a redirect, begins inside d's
+		// range.
 		i := sort.Search(len(learned), func(i int) bool { return bytes.Compare(learned[i].Start, at) > 0 })
 		for ; i < len(learned) && bytes.Compare(learned[i].Start, end) < 0; i++ {
 			if learned[i].Generation > d.Generation {
@@ -116,7 +117,8 @@ func (t *routes) learn(ds []*kvdpb.Descriptor) (news bool) {
 	defer t.mu.Unlock()
 	base, learned := t.base(), *t.learned.Load()
 	for _, d := range ds {
-		// A child that is being seeded is still routed to its parent.
+		// Skip descriptors that are not live, empty or not newer. The child of an unfinished split
+		// is not live, because its keys are still routed to the parent.
 		if d == nil || d.Phase != kvdpb.Descriptor_LIVE || bytes.Compare(d.Start, d.End) >= 0 || !newer(base, d) {
 			continue
 		}
@@ -150,7 +152,7 @@ func newer(m *clusterstate.Map, d *kvdpb.Descriptor) bool {
 	return b == nil || b.Generation < d.Generation
 }
 
-// forget drops the learned routes that a change of the range map has made obsolete.
+// forget drops the cached descriptors and owners that a change of the range map has made obsolete.
 func (t *routes) forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -207,5 +209,6 @@ func (t *routes) changeOwner(shard uint64, change func(old knownOwner, known boo
 	return news
 }
 
-// owner returns the learned owner of a shard, if any.
+// owner returns the cached owner of a shard, as learned from redirects and responses. It returns
+// the zero value if none is cached.
 func (t *routes) owner(shard uint64) knownOwner { return (*t.owners.Load())[shard] }

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// emptyRevision is the revision of a new cluster. All writes have higher revisions, so every
-// replica is complete at this one, even on a member that was partitioned right after its first
-// start and has never learned a resolved revision.
+// emptyRevision is the revision of a new, empty cluster. All writes have higher revisions, so every
+// replica can serve a read at this revision. That holds even on a member that was partitioned right
+// after its first start and has never learned a resolved revision.
 const emptyRevision = 1
 
 // staleReader serves serializable ranges from local replicas.
@@ -26,9 +26,10 @@ type staleReader struct {
 	table   *resolvedTable
 }
 
-// serializable serves a range from local replicas, at the smallest of their resolved revisions. It
-// contacts other members only for the first read of an idle shard (see resolvedTable). It returns
-// errNotResolved if a shard has no local replica or if the resolved revision is too old.
+// serializable serves a range from local replicas, at the highest revision up to which all of them
+// are known to be complete (the smallest of their resolved revisions). It contacts other members
+// only for the first read of an idle shard (see resolvedTable). It returns errNotResolved if a
+// shard has no local replica or if that revision is too old.
 func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := keyspace.UserSpan(req.Key, req.RangeEnd)
 	if span.Empty() {
@@ -47,7 +48,7 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 		}
 	}()
 	exact, compacted := int64(math.MaxInt64), int64(0)
-	if r.cfg.Compacted != nil { // replicas may keep history below this revision
+	if r.cfg.Compacted != nil { // enforce the compaction revision, because replicas may keep older history
 		compacted = r.cfg.Compacted()
 	}
 	for _, p := range pieces {
@@ -84,13 +85,14 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 	return m, nil
 }
 
-// patch is a view together with the part of the span that it serves.
+// patch is a snapshot of one local replica, together with the portion of the requested span that is
+// read from it.
 type patch struct {
 	span keyspace.Span
 	view View
 }
 
-// multiView combines adjacent views, in key order, into one eval.Reader.
+// multiView combines the snapshots of adjacent shards, in key order, into one eval.Reader.
 type multiView []patch
 
 func (w multiView) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {

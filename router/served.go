@@ -24,14 +24,15 @@ import (
 )
 
 const (
-	// maxReply is the size limit for a range response on the request channel. A larger response
-	// would delay the frames behind it, so it is streamed over gRPC instead.
+	// maxReply is the size limit for a range response that is sent as a single frame on the request
+	// channel between members. A larger response would delay the frames behind it, so it is
+	// streamed over gRPC instead.
 	maxReply = 1 << 20
-	// maxTxnReply is the same for transactions and range deletes. It allows for one value of the
-	// largest default size.
+	// maxTxnReply is the corresponding size limit for the responses of transactions and range
+	// deletes. It is large enough for one value of the default maximum size.
 	maxTxnReply = 2 << 20
 	// inlineReply is the size of the largest response that is encoded on the goroutine that
-	// finished the request.
+	// finished the request. Larger responses are encoded on a new goroutine.
 	inlineReply = 64 << 10
 	// lateReplyTimeout is how long a reply waits for a connection to the gateway.
 	lateReplyTimeout = 5 * time.Second
@@ -44,9 +45,11 @@ type served struct {
 	kind opKind
 	ctx  remoteContext
 	req  shard.Request
-	// limit is the value that ctx.room points to. Embedding it saves an allocation.
+	// limit is the limit on the response size, which ctx.room points to. Storing it here saves an
+	// allocation.
 	limit room.Limit
-	// admitted and replica are set for a tenant's request, which may have to wait and run again.
+	// admitted and replica are set for a tenant's request. Admission control may make such a
+	// request wait, and then run it on the replica again.
 	admitted room.Admitted
 	replica  Replica
 }
@@ -60,7 +63,8 @@ func (l *link) request(frame []byte) error {
 	s := &served{l: l, id: f.id, kind: f.op}
 	s.req.Confirm, s.req.ReadRev, s.req.ReadStamp, s.req.Auth = f.confirm, f.readRev, f.stamp, f.auth
 	s.req.Writer = f.writer
-	// The decoded message aliases its input, and the frame is only valid during this call.
+	// Decode a copy of the body, because the decoded message aliases its input and the frame is
+	// valid only during this call.
 	if err := s.decode(bytes.Clone(f.body)); err != nil {
 		s.answer(nil, status.Errorf(codes.Internal, "kvd: request of another member: %v", err))
 		return err
@@ -131,13 +135,14 @@ func (s *served) decode(body []byte) error {
 	return wire.Unmarshal(body, s.req.Txn)
 }
 
-// limitResponse makes a transaction or range delete with a large response fail with errTooLarge,
-// before it has any effect. The gateway then evaluates it itself, within its own memory for
-// responses.
+// limitResponse makes a forwarded transaction or range delete fail with errTooLarge, before it has
+// any effect, if its response is large. The gateway then evaluates the request itself, within its
+// own memory budget for responses.
 func (s *served) limitResponse() {
 	s.limit.Bytes, s.limit.Err = maxTxnReply, errTooLarge
 	if level := s.l.cfg.Level; level != nil && level() < version.Level5 {
-		// Earlier releases pass the error on to the client, so fail only what cannot be sent.
+		// A gateway of an earlier release would pass errTooLarge on to the client, so fail only
+		// responses that do not fit in a frame at all.
 		s.limit.Bytes = peer.MaxFrame
 	}
 	s.ctx.room = &s.limit
@@ -229,8 +234,8 @@ func (l *link) sendReply(frame []byte) {
 	})
 }
 
-// trySend makes one attempt to send a reply, and returns false if a retry may succeed. After a
-// permanent failure it drops the reply.
+// trySend makes one attempt to send a reply. It returns false if the attempt failed and a retry may
+// succeed. After a permanent failure, it drops the reply and returns true.
 func (l *link) trySend(frame []byte) (over bool) {
 	switch err := l.cfg.Mesh.Send(l.member, peer.ChannelRequest, frame); {
 	case err == nil:
@@ -257,8 +262,8 @@ func (l *link) canceled(frame []byte) error {
 	return nil
 }
 
-// remoteContext is the context of a forwarded request. Most requests finish without a call of Done,
-// so the channel and the timer are created lazily.
+// remoteContext is the context of a request that another member has forwarded. Most requests finish
+// without calling Done, so the channel and the timer are created lazily.
 type remoteContext struct {
 	deadline time.Time
 	// room, if not nil, limits the size of the response.

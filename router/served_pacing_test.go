@@ -15,7 +15,8 @@ import (
 
 var errWaitForTurn = errors.New("wait for a turn")
 
-// turnTaker makes a request that skips keys wait for the result of its turn.
+// turnTaker is a fake admission controller. It makes a request that skips keys wait until the test
+// admits or rejects it through the channel turn.
 type turnTaker struct {
 	turn    chan error
 	hasTurn bool
@@ -42,8 +43,9 @@ func (a *turnTaker) Await(context.Context) error {
 	return <-a.turn
 }
 
-// The gateway cannot see how many keys a compare reads on another member, so the owner paces it.
-func TestOwnerPacesForwardedScans(t *testing.T) {
+// The gateway cannot see how many keys a compare scans on another member, so the owner must apply
+// admission control to the forwarded request.
+func TestOwnerAppliesAdmissionControlToLargeForwardedScans(t *testing.T) {
 	w := newWorld(t, 2)
 	turn, ended, attempts := make(chan error), make(chan error, 4), make(chan error, 4)
 	w.members[0].router.cfg.Bulk = func(proto.Message, int) room.Admitted { return &turnTaker{turn: turn, ended: ended} }

@@ -16,15 +16,17 @@ const (
 	maxIdleWait   = 250 * time.Millisecond
 )
 
-// shardWaits holds the requests that wait for an unavailable shard: its owner has failed or is not
-// serving yet, or the keys are moving to another shard. One waiter per shard retries at short
-// intervals. The others sleep until a request succeeds, the range map changes or a longer timeout
-// expires. This prevents a retry storm when an owner fails.
+// shardWaits holds the requests that wait for an unavailable shard. A shard is unavailable if its
+// owner has failed or is not serving yet, or if the requested keys are moving to another shard.
+// Only one waiter per shard (the probe) retries at short intervals. The other waiters sleep until a
+// request succeeds, the range map changes or a longer timeout expires. This prevents a retry storm
+// when an owner fails.
 //
 // Requests for moving keys have a separate queue. Otherwise every successful request for the
 // shard's remaining keys would wake them.
 type shardWaits struct {
-	// idle is the longest sleep of the waiters that are not probing.
+	// idle is the longest time that a waiter sleeps, unless it is the one waiter per queue that
+	// retries at short intervals.
 	idle time.Duration
 	// waiting counts all waiters, so that a successful request can skip the lock if there are none.
 	waiting atomic.Int64
@@ -34,7 +36,8 @@ type shardWaits struct {
 	}
 }
 
-// queue identifies a wait queue.
+// queue identifies a queue of requests that wait to retry on a shard. Requests for keys that are
+// moving to another shard have their own queue.
 type queue struct {
 	shard  uint64
 	moving bool
@@ -103,7 +106,8 @@ func (n *shardWaits) leave(at queue, s *shardWait, probe bool) {
 	}
 }
 
-// served wakes a queue's waiters after a request has succeeded.
+// served is called after a request to a shard has succeeded. It wakes the requests that wait in the
+// given queue, so that they retry.
 func (n *shardWaits) served(at queue) {
 	if n.waiting.Load() == 0 {
 		return

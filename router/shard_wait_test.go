@@ -10,8 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Only one of a shard's waiters retries at short intervals. The others wake when it succeeds.
-func TestOnlyOneWaiterProbesShard(t *testing.T) {
+// Of the requests that wait for an unavailable shard, only one retries at short intervals. The
+// other requests wake when it succeeds.
+func TestOnlyOneWaitingRequestPollsUnavailableShard(t *testing.T) {
 	n := newShardWaits()
 	n.idle = time.Hour
 	at := queue{shard: 7}
@@ -42,7 +43,7 @@ func TestOnlyOneWaiterProbesShard(t *testing.T) {
 
 // Successful requests for keys that stay in the shard do not wake the requests for keys that are
 // moving.
-func TestMovingKeysHaveSeparateWaitQueue(t *testing.T) {
+func TestRequestsForMovingKeysAreNotWokenByOtherRequestsToShard(t *testing.T) {
 	n := newShardWaits()
 	moving := queue{shard: 7, moving: true}
 	s, probe := n.enter(moving)

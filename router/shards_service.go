@@ -17,8 +17,7 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 )
 
-// Register registers the service that other members' routers use on the peer
-// port.
+// Register registers the gRPC services that other members' routers call on the peer port.
 func (r *Router) Register(s grpc.ServiceRegistrar) {
 	kvdpb.RegisterShardsServer(s, r.reads.copies)
 	kvdpb.RegisterLeasesServer(s, &leaseServer{replicas: r.cfg.Replicas})
@@ -27,7 +26,8 @@ func (r *Router) Register(s grpc.ServiceRegistrar) {
 	kvdpb.RegisterLargeHistoriesServer(s, &largeStandbyServer{whole: histories})
 }
 
-// copies reads the replicas of this member, for its own clients and for other members.
+// copies reads from this member's replicas, both for this member's own clients and for other
+// members. It implements kvdpb.ShardsServer.
 type copies struct {
 	kvdpb.UnimplementedShardsServer
 	cfg *Config
@@ -47,8 +47,9 @@ func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (n
 	return answer, clientError(err)
 }
 
-// unreadable wraps err in ErrStaleView if another replica can serve the read instead: the local one
-// was closed during the read, or is corrupt and fenced.
+// unreadable wraps a read error in ErrStaleView if another replica can serve the read instead. That
+// is the case if the local replica was closed during the read, or if it is corrupt and has been
+// excluded from serving reads (Config.Fenced).
 func (c *copies) unreadable(shard uint64, err error) error {
 	if errors.Is(err, mvcc.ErrClosed) || (errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Fenced(shard)) {
 		return errors.Join(ErrStaleView, err)

@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// writeSource writes events from a standby's source cluster to a replica, which may be nil.
+// writeSource writes events from a standby's source cluster to a local replica. It returns
+// errNoReplica if rep is nil or cannot take such events.
 func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
 	w, ok := rep.(interface {
 		History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
@@ -22,19 +23,20 @@ func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*
 	return w.History(ctx, req)
 }
 
-// History holds events from a standby's source cluster: complete revisions, in order.
+// History is a batch of events from a standby's source cluster. It contains only complete
+// revisions, in order.
 type History struct {
-	// Auth is the auth version of the standby's session.
+	// Auth is the standby's auth version, which identifies the current replication session.
 	Auth uint64
 	// Exact is the first revision at which the standby has the source's complete state.
 	Exact  int64
 	Events []*kvdpb.HistoryEvent
 }
 
-// WriteHistory sends the source cluster's events to the owners of their keys, and waits until all
-// are written. It is safe to repeat after any result. A History without events goes to all shards
-// and acts as a barrier: afterward, no write of an earlier session can be applied. newest is the
-// largest revision of the shards that were contacted.
+// WriteHistory sends a batch of the source cluster's events to the owners of their keys, and waits
+// until all events are written. It is safe to repeat after any result. A batch without events goes
+// to all shards and acts as a barrier: afterward, no write from an earlier replication session can
+// be applied. newest is the largest revision among the shards that were contacted.
 func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, err error) {
 	pieces, ok := r.courier.routes.split(keyspace.All())
 	if !ok {
@@ -76,7 +78,8 @@ func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.His
 }
 
 // writePiece writes the events of a span that the caller found to be within one shard. If the shard
-// has been split since, each owner reports how much of the span it has covered.
+// has been split since, each owner reports how much of the span it has written, and writePiece
+// sends the rest to the next owner.
 func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.HistoryEvent, span keyspace.Span) (newest int64, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
@@ -100,7 +103,8 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 	return newest, nil
 }
 
-// standbyServer receives the source cluster's events that other members of a standby forward.
+// standbyServer is the gRPC service on a standby that receives the source cluster's events when
+// another member forwards them to a local shard owner.
 type standbyServer struct {
 	kvdpb.UnimplementedHistoriesServer
 	replicas Replicas

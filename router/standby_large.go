@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// largeRevision is the size from which a revision of the source is written on its own, which
-	// lets the owner log its deletions as bulk deletes.
+	// largeRevision is the size, in bytes, from which a single revision of the source cluster is
+	// sent in a request of its own. The owner can then log the revision's deletions as bulk
+	// deletes.
 	largeRevision = 4 << 20
 	// historyPart is the size of the messages in which a large request is streamed to another
 	// member.
 	historyPart = 1 << 20
-	// maxUnaryHistory is the largest request that is sent as one message, as earlier releases
-	// expect.
+	// maxUnaryHistory is the size of the largest batch of source events that is sent as a single
+	// message, which is the form that earlier releases expect. Larger batches are streamed.
 	maxUnaryHistory = 48 << 20
 	// eventOverhead is an upper bound on the size of an event, excluding its key and value.
 	eventOverhead = 64
@@ -28,8 +29,9 @@ func eventBytes(e *kvdpb.HistoryEvent) int {
 	return len(e.GetKey()) + len(e.GetValue()) + eventOverhead
 }
 
-// nextRequest returns how many of the leading events go into one request: one large revision, or
-// all revisions before the next large one.
+// nextRequest returns how many of the leading events go into the next request. A request holds
+// either a single revision of at least largeRevision bytes, or all revisions before the next such
+// revision.
 func nextRequest(events []*kvdpb.HistoryEvent) int {
 	for first := 0; first < len(events); {
 		end, size := first, 0
@@ -48,7 +50,8 @@ func nextRequest(events []*kvdpb.HistoryEvent) int {
 	return len(events)
 }
 
-// sendHistory sends a request to another member, in parts if it is too large for one message.
+// sendHistory sends a batch of the source cluster's events to another member. It streams the batch
+// if it is too large for one message.
 func sendHistory(ctx context.Context, conn *grpc.ClientConn, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
 	client, size := kvdpb.NewHistoriesClient(conn), 0
 	for _, e := range req.Events {
@@ -63,7 +66,7 @@ func sendHistory(ctx context.Context, conn *grpc.ClientConn, req *kvdpb.HistoryR
 	if err != nil {
 		return nil, err
 	}
-	// A failed Send reports its cause in CloseAndRecv.
+	// If Send fails with io.EOF, CloseAndRecv below reports the actual cause.
 	for events := req.Events; len(events) > 0 && err == nil; {
 		n := 0
 		for size = 0; n < len(events) && size < historyPart; n++ {
@@ -74,7 +77,8 @@ func sendHistory(ctx context.Context, conn *grpc.ClientConn, req *kvdpb.HistoryR
 		events = events[n:]
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		// Closing the stream would make the part that was sent look complete.
+		// Do not close the stream normally, because the receiver would take the events sent so far
+		// for the complete request.
 		return nil, err
 	}
 	return stream.CloseAndRecv()

@@ -5,8 +5,8 @@ import "sync/atomic"
 // RangeStats counts the ranges served to this member's clients, by where they were read. A
 // cross-shard range counts once per shard.
 type RangeStats struct {
-	// Owned ranges were read from a local owner, Copied from a local follower, and Asked from a
-	// remote owner.
+	// Owned counts the ranges that were read from an owner on this member. Copied counts those read
+	// from a follower replica on this member, and Asked those read from an owner on another member.
 	Owned, Copied, Asked uint64
 }
 

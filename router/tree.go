@@ -18,11 +18,12 @@ import (
 )
 
 const (
-	// treeShardTimeout is how long a tree listing waits for an unavailable shard. treeShortTimeout
-	// replaces it once the page has skipped a shard.
+	// treeShardTimeout is how long a tree listing waits for an unavailable shard before it skips
+	// the shard. Once a page has skipped one shard, it waits only treeShortTimeout for each further
+	// shard.
 	treeShardTimeout = 2 * time.Second
 	treeShortTimeout = 300 * time.Millisecond
-	// maxGaps is the maximum number of unavailable shards that one page skips.
+	// maxGaps is the maximum number of unavailable shards that one page of a tree listing skips.
 	maxGaps = 16
 )
 
@@ -32,9 +33,9 @@ type ChildLister interface {
 	Children(ctx context.Context, q mvcc.ChildQuery) (children []mvcc.Child, end []byte, err error)
 }
 
-// Tree lists the children of a prefix across all shards, at one revision. The caller must have
-// filled in the request's defaults. Tree reads only keys within allowed, whose spans must be sorted
-// and must not overlap.
+// Tree lists the children of a key prefix, like a directory listing, across all shards and at one
+// revision. The caller must have filled in the request's defaults. Tree reads only keys within the
+// spans in allowed, which must be sorted and must not overlap.
 func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error) {
 	for try := 0; ; try++ {
 		at, g, err := r.courier.readAt(ctx, req.Revision)
@@ -60,13 +61,14 @@ type tree struct {
 	allowed []keyspace.Span
 
 	mu sync.Mutex
-	// resp is the page so far. It needs mu because the shards of one child are read in parallel,
-	// and each read may add a gap.
+	// resp is the page that is being built. It needs mu, because the shards that hold one child's
+	// keys are read in parallel, and each read may record a skipped shard in resp.Gaps.
 	resp *kvdpb.TreeResponse
 }
 
-// page lists children shard by shard. If a child extends into further shards, page totals it across
-// them and continues after it.
+// page fills t.resp with the children of the prefix, shard by shard. If the keys below a child
+// continue in further shards, page adds them to that child's totals and then resumes after the
+// child.
 func (t *tree) page(ctx context.Context) error {
 	whole := keyspace.Below(keyspace.User(t.req.Prefix))
 	rest := whole
@@ -119,7 +121,8 @@ func (t *tree) permitted(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{}
 }
 
-// complete adds to a child's totals the keys that it has in further shards.
+// complete adds the keys in span to the totals of a child node whose keys continue in further
+// shards. It reads those shards in parallel.
 func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	var spans []keyspace.Span
 	for _, a := range t.allowed {
@@ -175,8 +178,8 @@ func (t *tree) gaps() int {
 	return len(t.resp.Gaps)
 }
 
-// skip records an unreadable shard as a gap in the page. It returns false if err should fail the
-// whole request instead.
+// skip records in the response's Gaps that the keys of an unreadable shard are missing from the
+// listing. It returns false if err should fail the whole request instead.
 func (t *tree) skip(ctx context.Context, part keyspace.Span, err error) bool {
 	why := ""
 	switch told := clientError(err); {
@@ -198,7 +201,8 @@ func (t *tree) skip(ctx context.Context, part keyspace.Span, err error) bool {
 	return true
 }
 
-// joinGaps sorts gaps, and merges adjacent ones that have the same reason.
+// joinGaps sorts the key ranges that a tree listing had to skip, and merges adjacent ranges that
+// were skipped for the same reason.
 func joinGaps(gaps []*kvdpb.TreeGap) []*kvdpb.TreeGap {
 	slices.SortFunc(gaps, func(a, b *kvdpb.TreeGap) int { return bytes.Compare(a.Start, b.Start) })
 	var joined []*kvdpb.TreeGap
@@ -212,8 +216,8 @@ func joinGaps(gaps []*kvdpb.TreeGap) []*kvdpb.TreeGap {
 	return joined
 }
 
-// children lists the first children in a span, and returns the part of the span that it has
-// covered. An error applies only to that part.
+// children lists up to limit children of the prefix, from the first shard that overlaps span. It
+// also returns the portion of the span that it has covered. An error applies only to that portion.
 func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*kvdpb.TreeNode, keyspace.Span, error) {
 	patience := treeShardTimeout
 	if t.gaps() > 0 {
@@ -249,7 +253,7 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 	}
 }
 
-// askChildren has another member list children.
+// askChildren asks another member to list the children of a prefix from its replica.
 func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
 	conn, err := r.courier.conn(member)
 	if err != nil {
@@ -268,7 +272,7 @@ func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.Chil
 	return resp, nil
 }
 
-// readChildren lists children from a replica of this member.
+// readChildren lists the children of a prefix from a replica on this member.
 func (c *copies) readChildren(ctx context.Context, rep Replica, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
 	view, err := rep.View(ctx, req.Generation, req.Applied, req.Revision)
 	if err != nil {

@@ -28,8 +28,9 @@ func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
 	return r.txns.settle(ctx, record)
 }
 
-// Inquire asks a transaction's anchor for the outcome. The inquiry aborts an uncommitted
-// transaction whose coordinator has gone silent.
+// Inquire asks for the outcome of a cross-shard transaction at its anchor, the shard that decides
+// the commit. If the transaction has not committed and its coordinator has stopped responding, the
+// inquiry aborts it.
 func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
 	return r.txns.inquire(ctx, record, false)
 }
@@ -42,8 +43,9 @@ func (x *transactions) doAcross(ctx context.Context, req *pb.TxnRequest) (Respon
 	return x.coordinate(ctx, req, func(ctx context.Context, r *latchedReader) (*eval.Result, error) { return r.evaluate(ctx) })
 }
 
-// coordinate latches the keys of req and commits the effects that run computes. It retries attempts
-// that are known not to have committed.
+// coordinate executes a cross-shard transaction with this member as the coordinator. It latches the
+// keys of req, calls run to compute the writes, and commits them. It retries attempts that are
+// known not to have committed.
 func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run evaluator) (Response, error) {
 	f := x.courier.takeFlight()
 	defer x.courier.putFlight(f)
@@ -88,7 +90,8 @@ func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdp
 	return res.partReply()
 }
 
-// sendStepToAll sends a step to the owners of all shards that hold a piece of span.
+// sendStepToAll sends a step of a cross-shard transaction to the owner of every shard that overlaps
+// span.
 func (x *transactions) sendStepToAll(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest) error {
 	pieces, ok := x.courier.routes.split(span)
 	if !ok {

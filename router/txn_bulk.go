@@ -17,8 +17,8 @@ import (
 // evaluator computes the effects of a transaction while its keys are latched.
 type evaluator func(ctx context.Context, r *latchedReader) (*eval.Result, error)
 
-// TxnIf runs a transaction that may write, unless check fails. check runs while all keys of the
-// transaction are latched, and again for each retry.
+// TxnIf runs a transaction that may write, but only if the function check returns nil. check runs
+// while all keys of the transaction are latched, and runs again for each retry.
 func (r *Router) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(context.Context) error) (revision int64, err error) {
 	res, err := r.txns.coordinate(ctx, req, func(ctx context.Context, reader *latchedReader) (*eval.Result, error) {
 		if err := check(ctx); err != nil {
@@ -29,13 +29,15 @@ func (r *Router) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(conte
 	return res.Revision, clientError(err)
 }
 
-// CanDeleteLeased reports whether the cluster's level allows DeleteLeased.
+// CanDeleteLeased reports whether the cluster compatibility level is high enough for DeleteLeased.
 func (r *Router) CanDeleteLeased() bool { return r.courier.level() >= version.Level5 }
 
-// DeleteLeased deletes the keys of spans that are attached to a lease, in one revision and without
-// naming them. The spans hold user keys, are sorted and do not overlap. check is as in TxnIf.
+// DeleteLeased deletes all keys within spans that are attached to the given lease. It deletes them
+// in one revision, as bulk deletes that do not list the individual keys. The spans must hold user
+// keys, be sorted and not overlap. The function check works as in TxnIf.
 func (r *Router) DeleteLeased(ctx context.Context, lease int64, spans []keyspace.Span, check func(context.Context) error) (revision int64, err error) {
-	// The request only tells the coordinator which spans to latch.
+	// Build a transaction that is never evaluated. It only tells the coordinator which spans to
+	// latch.
 	latched := &pb.TxnRequest{}
 	for _, span := range spans {
 		keys := subRange(&pb.RangeRequest{}, span)
@@ -67,7 +69,9 @@ func (l *latchedReader) PlanBulkDelete(ctx context.Context, span keyspace.Span) 
 	return l.planBulkDelete(ctx, span, 0)
 }
 
-// planBulkDelete has the owners count the keys of span, or only those of a lease, in parallel.
+// planBulkDelete returns one bulk delete for each shard that has keys to delete in span. It asks
+// the owners in parallel to count these keys. If lease is not 0, only the keys that are attached to
+// that lease count.
 func (l *latchedReader) planBulkDelete(ctx context.Context, span keyspace.Span, lease int64) ([]mvcc.Effect, error) {
 	effects := make([]mvcc.Effect, len(l.a.parts))
 	var group errgroup.Group

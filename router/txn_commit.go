@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// settleTimeout limits how long a coordinator tries to send the outcome to the participants. After
-// that, the anchor's owner takes over.
+// settleTimeout limits how long a coordinator tries to send a transaction's outcome to the
+// participating shards. After that, the owner of the anchor (the shard that holds the commit
+// record) takes over.
 const settleTimeout = 5 * time.Second
 
 func (a *coordinator) anchor() *shardPart { return a.parts[len(a.parts)-1] }
@@ -31,8 +32,9 @@ func (a *coordinator) record() *kvdpb.TxnRecord {
 	return r
 }
 
-// finish prepares the participants and commits on the anchor. An error of type *errAgain means that
-// the attempt was aborted and can be retried.
+// finish runs the two-phase commit. It prepares all shards except the last, and then commits on the
+// last shard (the anchor). An error of type *errAgain means that the attempt was aborted and can be
+// retried.
 func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision int64, err error) {
 	record := a.record()
 	if err := a.prepare(ctx, record); err != nil {
@@ -67,7 +69,8 @@ func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision in
 	return record.Revision, nil
 }
 
-// prepare prepares all parts except the anchor, in parallel.
+// prepare sends the prepare step, in parallel, to all of the transaction's shards except the last
+// (the anchor), which gets the commit instead.
 func (a *coordinator) prepare(ctx context.Context, record *kvdpb.TxnRecord) error {
 	var group errgroup.Group
 	for _, p := range a.parts[:len(a.parts)-1] {
@@ -88,11 +91,13 @@ func (a *coordinator) prepare(ctx context.Context, record *kvdpb.TxnRecord) erro
 	return group.Wait()
 }
 
-// errForgotten means that the anchor no longer remembers whether the transaction committed.
+// errForgotten means that the anchor, the shard that decides a transaction's commit, no longer
+// remembers whether the transaction committed.
 var errForgotten = errors.New("the anchor no longer knows whether the transaction committed")
 
-// outcome asks the anchor for the result of a commit request that failed. It returns ABORTED only
-// if the transaction never committed and never will, because the caller then runs it again.
+// outcome finds out whether the transaction committed after its commit request failed with cause.
+// It asks the anchor, the shard that decides the commit. It returns ABORTED only if the transaction
+// never committed and never will, because the caller then runs the transaction again.
 func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, cause error) (*kvdpb.PartReply, error) {
 	if v := judge(cause); v == stale || v == later || v == final && errors.Is(cause, shard.ErrLatchLost) {
 		// These errors guarantee that nothing was written.
@@ -102,14 +107,17 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 		reply, err := a.x.inquire(ctx, record, true)
 		switch outcome := reply.GetOutcome(); {
 		case outcome == kvdpb.PartReply_ABORTED && (reply.Horizon == nil || reply.GetHorizon() > a.anchor().floor):
-			// If it committed, all participants have applied it, and they ignore the abort.
+			// The transaction may have committed and been forgotten since. Sending an abort is safe
+			// anyway: if the transaction committed, all participants have applied it and ignore the
+			// abort.
 			a.abort(record)
 			return nil, &shard.AmbiguousError{Cause: errors.Join(cause, errForgotten)}
 		case outcome != kvdpb.PartReply_PENDING:
 			return reply, nil
 		}
 		if !pause.For(ctx, askEvery) {
-			// The participants ask the anchor themselves.
+			// Time is up, so report an unknown outcome. The prepared shards will query the outcome
+			// themselves, from the shard that decides the commit (the anchor).
 			return nil, &shard.AmbiguousError{Cause: errors.Join(cause, err)}
 		}
 	}
@@ -125,13 +133,14 @@ func (a *coordinator) abort(record *kvdpb.TxnRecord) {
 	a.x.tasks.run(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 		defer cancel()
-		// A participant that misses the abort asks the anchor for the outcome.
+		// Ignore the error. A participant that misses the abort asks for the outcome at the shard
+		// that decides the commit (the anchor).
 		_ = a.x.settle(ctx, &kvdpb.TxnRecord{Txn: a.id, Participants: record.Participants})
 	})
 }
 
-// settle sends the commit decision to the participants in the background, and then tells the anchor
-// that it can remove the record.
+// settle sends the commit decision to the participating shards in the background. It then tells the
+// shard that holds the commit record (the anchor) that it can remove the record.
 func (a *coordinator) settle(record *kvdpb.TxnRecord) {
 	a.x.tasks.run(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
@@ -139,7 +148,8 @@ func (a *coordinator) settle(record *kvdpb.TxnRecord) {
 		if a.x.settle(ctx, record) != nil {
 			return
 		}
-		// If this message is lost, the anchor's owner repeats both steps.
+		// Ignore the error. If this message is lost, the owner of the shard with the commit record
+		// notifies the participants again and removes the record itself.
 		_, _ = a.x.sendStep(ctx, keyspace.Key(record.Anchor), &kvdpb.PartRequest{
 			Txn: record.Txn, Step: &kvdpb.PartRequest_Forget{Forget: &kvdpb.PartForget{}}}, true)
 	})

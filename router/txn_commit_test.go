@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// After a lost response to its commit, a coordinator runs the transaction again only if the anchor
-// proves that it never committed.
+// If the response to a commit is lost, the coordinator runs the transaction again only if the shard
+// that decides the commit (the anchor) proves that the transaction never committed.
 func TestLostCommitIsRetriedOnlyIfProvenAborted(t *testing.T) {
 	const floor = 10
 	for _, c := range []struct {
@@ -59,8 +59,9 @@ func TestLostCommitIsRetriedOnlyIfProvenAborted(t *testing.T) {
 	}
 }
 
-// A client may repeat a refused write, so a refused inquiry must not look like a refused commit.
-func TestUnknownOutcomeIsNotReportedAsRefusal(t *testing.T) {
+// A client may repeat a write that was rejected. So if the query for a commit's outcome is
+// rejected, the client must see an unknown outcome and not that rejection.
+func TestUnknownCommitOutcomeIsNotReportedAsRejection(t *testing.T) {
 	for _, refusal := range []error{rpctypes.ErrGRPCRequestTooManyRequests, rpctypes.ErrTooManyRequests} {
 		requireStatus(t, rpctypes.ErrGRPCTimeoutDueToLeaderFail, clientError(&shard.AmbiguousError{Cause: refusal}))
 	}

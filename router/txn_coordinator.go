@@ -48,29 +48,35 @@ type coordinator struct {
 	parts []*shardPart
 	// stopTouch stops the keepalives for the latches.
 	stopTouch func()
-	// mu guards the fields that touch reads: parts, and their latched and prepared flags.
+	// mu guards the fields that the keepalive goroutine ([coordinator.touch]) reads: parts, and the
+	// latched and prepared flags of each part.
 	mu sync.Mutex
 }
 
-// shardPart is the transaction's part in one shard.
+// shardPart is the portion of a cross-shard transaction that falls within one shard: its keys,
+// latch state and writes.
 type shardPart struct {
 	// spans are the keys that the transaction may touch in this shard. extent is a single span that
 	// covers them all.
 	extent keyspace.Span
 	spans  []*kvdpb.KeySpan
-	// reads and heads are the keys that the latch response returns, with and without their values.
+	// reads and heads are the keys to prefetch in the response to the latch request. For reads, the
+	// owner returns the values. For heads, it returns only the metadata.
 	reads, heads [][]byte
 	values       map[string]*kvdpb.PartValue
 	headOnly     map[string]bool
-	// leases are the leases that the part may attach keys to. attachable is the subset that exists.
+	// leases lists the client leases that the transaction may attach keys to in this shard.
+	// attachable lists those of them that exist.
 	leases, attachable []int64
 
 	epoch uint64
-	// floor is a lower bound: any commit under these latches gets a higher revision.
+	// floor is a revision that the shard had applied when it granted the latches. A commit under
+	// these latches gets a higher revision.
 	floor int64
-	// asked is set once the latches are requested, and latched once they are granted in epoch.
+	// asked is set once the latches have been requested. latched is set once the owner has granted
+	// them, and epoch then holds that owner's epoch.
 	asked, latched bool
-	// used is set if the evaluation read from the part or has effects in it.
+	// used is set if evaluating the transaction read from this shard or produced writes to it.
 	used     bool
 	effects  []*kvdpb.KeyEffect
 	prepared bool
@@ -82,7 +88,8 @@ type errAgain struct{ cause error }
 func (e *errAgain) Error() string { return "attempt was given up: " + e.cause.Error() }
 func (e *errAgain) Unwrap() error { return e.cause }
 
-// again wraps the error of a step before the commit in errAgain if it is retryable.
+// again wraps err in errAgain if the transaction can be retried after it. err must come from a step
+// before the commit.
 func again(err error) error {
 	var aborted *errAgain
 	switch {
@@ -95,15 +102,18 @@ func again(err error) error {
 }
 
 const (
-	// touchEvery is the keepalive interval for the latches that an attempt holds.
+	// touchEvery is how often a transaction's coordinator sends keepalives for the latches that it
+	// holds.
 	touchEvery = 700 * time.Millisecond
-	// releaseTimeout is the timeout for releasing latches. By then they expire anyway.
+	// releaseTimeout is the timeout for a request that releases latches. After that time, the
+	// latches expire anyway.
 	releaseTimeout = 3 * time.Second
 	// askEvery is the interval between queries for the outcome of a commit.
 	askEvery = 20 * time.Millisecond
 )
 
-// try makes one attempt.
+// try makes one attempt to execute the transaction: it latches the keys, evaluates the transaction
+// and commits any writes.
 func (a *coordinator) try(ctx context.Context) (Response, error) {
 	if err := a.plan(); err != nil {
 		return Response{}, again(err)
@@ -133,8 +143,8 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 		res.Finish(rev)
 		return Response{Message: res.Txn, Revision: rev}, nil
 	}
-	// Ignore the client's cancellation from here on, so that prepared parts are committed or
-	// aborted.
+	// Ignore the client's cancellation from here on, so that shards that have prepared the
+	// transaction always get a commit or an abort.
 	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.courier.cfg.RequestTimeout)
 	defer cancel()
 	rev, err := a.finish(finish, res)
@@ -145,7 +155,8 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	return Response{Message: res.Txn, Revision: rev}, nil
 }
 
-// plan splits the spans that the transaction may touch at shard boundaries.
+// plan divides the key spans that the transaction may touch at shard boundaries, and builds one
+// shardPart per shard.
 func (a *coordinator) plan() error {
 	byShard := map[uint64]*shardPart{}
 	for _, t := range eval.Spans(a.req) {
@@ -174,8 +185,8 @@ func (a *coordinator) plan() error {
 	return nil
 }
 
-// insert keeps the parts in key order. Shards do not overlap, so any of their
-// spans orders them.
+// insert adds p to a.parts, which it keeps in key order. span may be any of p's spans: shards do
+// not overlap, so each span gives the same position.
 func (a *coordinator) insert(p *shardPart, span keyspace.Span) {
 	p.extent = span
 	at := len(a.parts)
@@ -196,12 +207,13 @@ func (p *shardPart) cover(span keyspace.Span) {
 	}
 }
 
-// request returns a request for a part. The caller sets its Step.
+// request returns a request that addresses this transaction's state in the shard of p. The caller
+// sets its Step.
 func (a *coordinator) request(p *shardPart) *kvdpb.PartRequest {
 	return &kvdpb.PartRequest{Txn: a.id, Epoch: p.epoch}
 }
 
-// latch latches all parts, in key order.
+// latch acquires the transaction's latches in all its shards, one shard at a time and in key order.
 func (a *coordinator) latch(ctx context.Context) error {
 	for _, p := range a.parts {
 		m := a.request(p)
@@ -235,7 +247,8 @@ func (a *coordinator) latch(ctx context.Context) error {
 	return nil
 }
 
-// keep sends keepalives for the latches until stopTouch is called.
+// keep starts sending keepalives for the transaction's latches in the background, until a.stopTouch
+// is called.
 func (a *coordinator) keep() {
 	ctx, cancel := context.WithCancel(a.x.tasks.ctx)
 	timer := time.AfterFunc(touchEvery, func() { a.touch(ctx) })
@@ -258,7 +271,8 @@ func (a *coordinator) touch(ctx context.Context) {
 		for _, p := range latched {
 			m := a.request(p)
 			m.Step = &kvdpb.PartRequest_Touch{Touch: &kvdpb.PartTouch{}}
-			// The next step that needs a lost latch reports the error.
+			// Ignore the error. If the latches were lost, the next step that needs them reports
+			// that.
 			_, _ = a.x.sendStep(ctx, p.extent, m, true)
 		}
 		wait := time.NewTimer(touchEvery)
@@ -270,7 +284,8 @@ func (a *coordinator) touch(ctx context.Context) {
 	}
 }
 
-// evaluate evaluates the transaction on the latched keys, and assigns its effects to the parts.
+// evaluate evaluates the transaction on the latched keys, and assigns each resulting write to the
+// shardPart of its key.
 func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 	res, err := a.run(ctx, &latchedReader{a: a})
 	if err != nil {
@@ -294,7 +309,7 @@ func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 	return res, nil
 }
 
-// partOf returns the part whose latches cover a key.
+// partOf returns the shardPart whose key range covers key, or nil.
 func (a *coordinator) partOf(key []byte) *shardPart {
 	i := sort.Search(len(a.parts), func(i int) bool { return string(key) < string(a.parts[i].extent.End) })
 	if i == len(a.parts) || !a.parts[i].extent.Contains(key) {
@@ -303,7 +318,8 @@ func (a *coordinator) partOf(key []byte) *shardPart {
 	return a.parts[i]
 }
 
-// narrow releases the parts that the evaluation did not use.
+// narrow releases the latches in the shards that the evaluation neither read nor wrote, and removes
+// those shards from a.parts.
 func (a *coordinator) narrow() {
 	a.mu.Lock()
 	var used, unused []*shardPart
@@ -317,15 +333,17 @@ func (a *coordinator) narrow() {
 	if len(used) > 0 {
 		a.parts = used
 	} else {
-		// Nothing was read or written, so one part is enough to confirm the result.
+		// Nothing was read or written. Keep one shard, which is enough to confirm the revision of
+		// the response.
 		a.parts, unused = unused[:1], unused[1:]
 	}
 	a.mu.Unlock()
 	a.release(unused)
 }
 
-// release releases latches in the background. It includes latches that were requested without a
-// response, because they may have been granted and could block a whole shard until they expire.
+// release releases the transaction's latches in the given shards, in the background. It includes
+// latches whose request got no response, because they may have been granted and could block a whole
+// shard until they expire.
 func (a *coordinator) release(parts []*shardPart) {
 	for _, p := range parts {
 		if !p.asked {
@@ -342,14 +360,16 @@ func (a *coordinator) release(parts []*shardPart) {
 	}
 }
 
-// abandon gives up an attempt in which nothing was prepared.
+// abandon gives up an attempt before any shard has been prepared. It stops the keepalives and
+// releases all latches.
 func (a *coordinator) abandon() {
 	a.stopTouch()
 	a.release(a.parts)
 }
 
-// confirm finishes a transaction without effects. It gets the current revision while the latches
-// are held, and then has each owner confirm that revision and release its latches.
+// confirm finishes a transaction that writes nothing, and returns its revision. It gets the current
+// revision while the latches are held. Each shard's owner then confirms that no other owner had
+// taken over by that time, and releases its latches.
 func (a *coordinator) confirm(ctx context.Context) (int64, error) {
 	g, err := a.x.courier.current(ctx)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// describeParts formats the parts of an attempt: their spans, with "w" for writes, and the keys
-// that are prefetched with the latches.
+// describeParts formats each shard's portion of a transaction: its spans, with "w" for writes, and
+// the keys that are prefetched with the latches.
 func describeParts(a *coordinator) (out []string) {
 	for _, p := range a.parts {
 		s := ""
@@ -35,9 +35,9 @@ func describeParts(a *coordinator) (out []string) {
 	return out
 }
 
-// Parts are in key order, whatever the order of the operations, because that prevents deadlocks.
-// Ranges are cut at shard boundaries.
-func TestTransactionIsSplitIntoPartsInKeyOrder(t *testing.T) {
+// A transaction's shards are sorted in key order, whatever the order of its operations, because
+// latching in that order prevents deadlocks. Ranges are divided at shard boundaries.
+func TestCrossShardTransactionIsDividedByShardInKeyOrder(t *testing.T) {
 	w := newWorld(t, 1, "g", "p")
 	a := &coordinator{x: w.member(1).router.txns, req: &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte("z")}},
@@ -57,7 +57,8 @@ func TestTransactionIsSplitIntoPartsInKeyOrder(t *testing.T) {
 	require.Same(t, a.parts[2], a.anchor())
 	require.Nil(t, a.partOf(keyspace.User([]byte("m"))))
 
-	// narrow keeps the used parts in order. The record lists all of them except the anchor.
+	// narrow keeps only the used shards, in order. The commit record lists all of them as
+	// participants, except the last shard (the anchor).
 	a.parts[0].used, a.parts[1].used = true, true
 	a.narrow()
 	require.Len(t, a.parts, 2)
@@ -68,7 +69,7 @@ func TestTransactionIsSplitIntoPartsInKeyOrder(t *testing.T) {
 }
 
 // Before the commit, routing and latch errors cause a retry. Timeouts and auth errors do not.
-func TestRetryableCoordinatorErrors(t *testing.T) {
+func TestTxnCoordinatorRetriesRoutingAndLatchErrorsButNotTimeouts(t *testing.T) {
 	var aborted *errAgain
 	for _, err := range []error{errSplit, shard.ErrLatchLost, shard.ErrSpanMoving, errConnectionLost, errNoRoute, &shard.NotOwnerError{}} {
 		require.ErrorAs(t, again(err), &aborted)

@@ -13,9 +13,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// tryParallel sends a cross-shard transaction to the member that owns all of its shards, which
-// commits it in one round of Raft (package shard, type parallelTxn). It makes one attempt. If done
-// is false, nothing was written and the caller coordinates the transaction itself.
+// tryParallel tries the fast path for a cross-shard transaction whose shards all have their owners
+// on one member. It sends the transaction to that member, which commits it in one Raft round trip
+// (see type parallelTxn in package shard). It makes one attempt. If done is false, nothing was
+// written and the caller must coordinate the transaction itself.
 func (x *transactions) tryParallel(ctx context.Context, f *flight, q *op) (_ Response, done bool, _ error) {
 	first := x.firstOfOneOwner(q.txn)
 	if first == nil {
@@ -32,9 +33,9 @@ func (x *transactions) tryParallel(ctx context.Context, f *flight, q *op) (_ Res
 	return Response{}, true, err
 }
 
-// firstOfOneOwner returns the first shard of a transaction that is likely to qualify for a parallel
-// commit, and otherwise nil. It only saves a useless attempt: the owner checks the conditions
-// again.
+// firstOfOneOwner returns the transaction's first shard if the transaction is likely to qualify for
+// a parallel commit, which needs one member to own all its shards. Otherwise it returns nil. The
+// check only saves a useless attempt, because the owner checks the conditions again.
 func (x *transactions) firstOfOneOwner(req *pb.TxnRequest) (first *kvdpb.Descriptor) {
 	if x.courier.level() < version.Level6 || eval.NeedsBounds(req) {
 		return nil

@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A gateway offers a transaction to the owner of all its shards once, and falls back to the anchor
-// commit only if that attempt certainly wrote nothing.
+// If one member owns all shards of a transaction, the gateway sends the whole transaction to that
+// member once. The gateway falls back to coordinating a two-phase commit only if that attempt
+// certainly wrote nothing.
 func TestParallelCommitFallsBackOnlyIfNothingWasWritten(t *testing.T) {
 	const parallel, anchored = 7, 11
 	for _, c := range []struct {

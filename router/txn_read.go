@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// wants collects the keys that a transaction will read, so that the latch responses can include
-// them. Any other key is fetched on demand.
+// wants collects the keys that a transaction will read, so that the owners can return them in their
+// responses to the latch requests. Any other key is fetched on demand.
 func (a *coordinator) wants(req *pb.TxnRequest) {
 	value := func(key []byte) {
 		k := keyspace.User(key)
@@ -68,7 +68,8 @@ func (a *coordinator) wants(req *pb.TxnRequest) {
 	}
 }
 
-// wantsLease notes the lease that a put may attach its key to.
+// wantsLease records the client lease that a put may attach its key to, so that the latch request
+// can check whether the lease exists.
 func (a *coordinator) wantsLease(req *pb.PutRequest) {
 	if p := a.partOf(keyspace.User(req.Key)); p != nil && req.Lease != 0 {
 		if i, found := slices.BinarySearch(p.leases, req.Lease); !found {
@@ -77,8 +78,8 @@ func (a *coordinator) wantsLease(req *pb.PutRequest) {
 	}
 }
 
-// latchedReader is an eval.Reader for the keys that an attempt has latched. It is not safe for
-// concurrent use.
+// latchedReader is an eval.Reader for the keys that a cross-shard transaction has latched. It is
+// not safe for concurrent use.
 type latchedReader struct{ a *coordinator }
 
 // Attachable implements eval.Attacher.
@@ -87,12 +88,14 @@ func (l *latchedReader) Attachable(lease int64, key []byte) bool {
 	if p == nil {
 		return false
 	}
-	// The owner lists them in the order of the request, which is sorted.
+	// Binary search works, because the owner lists the existing leases in the order of the request,
+	// which is sorted.
 	_, found := slices.BinarySearch(p.attachable, lease)
 	return found
 }
 
-// evaluate runs the coordinator's transaction.
+// evaluate evaluates the transaction's compares and operations against the latched keys, without
+// committing anything.
 func (l *latchedReader) evaluate(ctx context.Context) (*eval.Result, error) {
 	var bounds eval.Bounds
 	if eval.NeedsBounds(l.a.req) {
@@ -269,7 +272,8 @@ type pointInTime struct {
 	p   readPoint
 }
 
-// point returns the read point for rev, or the transaction's own if rev is 0.
+// point returns the readPoint for the revision rev. If rev is 0, it returns the readPoint at which
+// the whole transaction reads.
 func (t *pointInTime) point(rev int64) readPoint {
 	if rev == 0 {
 		return t.p
@@ -301,8 +305,8 @@ func (t *pointInTime) Range(ctx context.Context, span keyspace.Span, o mvcc.Rang
 	if o.Desc {
 		req.SortOrder = pb.RangeRequest_DESCEND
 	}
-	// The evaluation accounts for the memory of the keys that it keeps, so this charge is
-	// temporary.
+	// Charge the fetched keys to the request's memory budget only until this function returns. The
+	// evaluation separately accounts for the keys that it keeps.
 	ctx, discard := room.Temporary(ctx)
 	defer discard()
 	answers, err := t.r.gather(ctx, req, span, t.point(o.Rev))

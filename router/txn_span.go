@@ -12,11 +12,11 @@ import (
 // Computing it does not allocate, which keeps the common single-key transaction cheap.
 type txnSpan struct {
 	start []byte
-	// end is exclusive, or inclusive if endIsKey is set. If endless is set, the span extends to the
-	// end of the key space.
+	// end is the end of the span. It is exclusive, unless endIsKey is set. If endless is set, the
+	// span extends to the end of the key space.
 	end               []byte
 	endIsKey, endless bool
-	// any is set if the transaction touches any key, and writes if it may write one.
+	// any is set if the transaction touches at least one key. writes is set if it may write a key.
 	any, writes bool
 }
 
@@ -43,8 +43,8 @@ func (h *txnSpan) txn(r *pb.TxnRequest) {
 	}
 }
 
-// add extends the span by an etcd-style key range. An empty range still has to be evaluated, so it
-// counts as its start key.
+// add extends the span to cover an etcd-style key range. An empty range still has to be evaluated
+// by some shard, so it is treated as its start key.
 func (h *txnSpan) add(key, rangeEnd []byte) {
 	if !h.any || bytes.Compare(key, h.start) < 0 {
 		h.start = key

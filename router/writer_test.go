@@ -15,9 +15,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The owner receives the identity of the writing client. Forwarded requests carry it from level 3
-// on.
-func TestOwnerReceivesWriterIdentity(t *testing.T) {
+// The owner receives the identity of the writing client. Forwarded requests carry the identity from
+// compatibility level 3 on.
+func TestShardOwnerReceivesIdentityOfWritingClient(t *testing.T) {
 	w := newWorld(t, 2)
 	var heard writers.Writer
 	w.mu.Lock()
