@@ -10,18 +10,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// comparison determines what an undo does with each key.
+// comparison compares the state to restore with the state at Request.Until, and determines what the
+// undo does with each key.
 type comparison struct {
 	store Store
 	req   Request
-	// newest, if above Until, is a revision at which to check that keys have not changed since
-	// Until.
+	// newest is the current revision. If it is above Request.Until, the keys are also read at
+	// newest, to detect those that have changed since Until.
 	newest int64
 	// leases is the set of live leases, loaded on first use.
 	leases map[int64]struct{}
 	// existing, if not nil, is called for every Kubernetes object that will exist after the undo.
 	existing func(*object)
-	// anyKey is set once a key with the prefix was seen.
+	// anyKey is set once the comparison has seen any key with the request's prefix.
 	anyKey bool
 }
 
@@ -114,8 +115,8 @@ func (c *comparison) markExisting(o *object) {
 	}
 }
 
-// inScope reports whether a key that has changed since To is within the undo's scope. It also sets
-// d.Lease, and d.Left if the key must be skipped.
+// inScope reports whether the undo covers a key that has changed since the revision to restore. It
+// also sets d.Lease and, if the key must be skipped, d.Left.
 func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 	switch {
 	case c.req.DeletedOnly && d.Now != nil:
@@ -148,8 +149,8 @@ func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 		}
 	}
 	if d.Now != nil && string(d.Then.Value) == string(d.Now.Value) && (ended || d.Lease == d.Now.Lease) {
-		// The key was rewritten with the same value. If a new lease has replaced an expired one,
-		// keep the new lease.
+		// The key was rewritten with the same value, so there is nothing to restore. If the old
+		// lease has expired and the key now has a new lease, keep the new lease.
 		return false, nil
 	}
 	d.Left = d.then.managed()

@@ -9,15 +9,16 @@ import (
 )
 
 const (
-	// headsAtATime and valuesAtATime limit the keys that one transaction reads, without and with
-	// their values.
+	// headsAtATime limits the keys that one transaction reads without their values. valuesAtATime
+	// limits the keys that it reads with their values.
 	headsAtATime  = 500
 	valuesAtATime = 16
 )
 
-// unchanged returns the keys of a part that have not changed since Until. It records each other key
-// as skipped, or as done if it already has the desired value. If lost is set, an earlier attempt
-// whose response was lost may have written that value.
+// unchanged rereads a batch of keys after its write has failed a compare, and returns the keys that
+// have not changed since Request.Until. It records each changed key as done if the key already has
+// the desired value, and otherwise as skipped. If lost is set, an earlier attempt whose response
+// was lost may have written the desired value.
 func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (same []*Difference, err error) {
 	heads, _, err := w.present(ctx, part, headsAtATime, true)
 	if err != nil {
@@ -57,7 +58,8 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	case written > w.begun:
 		return same, w.wrote(written, written, counted(done))
 	}
-	// A read does not show when a key was deleted, so report the widest possible revision range.
+	// The attempt whose response was lost only deleted keys. A read does not show when a key was
+	// deleted, so report the widest possible revision range.
 	return same, w.wrote(w.begun+1, newest, counted(done))
 }
 

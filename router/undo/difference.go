@@ -12,16 +12,18 @@ import (
 // Difference describes how an undo changes one key.
 type Difference struct {
 	Key []byte
-	// Then is the version to restore, and Now the version at Until. nil means that the key did not
-	// exist.
+	// Then is the version to restore, and Now is the version at Request.Until. nil means that the
+	// key did not exist.
 	Then, Now *mvccpb.KeyValue
 	// Lease is the lease that the restored key is attached to.
 	Lease int64
 	// Left is the reason why the key is skipped, or empty if it is written.
 	Left string
-	// then and now are the parsed values, or nil if they are not Kubernetes objects.
+	// then and now are the values of Then and Now, parsed as Kubernetes objects. Each is nil if the
+	// value is not such an object.
 	then, now *object
-	// step marks an intermediate write, which does not count toward progress.
+	// step marks an intermediate write, such as the deletion that precedes restoring a recreated
+	// Kubernetes object. It does not count toward the reported progress.
 	step bool
 }
 
@@ -59,7 +61,8 @@ func (d *Difference) replaced() bool {
 	return d.then != nil && d.now != nil && d.then.uid != d.now.uid
 }
 
-// unchangedSinceUntil reports whether the key still has its version from revision Until.
+// unchangedSinceUntil reports whether the key's current version, present, is still the version that
+// it had at Request.Until.
 func (d *Difference) unchangedSinceUntil(present *mvccpb.KeyValue) bool {
 	if d.Now == nil || present == nil {
 		return d.Now == nil && present == nil
@@ -75,7 +78,8 @@ func (d *Difference) isRestored(present *mvccpb.KeyValue) bool {
 	return bytes.Equal(d.Then.Value, present.Value) && d.Lease == present.Lease
 }
 
-// size estimates the key's bytes in a transaction, which also reads the current value.
+// size estimates how many bytes the key adds to a transaction. It includes the current value, which
+// the transaction also reads.
 func (d *Difference) size() int {
 	return 2*len(d.Key) + len(d.Then.GetValue()) + len(d.Now.GetValue())
 }

@@ -11,16 +11,16 @@ import (
 
 const (
 	separator = '/'
-	// directoryLines is the maximum number of directories in a plan, and maxDirectories the maximum
-	// while counting. A summary with fewer than minDirectoryLines directories is too coarse to be
-	// useful.
+	// directoryLines is the maximum number of directories that an undo plan lists. maxDirectories
+	// is the maximum number that is tracked while the keys are counted. A list with fewer than
+	// minDirectoryLines directories is too coarse to be useful.
 	directoryLines    = 30
 	maxDirectories    = 4096
 	minDirectoryLines = 4
 )
 
-// directories counts changed keys by directory, at the greatest depth that fits in maxDirectories
-// entries.
+// directories counts the changed keys per directory (key prefix that ends in a separator). It uses
+// the deepest directory level that needs at most maxDirectories entries.
 type directories struct {
 	counts map[string]*kvdpb.UndoCount
 	// depth is the maximum number of separators in a directory name.
@@ -98,8 +98,9 @@ func (t *directories) shallower() (map[string]*kvdpb.UndoCount, int) {
 	return counts, depth
 }
 
-// lines returns at most directoryLines directories, sorted by name. If merging into parents would
-// leave too few, it returns the largest directories and one line with the sum of the rest.
+// lines returns the per-directory counts for the plan: at most directoryLines entries, sorted by
+// name. It merges directories into their parents to fit. If merging would leave too few entries, it
+// instead returns the largest directories and one entry with the sum of the rest.
 func (t *directories) lines() []*kvdpb.UndoCount {
 	for len(t.counts) > directoryLines {
 		counts, depth := t.shallower()

@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
-// losingStore loses the response to the first write, after calling then.
+// losingStore is a store that loses the response to the first write. After that write is applied,
+// and before it returns a timeout, it calls the function in the field then.
 type losingStore struct {
 	*undotest.Store
 	then func()
@@ -29,7 +30,7 @@ func (s *losingStore) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnRespo
 	return resp, err
 }
 
-func TestLostWriteIsNotAppliedTwice(t *testing.T) {
+func TestUndoWriteWithLostResponseIsNotAppliedTwice(t *testing.T) {
 	m := undotest.New()
 	to := m.Put("a", "1", 0)
 	req := Request{To: to, Until: m.Delete("a")}

@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// row is a key with its version in each of several states. An entry is nil if the key did not exist
-// in that state.
+// row is a key together with its version in each of several snapshots of the store. An entry is nil
+// if the key did not exist in that snapshot.
 type row struct {
 	key    []byte
 	values []*mvccpb.KeyValue

@@ -50,7 +50,9 @@ func objectFromKey(key []byte) *object {
 	return o
 }
 
-// parseJSON accepts a value only if it has a kind and a UID. Only API servers assign UIDs.
+// parseJSON parses a Kubernetes object that is stored as JSON. It returns nil unless the value has
+// a kind and a UID. Only API servers assign UIDs, so a manifest that a user stored does not count
+// as an object.
 func parseJSON(value []byte) *object {
 	var read struct {
 		APIVersion, Kind string
@@ -169,8 +171,8 @@ func (o *object) managed() string {
 	case o.kind == "Event" && (o.group == "" || o.group == "events.k8s.io"), o.kind == "Lease" && o.group == "coordination.k8s.io":
 		return leftEphemeral
 	case o.kind == "Pod" && o.group == "" && len(o.owners) > 0:
-		// Controllers replace pods immediately, and a kubelet never restarts a pod that it has
-		// terminated.
+		// Do not restore or delete pods that have an owner. Their controllers replace pods
+		// immediately, and a kubelet never restarts a pod that it has terminated.
 		return leftManagedPod
 	}
 	return ""

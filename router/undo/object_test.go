@@ -18,7 +18,8 @@ func field(to []byte, number protowire.Number, value string) []byte {
 	return protowire.AppendString(protowire.AppendTag(to, number, protowire.BytesType), value)
 }
 
-// stored encodes an object as API servers store built-in kinds.
+// stored encodes a Kubernetes object in the protobuf format in which API servers store built-in
+// kinds.
 func stored(apiVersion, kind, namespace, name, uid string, more ...string) string {
 	meta := field(field(field(nil, 1, name), 3, namespace), 5, uid)
 	meta = protowire.AppendVarint(protowire.AppendTag(meta, 7, protowire.VarintType), 3)
@@ -83,7 +84,8 @@ func testNamespace(t *testing.T, anew bool) {
 		add("/registry/events/"+ns+"/e", stored("v1", "Event", ns, "e", ns+"-event"))
 		for i := range 3 {
 			name := fmt.Sprint(ns, i)
-			// Some dependents sort before their owners, so key order is not a valid write order.
+			// Some dependent objects sort before their owners, so key order is not a valid write
+			// order.
 			add("/registry/a-claims/"+ns+"/"+name, stored("v1", "Claim", ns, name, name+"-pod", name+"-SET"))
 			add("/registry/replicasets/"+ns+"/"+name, stored("apps/v1", "ReplicaSet", ns, name, name+"-set", name+"-deployment"))
 			add("/registry/deployments/"+ns+"/"+name, stored("apps/v1", "Deployment", ns, name, name+"-deployment"))
@@ -130,7 +132,7 @@ func testNamespace(t *testing.T, anew bool) {
 	}
 }
 
-func TestPlanWarnsOfObjectsThatKubernetesWouldDelete(t *testing.T) {
+func TestUndoPlanWarnsOfObjectsThatKubernetesWouldDelete(t *testing.T) {
 	m := undotest.New()
 	m.Put("/registry/deployments/shop/web", stored("apps/v1", "Deployment", "shop", "web", "d", "deleting"), 0)
 	m.Put("/registry/claims/shop/lost", stored("v1", "Claim", "shop", "lost", "p2", "nobody"), 0)
@@ -152,7 +154,7 @@ func texts(keys [][]byte) (all []string) {
 	return all
 }
 
-func TestOwnerReferenceCycle(t *testing.T) {
+func TestUndoRestoresKubernetesObjectsInOwnerReferenceCycle(t *testing.T) {
 	m := undotest.New()
 	m.Put("a", stored("v1", "A", "", "a", "a", "b"), 0)
 	to := m.Put("b", stored("v1", "B", "", "b", "b", "a"), 0)
@@ -161,7 +163,7 @@ func TestOwnerReferenceCycle(t *testing.T) {
 	require.EqualValues(t, 2, done.Written)
 }
 
-func TestPlanSummarizesChangesByDirectory(t *testing.T) {
+func TestUndoPlanSummarizesChangesByDirectory(t *testing.T) {
 	lines := func(names ...string) []string {
 		m := undotest.New()
 		var puts []*pb.RequestOp

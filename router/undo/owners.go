@@ -11,7 +11,8 @@ const (
 	// maxObjects and maxOwned limit the memory of an ownerGraph to about 100 MB.
 	maxObjects = 1 << 21
 	maxOwned   = 1 << 18
-	// maxLevels limits the depth of owner chains that are ordered. A CronJob's pod is on level 2.
+	// maxLevels limits the depth of the Kubernetes owner chains whose write order is enforced. For
+	// example, the pod of a CronJob has depth 2 (CronJob, Job, Pod).
 	maxLevels = 8
 )
 
@@ -24,9 +25,10 @@ type ownerGraph struct {
 	seed maphash.Seed
 	// existing holds the objects that will exist after the undo.
 	existing map[uint64]struct{}
-	// owned holds the objects that the undo changes and that have owners.
+	// owned holds the objects that the undo changes and that have owner references.
 	owned map[uint64]*dependent
-	// namespaces is set if the undo restores a namespace. Namespaces form the last level.
+	// namespaces is set if the undo restores a namespace. Namespaces are written after all other
+	// objects.
 	namespaces bool
 	last       int
 }
@@ -72,20 +74,21 @@ func (f *ownerGraph) check() error {
 	return nil
 }
 
-// restoresNamespace reports whether d restores a deleted namespace. Namespaces are written last:
-// while one is missing, controllers cannot recreate the objects that are about to be restored in
-// it.
+// restoresNamespace reports whether d restores a deleted Kubernetes namespace. Namespaces are
+// written last, because as long as a namespace is missing, controllers cannot recreate the objects
+// that the undo is about to restore in it.
 func (d *Difference) restoresNamespace() bool {
 	return d.Now == nil && d.then != nil && d.then.isNamespace(d.then.name)
 }
 
-// arrange gives every object a higher level than its owners. Levels are written in ascending order.
+// arrange computes the write order. It gives every object a higher level number than its owners,
+// and the undo writes the levels in ascending order.
 func (f *ownerGraph) arrange() {
 	for moved := true; moved; {
 		moved = false
 		for _, r := range f.owned {
 			for _, id := range r.owners {
-				// Objects in an ownership cycle end up at maxLevels.
+				// The cap at maxLevels also ends the loop for objects in an ownership cycle.
 				if owner := f.owned[id]; owner != nil && owner.level >= r.level && r.level < maxLevels {
 					r.level, moved = min(owner.level+1, maxLevels), true
 				}
@@ -114,7 +117,8 @@ func (f *ownerGraph) level(d *Difference) int {
 	return 0
 }
 
-// orphans returns the sorted keys of restored objects none of whose owners will exist.
+// orphans returns the sorted keys of the restored objects that will have no existing owner after
+// the undo.
 func (f *ownerGraph) orphans() (keys []string) {
 	for _, r := range f.owned {
 		if r.back && !f.hasOwner(r) {

@@ -13,14 +13,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxTries limits the retries of a part that make no progress.
+// maxTries limits how often the write of one batch of keys is retried without making progress.
 const maxTries = 5
 
-// part writes keys in one revision. If some have changed since Until, it skips those and retries
-// the rest.
+// part writes a batch of keys in one revision. If some of the keys have changed since
+// Request.Until, it skips them and retries with the rest.
 //
-// It also retries after a lost response. If the first attempt was applied, the compares now fail,
-// and the keys are found to have the desired values.
+// It also retries after a lost response. If the first attempt was applied, the retry's compares
+// fail, and the keys are then found to have the desired values already.
 func (w *writer) part(ctx context.Context, part []*Difference) error {
 	lost := false
 	for try := 0; len(part) > 0; try++ {
@@ -34,7 +34,8 @@ func (w *writer) part(ctx context.Context, part []*Difference) error {
 				return err
 			}
 			if try >= maxTries && len(part) == before {
-				// Another client keeps creating and deleting these keys.
+				// The compares keep failing although the keys look unchanged, so another client
+				// keeps creating and deleting these keys. Skip them.
 				return w.leave(part, leftSince)
 			}
 		case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) && try < maxTries:
@@ -56,8 +57,10 @@ func (w *writer) part(ctx context.Context, part []*Difference) error {
 	return nil
 }
 
-// notDeletedSince leaves out the missing keys that another client has deleted after Until. The
-// compare for a missing key would pass again, although the lost attempt may have created the key.
+// notDeletedSince filters a batch before it is retried after a lost response. It skips the keys to
+// be recreated that another client has deleted after Request.Until. The lost attempt may have
+// created such a key. The key is now missing again, so its compare would pass and the retry would
+// revert the other client's deletion.
 func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest []*Difference, err error) {
 	var deleted []*Difference
 	for _, d := range part {
@@ -70,7 +73,8 @@ func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest 
 				return nil, err
 			}
 		}
-		// A deletion by the undo itself is the first step of replacing a recreated object.
+		// Ignore deletions by the undo itself. Such a deletion is the first step of replacing a
+		// Kubernetes object that was recreated.
 		if v.GetDeleted() && v.Moment.GetRevision() > w.req.Until && v.Writer.GetCause() != kvdpb.HistoryWriter_UNDO {
 			deleted = append(deleted, d)
 		} else {
@@ -80,13 +84,15 @@ func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest 
 	return rest, w.leave(deleted, leftSince)
 }
 
-// isTransient reports whether an error is transient. The transaction may have been applied.
+// isTransient reports whether an error is temporary, so that a retry may succeed. After such an
+// error, the transaction may or may not have been applied.
 func isTransient(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
 }
 
-// counted returns the number of a part's keys that count toward progress.
+// counted returns how many keys of a batch count toward the reported progress. Intermediate writes
+// (Difference.step) do not count.
 func counted(part []*Difference) (keys int) {
 	for _, d := range part {
 		if !d.step {
@@ -96,8 +102,8 @@ func counted(part []*Difference) (keys int) {
 	return keys
 }
 
-// request builds the transaction that writes a part, provided that none of its keys has changed
-// since Until.
+// request builds the transaction that writes a batch of keys, provided that none of the keys has
+// changed since Request.Until.
 func request(part []*Difference) *pb.TxnRequest {
 	req := &pb.TxnRequest{Compare: make([]*pb.Compare, len(part)), Success: make([]*pb.RequestOp, len(part))}
 	for i, d := range part {
@@ -116,8 +122,9 @@ func request(part []*Difference) *pb.TxnRequest {
 	return req
 }
 
-// attachable handles keys whose leases have expired since the comparison. It skips them or, with
-// WithoutLease, detaches them.
+// attachable handles the keys whose leases have expired since the undo compared the states, and
+// returns the keys that can still be written. It skips a key with an expired lease or, with
+// Request.WithoutLease, restores the key without a lease.
 func (w *writer) attachable(ctx context.Context, part []*Difference) (rest []*Difference, err error) {
 	leases, err := w.store.Leases(ctx)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 
 const (
 	// An undo of up to wholeKeys keys and wholeBytes bytes is written in one revision. A larger
-	// undo is written in parts of partKeys keys.
+	// undo is written in batches of partKeys keys, each in its own revision.
 	wholeKeys  = 4000
 	wholeBytes = 8 << 20
 	partKeys   = 1000
@@ -59,8 +59,9 @@ type survey struct {
 	*comparison
 	ownerGraph  *ownerGraph
 	directories *directories
-	// keys and bytes count the plain keys, and parts the transactions that they need if they do not
-	// fit in one. objects counts the Kubernetes objects, which get one revision each.
+	// keys and bytes count the keys that are not Kubernetes objects. parts is the number of
+	// transactions that these keys need if they do not fit in one transaction. objects counts the
+	// Kubernetes objects, which get one revision each.
 	keys, bytes, parts, objects int64
 	last                        partSize
 	// values is the total size of the restored values.
@@ -147,10 +148,11 @@ func (s *survey) revisions() int64 {
 	return s.objects + s.parts
 }
 
-// partSize is the size of the part that is being filled.
+// partSize is the size of the batch of keys that is being collected for one transaction.
 type partSize struct{ keys, bytes int }
 
-// take adds a key to the current part, or starts a new part if the key does not fit.
+// take counts a key toward the current batch, which may hold at most the given number of keys. If
+// the key does not fit, take starts a new batch with it and returns false.
 func (r *partSize) take(d *Difference, keys int) (fits bool) {
 	fits = r.keys > 0 && r.keys < keys && r.bytes+d.size() <= wholeBytes
 	if !fits {
@@ -195,7 +197,8 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 	return p
 }
 
-// chosen selects the plan's examples, spread as evenly as possible over the kinds of change.
+// chosen selects the example differences that the plan shows. It spreads them as evenly as possible
+// over deleted, changed and recreated keys.
 func (s *survey) chosen() (all []*kvdpb.UndoDifference) {
 	for i := range exampleCount {
 		for _, change := range []kvdpb.UndoDifference_Change{kvdpb.UndoDifference_DELETED, kvdpb.UndoDifference_CHANGED, kvdpb.UndoDifference_BACK} {

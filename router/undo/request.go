@@ -28,8 +28,8 @@ type Request struct {
 	WithoutLease bool
 	// Namespace, if set, limits the undo to this Kubernetes namespace and its objects.
 	Namespace string
-	// WrittenByUndo touches only the keys whose last change up to Until was made by an undo. It
-	// needs a Store that is also a History.
+	// WrittenByUndo limits the undo to the keys whose last change up to Until was made by an
+	// earlier undo. It needs a Store that also implements History.
 	WrittenByUndo bool
 }
 

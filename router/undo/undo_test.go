@@ -189,7 +189,7 @@ func TestOnlyLargeUndoIsSplitIntoSeveralRevisions(t *testing.T) {
 	}
 }
 
-func TestDeletedOnlyAndUntilLimitScope(t *testing.T) {
+func TestUndoSkipsKeysExcludedByDeletedOnlyOrChangedAfterUntil(t *testing.T) {
 	m := undotest.New()
 	m.Put("a/changed", "1", 0)
 	to := m.Put("a/deleted", "1", 0)
@@ -223,7 +223,7 @@ func TestDeletedOnlyAndUntilLimitScope(t *testing.T) {
 	require.ErrorIs(t, Write(t.Context(), m, Request{To: to}, nil), ErrRevisions)
 }
 
-func TestKeysWithExpiredLeasesAreSkippedOrDetached(t *testing.T) {
+func TestUndoSkipsKeysWithExpiredLeaseOrRestoresThemWithoutLease(t *testing.T) {
 	m := undotest.New()
 	m.Lives[1], m.Lives[2], m.Lives[3] = struct{}{}, struct{}{}, struct{}{}
 	m.Put("ended", "v", 1)
@@ -254,7 +254,7 @@ func TestKeysWithExpiredLeasesAreSkippedOrDetached(t *testing.T) {
 	require.Equal(t, []int64{0, 0, 2, 2}, []int64{now["ended"].Lease, now["ends"].Lease, now["lives"].Lease, now["renewed"].Lease})
 }
 
-// An interrupted undo keeps the parts that it has written, and a second undo completes the rest.
+// An interrupted undo keeps the batches that it has written, and a second undo completes the rest.
 func TestInterruptedUndoCanBeCompleted(t *testing.T) {
 	m := undotest.New()
 	var puts []*pb.RequestOp

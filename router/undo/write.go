@@ -26,7 +26,8 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	if err != nil {
 		return err
 	}
-	// newest stays unset: the compares of each write detect the keys that have changed since Until.
+	// Leave comparison.newest unset. The compares in each write transaction already detect the keys
+	// that have changed since req.Until.
 	s := newSurvey(&comparison{store: store, req: req})
 	if err := s.run(ctx); err != nil {
 		return err
@@ -47,7 +48,7 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 type writer struct {
 	*survey
 	tell func(*kvdpb.UndoProgress) error
-	// begun is a revision from before the first write.
+	// begun is the cluster's revision before the undo's first write.
 	begun int64
 
 	mu struct {
@@ -58,7 +59,8 @@ type writer struct {
 	}
 }
 
-// level writes the Kubernetes objects of one level. Level 0 also includes all plain keys.
+// level writes the Kubernetes objects that have the given position in the write order (see
+// ownerGraph.arrange). Level 0 also writes all keys that are not Kubernetes objects.
 func (w *writer) level(ctx context.Context, level int) (err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(objectsAtATime)
@@ -99,8 +101,9 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 	return w.part(ctx, part)
 }
 
-// object writes a Kubernetes object. A recreated object is deleted first, because Kubernetes
-// assumes that an object's UID never changes.
+// object writes one Kubernetes object. If the object has been deleted and recreated under the same
+// key, the current object is deleted first, because Kubernetes assumes that an object's UID never
+// changes.
 func (w *writer) object(ctx context.Context, d *Difference) error {
 	if !d.replaced() {
 		return w.part(ctx, []*Difference{d})
@@ -115,7 +118,8 @@ func (w *writer) object(ctx context.Context, d *Difference) error {
 	return w.part(ctx, []*Difference{{Key: d.Key, Then: d.Then, Lease: d.Lease, then: d.then}})
 }
 
-// alreadyRestored removes from the total the keys that another client has already restored.
+// alreadyRestored lowers the total in the progress report by the number of keys that another client
+// has already restored.
 func (w *writer) alreadyRestored(keys int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -141,7 +145,8 @@ func (w *writer) wrote(first, last int64, keys int) error {
 	return nil
 }
 
-// leave records keys that were in the plan but are skipped.
+// leave records that keys from the plan are skipped for the reason why. It sends a progress report
+// once enough skipped keys have accumulated.
 func (w *writer) leave(all []*Difference, why string) error {
 	w.mu.Lock()
 	for _, d := range all {
