@@ -28,7 +28,7 @@ type Store struct {
 	States []State
 	// Lives is the set of live leases.
 	Lives map[int64]struct{}
-	// Before is called before each transaction of an undo that writes, outside of the lock.
+	// Before, if set, is called before each write transaction of an undo, without the lock held.
 	Before func() error
 	// After is called after each successful write of an undo. An error simulates a lost response.
 	After func() error
