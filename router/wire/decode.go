@@ -186,7 +186,8 @@ func decodeRequestOp(b []byte, m *pb.RequestOp, depth int) bool {
 		if !ok {
 			return !f.unsupported
 		}
-		// Protobuf would merge or replace a second member of the oneof.
+		// Fall back to the protobuf library if the oneof is already set, because the library would
+		// merge or replace the earlier field.
 		if wt != wireBytes || m.Request != nil {
 			return false
 		}
@@ -333,8 +334,8 @@ func decodeKV(b []byte, m *mvccpb.KeyValue) bool {
 	}
 }
 
-// setHeader decodes a header into *h, which must not be set yet: protobuf
-// would merge the two.
+// setHeader decodes a response header into *h. It returns false if *h is already set, because the
+// protobuf library would merge the two headers.
 func setHeader(b []byte, h **pb.ResponseHeader) bool {
 	if *h != nil {
 		return false

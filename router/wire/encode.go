@@ -8,7 +8,7 @@ import (
 // Each sizeX function has a matching appendX that appends exactly that many bytes. Nested sizes are
 // recomputed at each level, which is cheap because only nested transactions add levels.
 
-// SizeHeader is the size of a response header's content.
+// SizeHeader returns the encoded size of a response header, without its field tag and length.
 func SizeHeader(m *pb.ResponseHeader) int {
 	if m == nil {
 		return 0
@@ -33,7 +33,8 @@ func sizeHeaderField(m *pb.ResponseHeader) int {
 	return sizeMessage(1, SizeHeader(m))
 }
 
-// SizeHeaderField is the size of a header as the first field of a response.
+// SizeHeaderField returns the encoded size of a response header, including its field tag and
+// length.
 func SizeHeaderField(m *pb.ResponseHeader) int { return sizeHeaderField(m) }
 
 // AppendHeaderField appends a header as the first field of a response; the rest

@@ -84,8 +84,8 @@ func appendLength(b []byte, field, n int) []byte {
 	return appendVarint(appendTag(b, field, wireBytes), uint64(n))
 }
 
-// fields reads the fields of one message. After malformed or unsupported input, odd is set and next
-// returns false.
+// fields reads the fields of one protobuf message. After malformed or unsupported input, the flag
+// unsupported is set and next returns false.
 type fields struct {
 	b           []byte
 	unsupported bool

@@ -17,8 +17,8 @@ type pieces struct {
 }
 
 // Pieces encodes a large response, without its header, as a list of byte slices. It clears the
-// elements of m.Kvs as it goes, so that they can be freed. Values of at least shared bytes are
-// referenced instead of copied.
+// elements of m.Kvs as it goes, so that they can be freed. A value whose length is at least the
+// argument shared is referenced instead of copied.
 func Pieces(m *pb.RangeResponse, shared int) [][]byte {
 	var p pieces
 	for i, kv := range m.Kvs {
@@ -58,7 +58,7 @@ func (p *pieces) reserve(n int) {
 	}
 }
 
-// cut ends the current piece.
+// cut appends the bytes of p.chunk that have not been added yet to p.all, as one slice.
 func (p *pieces) cut() {
 	if n := len(p.chunk); n > p.begun {
 		p.all = append(p.all, p.chunk[p.begun:n:n])

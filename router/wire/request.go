@@ -184,7 +184,7 @@ func sizeCompare(m *pb.Compare) int {
 	}
 	n := sizeInt(1, int64(m.Result)) + sizeInt(2, int64(m.Target)) + sizeBytes(3, m.Key) +
 		sizeBytes(compareRangeEnd, m.RangeEnd)
-	// A member of a oneof is encoded even if it is zero.
+	// A field of a oneof is encoded even if its value is zero.
 	switch u := m.TargetUnion.(type) {
 	case *pb.Compare_Version:
 		n += 1 + sizeVarint(uint64(u.Version))

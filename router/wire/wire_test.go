@@ -23,7 +23,7 @@ func kv(s string) *mvccpb.KeyValue {
 	return &mvccpb.KeyValue{Key: []byte(s), Value: []byte("v" + s), CreateRevision: 2, ModRevision: 1 << 40, Version: 3, Lease: -1}
 }
 
-// samples cover every field of every message.
+// samples returns test messages that together set every field of every supported message type.
 func samples() []proto.Message {
 	h := &pb.ResponseHeader{ClusterId: 1 << 63, MemberId: 7, Revision: 300, RaftTerm: 2}
 	rng := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Limit: 10, Revision: -5, SortOrder: pb.RangeRequest_DESCEND,
@@ -77,7 +77,7 @@ func encode(m proto.Message) (b []byte, size int, ok bool) {
 	return b, SizeHeaderField(Header(m)) + body, true
 }
 
-func TestRoundTripWithProtobufLibrary(t *testing.T) {
+func TestHandWrittenCodecRoundTripsWithProtobufLibrary(t *testing.T) {
 	for _, m := range samples() {
 		name := string(m.ProtoReflect().Descriptor().Name())
 		t.Run(name, func(t *testing.T) {
@@ -98,7 +98,7 @@ func TestRoundTripWithProtobufLibrary(t *testing.T) {
 	}
 }
 
-func TestEmptyAndNilMessages(t *testing.T) {
+func TestEmptyMessagesEncodeToNoBytesAndNilMessagesAreRejected(t *testing.T) {
 	for _, m := range kinds() {
 		b, size, ok := encode(m)
 		require.True(t, ok)
@@ -117,7 +117,7 @@ func TestEmptyAndNilMessages(t *testing.T) {
 	require.NoError(t, proto.Unmarshal(b, &pb.TxnRequest{}))
 }
 
-func TestOtherMessagesUseGoogle(t *testing.T) {
+func TestUnmarshalFallsBackToProtobufLibraryForOtherMessages(t *testing.T) {
 	b, err := proto.Marshal(&pb.CompactionRequest{Revision: 4, Physical: true})
 	require.NoError(t, err)
 	var m pb.CompactionRequest
@@ -126,8 +126,8 @@ func TestOtherMessagesUseGoogle(t *testing.T) {
 	require.ErrorContains(t, Unmarshal([]byte{0xff}, &m), "CompactionRequest")
 }
 
-// TestUnknownFieldsAreKept shows that an unknown field does not get lost.
-func TestUnknownFieldsAreKept(t *testing.T) {
+// TestUnmarshalKeepsUnknownProtobufFields shows that an unknown field does not get lost.
+func TestUnmarshalKeepsUnknownProtobufFields(t *testing.T) {
 	b, _ := AppendRequest(nil, &pb.PutRequest{Key: []byte("k")})
 	b = protowire.AppendTag(b, 99, protowire.VarintType)
 	b = protowire.AppendVarint(b, 5)
@@ -137,7 +137,7 @@ func TestUnknownFieldsAreKept(t *testing.T) {
 	require.NotEmpty(t, m.ProtoReflect().GetUnknown())
 }
 
-func TestDeepNesting(t *testing.T) {
+func TestUnmarshalDecodesDeeplyNestedTransaction(t *testing.T) {
 	m := &pb.TxnRequest{}
 	for range 3 * maxDepth {
 		m = &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: m}}}}
@@ -149,8 +149,9 @@ func TestDeepNesting(t *testing.T) {
 	require.True(t, proto.Equal(m, &got))
 }
 
-// FuzzAgainstGoogle decodes arbitrary bytes as every message with both
-// libraries and encodes what came out.
+// FuzzAgainstGoogle decodes arbitrary bytes as every message type, both with this package and with
+// Google's protobuf library, and compares the results. It then checks that the decoded message
+// survives re-encoding.
 func FuzzAgainstGoogle(f *testing.F) {
 	for _, m := range samples() {
 		b, _ := proto.Marshal(m)
