@@ -23,12 +23,15 @@ const (
 	// most one paced batch in this time.
 	minEntryInterval = 500 * time.Microsecond
 
-	// The commit latency is estimated as the shortest of latencySamples commits. Only batches with
-	// at most sampleWrites writes and sampleBytes bytes are sampled, because the latency of larger
-	// batches also depends on the CPU.
+	// The commit latency is estimated as the shortest of latencySamples commits. Batches with at
+	// most sampleWrites writes and sampleBytes bytes are always sampled.
 	latencySamples = 4
 	sampleWrites   = 16
 	sampleBytes    = 64 << 10
+	// A larger batch may be slow because the CPUs are busy. It is sampled only if it took longer
+	// than these generous costs explain, assuming that all busy pipelines send such batches.
+	cpuPerWrite = 100 * time.Microsecond
+	cpuPerByte  = 100 * time.Nanosecond
 )
 
 // pacer estimates a pipeline's commit latency, in order to send batches at even intervals when
@@ -43,10 +46,12 @@ type pacer struct {
 	armed bool
 }
 
-// observe records how long a batch took from its launch until it was applied.
-func (c *pacer) observe(took time.Duration, writes, bytes int) {
+// observe records how long a batch took from its launch until it was applied. busy is the number of
+// the member's busy pipelines.
+func (c *pacer) observe(took time.Duration, writes, bytes int, busy int64) {
 	c.latency = min(c.latency, took)
-	if writes > sampleWrites || bytes > sampleBytes {
+	cpu := (time.Duration(writes)*cpuPerWrite + time.Duration(bytes)*cpuPerByte) * time.Duration(max(busy, 1))
+	if (writes > sampleWrites || bytes > sampleBytes) && took <= cpu {
 		return
 	}
 	if c.samples == 0 || took < c.shortest {

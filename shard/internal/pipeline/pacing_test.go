@@ -11,7 +11,7 @@ func TestBatchSendIntervalFollowsLatencyOfSmallCommits(t *testing.T) {
 	var c pacer
 	observe := func(took time.Duration, writes int) {
 		for range latencySamples {
-			c.observe(took, writes, 100)
+			c.observe(took, writes, 100, 1)
 		}
 	}
 	require.Zero(t, c.interval(1), "the latency is unknown")
@@ -25,6 +25,18 @@ func TestBatchSendIntervalFollowsLatencyOfSmallCommits(t *testing.T) {
 	require.Equal(t, 10*time.Millisecond, c.interval(20), "busy shards share a budget")
 	require.Zero(t, c.interval(100))
 
-	c.observe(time.Millisecond, 500, 1<<20)
+	c.observe(time.Millisecond, 500, 1<<20, 1)
 	require.Zero(t, c.interval(1), "one fast commit ends pacing")
+}
+
+func TestPacingStartsUnderLoadIfCommitsAreSlowerThanCPUExplains(t *testing.T) {
+	intervalAfter := func(took time.Duration, busy int64) time.Duration {
+		var c pacer
+		for range latencySamples {
+			c.observe(took, 200, 60<<10, busy)
+		}
+		return c.interval(busy)
+	}
+	require.Equal(t, 10*time.Millisecond, intervalAfter(80*time.Millisecond, 1))
+	require.Zero(t, intervalAfter(80*time.Millisecond, 8), "eight shards share the CPUs")
 }
