@@ -36,6 +36,7 @@
 //     shard.
 //   - A transaction that also touches other shards of this member is evaluated like a write
 //     (txn_parallel.go), and commits in one round of Raft in all of its shards (txn_group.go).
+//     Requests that wait for its keys commit with it (txn_chain.go).
 //   - A step of any other cross-shard transaction goes to txnParts (txn_parts.go).
 //
 // keyHeads and keySnapshots cache what single-key writes and reads need from the store. When a

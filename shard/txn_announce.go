@@ -19,8 +19,9 @@ import (
 type stagedSink interface {
 	// Staged reports that the shard has logged its share (part) of the writes of a parallel commit.
 	// group identifies the commit, and parts is the number of participating shards. If the group
-	// commits, these writes are the shard's next events, and Applied passes them again. No key
-	// occurs in two of their revisions. The sink calls events just before it delivers them, on any
+	// commits, these writes are the shard's next events, and Applied passes them again. If a
+	// key may occur in two of their revisions, parts is one more than the number of shards, so that
+	// the sink delivers nothing early. The sink calls events just before it delivers them, on any
 	// goroutine.
 	//
 	// A call with nil events withdraws the part. That call comes before the Applied call for the
@@ -88,10 +89,10 @@ func countEffects(txns []command.Txn) (count int) {
 	return count
 }
 
-// awaitDelivered lets a serializable read see every event that this member's watches have seen, as
-// in etcd. Watches may get the events of a parallel commit before they are in the store, so a read
-// of those keys waits for the store. The wait ends acknowledgedTimeout after the events were
-// delivered, so that reads also succeed without quorum.
+// awaitDelivered lets a serializable read of this shard see every event of the shard that this
+// member's watches have seen, as in etcd. Watches may get the events of a parallel commit before
+// they are in the store, so a read of those keys waits for the store. The wait ends
+// acknowledgedTimeout after the events were delivered, so that reads also succeed without quorum.
 func (r *Replica) awaitDelivered(ctx context.Context) {
 	o := r.offered.Load()
 	if o == nil {

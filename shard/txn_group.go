@@ -54,14 +54,20 @@ import (
 //     "aborted" about a group that committed and was forgotten.
 //  7. A frozen shard responds to inquiries (answerFrozen). Otherwise two merges could each wait for
 //     a part whose other participant the other merge has frozen.
+//  8. A group that may write a key in several revisions ([txnChain]) lists its first participant
+//     twice. No member, of any release, then finds as many parts as participants. So the events
+//     are delivered with the decision, when the store has their previous values.
 //
-// Watches do not wait for the decisions on a member that has applied all parts (stagedSink).
+// Otherwise watches do not wait for the decisions on a member that has applied all parts
+// (stagedSink).
 //
 // Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
 // tests/model/parallel.pml covers 1 to 6, and the scripts parallel_* in testdata cover 1 and 3 to
-// 7.
+// 8.
 type commitGroup struct {
-	txns     []*parallelTxn
+	chains []*txnChain
+	// requests counts the requests in chains.
+	requests int
 	parts    []*txnPart
 	revision int64
 	proposed time.Time
@@ -89,23 +95,21 @@ func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.S
 	id := make([]byte, groupIDBytes)
 	// crypto/rand.Read never fails.
 	_, _ = rand.Read(id)
-	g := &commitGroup{txns: make([]*parallelTxn, len(writes)), revision: writes[len(writes)-1].Revision, proposed: time.Now()}
+	last := writes[len(writes)-1]
+	g := &commitGroup{chains: make([]*txnChain, len(writes)), revision: last.Revision + int64(last.Revisions) - 1, proposed: time.Now()}
 	for i, w := range writes {
-		x := w.Sender.(*parallelTxn)
-		g.txns[i] = x
-		writer := x.w.req.Writer.Append(nil)
-		for j := range x.parts {
-			member := &x.parts[j]
-			member.out.Txn.Revision, member.out.Txn.Writer = w.Revision, writer
-			p := g.partIn(member.t, id)
-			p.members = append(p.members, member)
-		}
+		g.chains[i] = w.Sender.(*txnChain)
+		g.join(g.chains[i], id)
 	}
 	g.mu.unstaged = len(g.parts)
 	g.unapplied.Store(int32(len(g.parts)))
-	participants := make([]*kvdpb.KeySpan, len(g.parts))
-	generations, epochs := make([]uint64, len(g.parts)), make([]uint64, len(g.parts))
-	for i, p := range g.parts {
+	listed := g.parts
+	if slices.ContainsFunc(writes, func(w *pipeline.CrossWrite) bool { return w.Revisions > 1 }) {
+		listed = append(slices.Clip(listed), listed[0]) // invariant 8
+	}
+	participants := make([]*kvdpb.KeySpan, len(listed))
+	generations, epochs := make([]uint64, len(listed)), make([]uint64, len(listed))
+	for i, p := range listed {
 		t := p.x.t
 		first := keyspace.Key(t.Served().Start)
 		participants[i], generations[i], epochs[i] = &kvdpb.KeySpan{Start: first.Start, End: first.End}, t.view().Generation(), t.epoch
@@ -122,6 +126,24 @@ func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.S
 		steps[p.x.t.pipeline] = pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: func(err error) { g.staged(p, err) }}
 	}
 	return steps
+}
+
+// join gives the requests of a chain their revisions, and adds their writes to the group's parts.
+func (g *commitGroup) join(c *txnChain, id []byte) {
+	c.assign(c.out.Revision)
+	g.requests += len(c.links)
+	for _, x := range c.links {
+		writer := x.w.req.Writer.Append(nil)
+		for j := range x.parts {
+			member := &x.parts[j]
+			if invariants.Enabled {
+				member.checkLatched()
+			}
+			member.out.Txn.Revision, member.out.Txn.Writer = x.w.out.Txn.Revision, writer
+			p := g.partIn(member.t, id)
+			p.members = append(p.members, member)
+		}
+	}
 }
 
 // partIn returns the group's share (part) of the writes in the shard that t owns, and creates it if
@@ -209,8 +231,10 @@ func (g *commitGroup) fail(err error) {
 			p.x.decide(p.id, 0, false)
 		}
 	}
-	for _, x := range g.txns {
-		x.fail(err)
+	for _, c := range g.chains {
+		for _, x := range c.links {
+			x.fail(err)
+		}
 	}
 }
 
@@ -225,7 +249,7 @@ func (g *commitGroup) commit() {
 	for _, p := range g.parts {
 		p.x.t.pipeline.Decided()
 	}
-	if len(g.txns) >= answerApartFrom {
+	if g.requests >= answerApartFrom {
 		go g.answer()
 		return
 	}
@@ -234,10 +258,13 @@ func (g *commitGroup) commit() {
 
 func (g *commitGroup) answer() {
 	now := time.Now()
-	for _, x := range g.txns {
-		x.w.out.Txn.Revision = x.out.Revision
-		x.w.noteSlow(g.proposed, now)
-		x.w.succeed(x.w.t.appliedIndex())
+	for _, c := range g.chains {
+		for _, x := range c.links {
+			if len(x.w.result.Effects) > 0 {
+				x.w.noteSlow(g.proposed, now)
+			}
+		}
+		c.succeed()
 	}
 }
 
@@ -246,10 +273,12 @@ func (g *commitGroup) answer() {
 func (g *commitGroup) decisionApplied(p *txnPart) {
 	p.x.acknowledged.CompareAndSwap(&p.done, nil)
 	close(p.done)
-	for _, m := range p.members {
-		if invariants.Enabled {
+	if invariants.Enabled {
+		for _, m := range p.members {
 			m.checkLatched()
 		}
+	}
+	for _, m := range p.members {
 		m.letGo()
 	}
 	if g.unapplied.Add(-1) == 0 {

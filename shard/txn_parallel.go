@@ -6,13 +6,11 @@ import (
 	"errors"
 	"slices"
 	"sort"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -20,14 +18,13 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
-	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
 // parallelTxn is a cross-shard transaction whose shards all have their owner on this member. It
 // takes the same steps as a single-shard write: it acquires its latches (shard by shard in key
 // order, like every coordinator), is evaluated, and waits for the member's group commit. It then
-// commits as part of a [commitGroup].
+// commits in a [txnChain], as part of a [commitGroup].
 //
 // This is an optimization that may always be refused. The request then fails with a
 // WrongRangeError, which guarantees that nothing was written, and the gateway falls back to the
@@ -41,7 +38,9 @@ type parallelTxn struct {
 	// received the request.
 	parts []parallelPart
 	heavy bool
-	out   pipeline.CrossWrite
+	// writes counts the requests with effects in the transaction's [txnChain], up to and including
+	// this one.
+	writes int64
 }
 
 // parallelPart is the share of a [parallelTxn] in one shard. It holds the transaction's latches in
@@ -93,6 +92,7 @@ func (w *write) beginParallel(heavy bool) bool {
 		p.txn, p.index, p.first, p.t, p.req, p.reader.t = x, i, t, t, w.req, t
 		p.spans, p.latches = spans[from:to:to], latches[from:to:to]
 	}
+	w.chainable = !heavy
 	x.admit()
 	return true
 }
@@ -202,6 +202,7 @@ func (p *parallelPart) Latched(_ *latch.Guard, ok bool) {
 		p.txn.Abandon(pipeline.ErrNotStaged)
 		return
 	}
+	p.txn.w.waited = true
 	p.t.cfg.Workers.Go(func() { p.txn.acquire(p.index + 1) })
 }
 
@@ -216,82 +217,58 @@ func (x *parallelTxn) serveable() bool {
 	return true
 }
 
-// evaluate computes the transaction's effects under its latches, and queues them for the member's
-// group commit.
+// evaluate computes the transaction's effects under its latches, and commits them.
 func (x *parallelTxn) evaluate() {
-	w := x.w
-	w.trace.evaluate()
-	err := w.req.Ctx.Err()
-	if err == nil && !x.serveable() {
-		err = pipeline.ErrNotStaged
-	}
-	if err == nil {
-		w.result, err = eval.Txn(w.req.Ctx, x, w.req.Txn, eval.Bounds{})
-	}
-	for i := range x.parts {
-		x.parts[i].reader.close()
-	}
-	switch {
-	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
-		// The lease may exist, and only its registration in the shard may have been dropped. Fall
-		// back to the general cross-shard protocol (txnParts), which can tell the two cases apart.
-		x.Abandon(pipeline.ErrNotStaged)
-	case err != nil:
+	if err := x.compute(x); err != nil {
 		x.Abandon(err)
-	case len(w.result.Effects) == 0:
-		w.t.readings.get(w.req.Ctx, func(g ownership.Grant, err error) { x.confirm(0, g, err) })
-	default:
-		x.send()
+		return
 	}
+	x.commitInChain()
 }
 
-// send sorts the transaction's effects by shard, and queues the transaction for the member's group
-// commit.
-func (x *parallelTxn) send() {
+// compute evaluates the request into w.result, and sorts its effects by shard.
+func (x *parallelTxn) compute(reader eval.Reader) (err error) {
 	w := x.w
+	w.trace.evaluate()
+	if err = w.req.Ctx.Err(); err != nil {
+		return err
+	}
+	if !x.serveable() {
+		return pipeline.ErrNotStaged
+	}
+	w.result, err = w.eval(reader)
+	x.close()
+	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+		// The lease may exist, and only its registration in the shard may have been dropped. Fall
+		// back to the general cross-shard protocol (txnParts), which can tell the two cases apart.
+		return pipeline.ErrNotStaged
+	}
+	if err != nil {
+		return err
+	}
 	for i := range w.result.Effects {
 		e := &w.result.Effects[i]
 		out := &x.partOf(e.Key).out
 		out.Txn.Effects, out.Txn.Subs = append(out.Txn.Effects, *e), append(out.Txn.Subs, int64(i))
-		out.Bytes += command.EffectSize(e)
-	}
-	x.out = pipeline.CrossWrite{Sender: x, Ctx: w.req.Ctx, Auth: w.req.Auth, Parts: make([]pipeline.CrossPart, len(x.parts))}
-	for i := range x.parts {
-		p := &x.parts[i]
-		if p.out.Bytes > maxParallelBytes {
-			x.Abandon(pipeline.ErrNotStaged)
-			return
+		if out.Bytes += command.EffectSize(e); out.Bytes > maxParallelBytes {
+			return pipeline.ErrNotStaged
 		}
-		if invariants.Enabled {
-			p.checkLatched()
-			p.checkEffects()
-		}
-		x.out.Parts[i] = pipeline.CrossPart{Pipeline: p.t.pipeline, Bytes: command.TxnOverhead + p.out.Bytes}
 	}
-	w.queued = time.Now()
-	w.trace.queue()
-	w.t.cfg.Workers.committer.EnqueueCross(&x.out)
+	return nil
 }
 
-// confirm responds to a transaction that changed nothing, once the read lease of each shard in
-// x.parts[i:] is valid at the sequencer's response g. g was requested while all latches were held,
-// so the transaction read the state at the revision in g.
-func (x *parallelTxn) confirm(i int, g ownership.Grant, err error) {
-	switch {
-	case errors.Is(err, errOldReading), err == nil && !x.serveable():
-		x.Abandon(pipeline.ErrNotStaged)
-	case err != nil:
-		x.Abandon(err)
-	case !x.w.req.checked(g.Stamp.AuthVersion):
-		x.Abandon(ownership.ErrOldAuth)
-	case i < len(x.parts):
-		lease := &x.parts[i].t.readLease
-		lease.observe(g.Stamp)
-		lease.ensure(x.w.req.Ctx, g.Stamp, func(err error) { x.confirm(i+1, g, err) })
-	default:
-		x.letGo()
-		x.w.out.Txn.Revision = g.First
-		x.w.succeed(x.w.t.appliedIndex())
+// effectBytes returns the size of the transaction's effects in all shards.
+func (x *parallelTxn) effectBytes() (bytes int) {
+	for i := range x.parts {
+		bytes += x.parts[i].out.Bytes
+	}
+	return bytes
+}
+
+// close closes the snapshots that the evaluation has opened.
+func (x *parallelTxn) close() {
+	for i := range x.parts {
+		x.parts[i].reader.close()
 	}
 }
 

@@ -28,7 +28,7 @@ type write struct {
 	// attached counts how often the write restarted because a lease registration was dropped.
 	attached int
 	// chainable means that the request uses only the newest versions of single keys, so that it can
-	// be part of a writeChain. waited means that it was queued for its latches.
+	// be part of a writeChain or txnChain. waited means that it was queued for its latches.
 	chainable, waited bool
 	bounds            eval.Bounds
 	result            *eval.Result
@@ -173,16 +173,20 @@ func (w *write) beginEvaluation() error {
 	return w.t.Serveable(w.spans)
 }
 
-// compute evaluates the request into w.result, and puts its effects into w.out.
-func (w *write) compute(reader eval.Reader) (err error) {
+// eval evaluates the request on the state that reader shows.
+func (w *write) eval(reader eval.Reader) (*eval.Result, error) {
 	switch {
 	case w.req.Put != nil:
-		w.result, err = eval.Put(reader, w.req.Put)
+		return eval.Put(reader, w.req.Put)
 	case w.req.Delete != nil:
-		w.result, err = eval.DeleteRange(w.req.Ctx, reader, w.req.Delete)
-	default:
-		w.result, err = eval.Txn(w.req.Ctx, reader, w.req.Txn, w.bounds)
+		return eval.DeleteRange(w.req.Ctx, reader, w.req.Delete)
 	}
+	return eval.Txn(w.req.Ctx, reader, w.req.Txn, w.bounds)
+}
+
+// compute evaluates the request into w.result, and puts its effects into w.out.
+func (w *write) compute(reader eval.Reader) (err error) {
+	w.result, err = w.eval(reader)
 	if err != nil || len(w.result.Effects) == 0 {
 		return w.first.ReadError(err)
 	}

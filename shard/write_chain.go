@@ -67,17 +67,13 @@ var errRestart = errors.New("the request cannot be part of its chain")
 // into one [writeChain], and sends the chain. It returns false if no request can follow w. The
 // caller then sends w alone.
 func (w *write) startChain() bool {
-	c, reader := &writeChain{head: w}, &chainReader{latchedReader: latchedReader{t: w.t}}
+	c, reader, stored := &writeChain{head: w}, &chainReader{}, &latchedReader{t: w.t}
 	c.add(w, nil)
-	floor := w.t.appliedRevision()
-	if g, ok := w.t.cfg.Sequencer.TryCurrent(); ok {
-		floor = max(floor, g.First)
-	}
+	floor := w.t.reachedRevision()
 	limits := &w.t.cfg.Limits
 	accept := func(waiter latch.Waiter) bool {
 		next, ok := waiter.(*write)
-		return ok && next.chainable && next.req.Auth == w.req.Auth &&
-			c.out.Bytes+next.out.Size <= limits.BatchBytes && revisionBound(next.req.Txn) <= floor
+		return ok && next.canFollow(w, c.out.Bytes, floor)
 	}
 	for len(c.links) < limits.BatchWrites && reader.bytes < maxChainReadBytes {
 		next, ok := w.t.latches.Absorb(&w.guard, accept).(*write)
@@ -89,20 +85,39 @@ func (w *write) startChain() bool {
 			next.end(err)
 			continue
 		}
-		reader.advance(c.out.Chain)
+		reader.advance(c.out.Chain, stored)
 		err := next.compute(reader)
+		// A snapshot from before the next request's keys were latched could miss writes to them.
+		stored.close()
 		if next.lostRegistration(err) || err == nil && c.out.Bytes+next.out.Bytes > maxEffectBytes {
 			err = errRestart
 		}
 		c.add(next, err)
 		w.t.pipeline.Discharge(0)
 	}
-	reader.close()
 	if len(c.links) == 1 {
 		return false
 	}
 	c.send()
 	return true
+}
+
+// canFollow reports whether w may join the chain that head has started (invariant 4 of
+// [writeChain]). bytes is the size of the chain's effects, and floor a revision that the cluster has
+// reached.
+func (w *write) canFollow(head *write, bytes int, floor int64) bool {
+	return w.chainable && w.req.Auth == head.req.Auth &&
+		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && revisionBound(w.req.Txn) <= floor
+}
+
+// reachedRevision returns the highest revision that the owner knows to be assigned, without
+// waiting for the sequencer.
+func (t *tenure) reachedRevision() int64 {
+	revision := t.appliedRevision()
+	if g, ok := t.cfg.Sequencer.TryCurrent(); ok {
+		revision = max(revision, g.First)
+	}
+	return revision
 }
 
 func (c *writeChain) add(w *write, err error) {
@@ -168,11 +183,11 @@ func (c *writeChain) Answer(o pipeline.Outcome) {
 		case l.err != nil:
 			l.answer(l.err)
 		case len(l.result.Effects) == 0:
-			c.resolveResponse(l.result)
+			resolveResponse(&c.out, l.result)
 			l.out.Txn.Revision = c.out.Txn.Revision - 1 + l.writes
 			l.succeed(o.Index)
 		default:
-			c.resolveResponse(l.result)
+			resolveResponse(&c.out, l.result)
 			l.Answer(o)
 		}
 	}

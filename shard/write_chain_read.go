@@ -14,16 +14,26 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
-// chainReader reads single keys as they will be after the earlier writes of a [writeChain]. Those
-// writes have no revisions yet, so the reader returns placeholders (see pipeline.Provisional).
+// chainReader reads single keys as they will be after the earlier writes of a [writeChain] or
+// [txnChain]. Those writes have no revisions yet, so the reader returns placeholders (see
+// pipeline.Provisional). It is no eval.BulkDeleter, because a bulk delete reads the store and would
+// miss those writes.
 type chainReader struct {
-	latchedReader
+	// storedKeys reads the keys that the chain has not changed.
+	storedKeys
 	// written has the latest version of each key that the chain has changed so far. seen is the
 	// number of the chain's writes that it reflects.
 	written map[string]chainVersion
 	seen    int
 	// bytes is the size of the keys and values that have been read.
 	bytes int
+}
+
+// storedKeys reads single keys from the store, under the latches of a request.
+type storedKeys interface {
+	Head(key []byte) (mvcc.Head, error)
+	Get(key []byte, rev int64) (*mvccpb.KeyValue, error)
+	eval.Attacher
 }
 
 type chainVersion struct {
@@ -35,11 +45,10 @@ type chainVersion struct {
 // responses stay in memory until the chain has applied.
 const maxChainReadBytes = 4 << 20
 
-// advance makes the effects of the chain's writes visible to the next request.
-func (r *chainReader) advance(chain []*pipeline.Write) {
-	// Close any open snapshot. It may have been taken before the next request's keys were latched,
-	// and could miss writes to them.
-	r.close()
+// advance makes the effects of the chain's writes visible to the next request, which reads all
+// other keys from stored.
+func (r *chainReader) advance(chain []*pipeline.Write, stored storedKeys) {
+	r.storedKeys = stored
 	if r.written == nil {
 		r.written = map[string]chainVersion{}
 	}
@@ -59,12 +68,12 @@ func (r *chainReader) Head(key []byte) (mvcc.Head, error) {
 	if v, ok := r.written[string(key)]; ok {
 		return v.Head, nil
 	}
-	return r.latchedReader.Head(key)
+	return r.storedKeys.Head(key)
 }
 
 func (r *chainReader) Get(key []byte, _ int64) (kv *mvccpb.KeyValue, err error) {
 	if v, ok := r.written[string(key)]; !ok {
-		kv, err = r.latchedReader.Get(key, 0)
+		kv, err = r.storedKeys.Get(key, 0)
 	} else if v.Exists {
 		kv = &mvccpb.KeyValue{Key: key, Value: v.value, CreateRevision: v.Create, ModRevision: v.Mod, Version: v.Version, Lease: v.Lease}
 	}
@@ -92,10 +101,6 @@ func (r *chainReader) Count(_ context.Context, span keyspace.Span, _ int64) (int
 	}
 	return 1, nil
 }
-
-// CanBulkDelete implements eval.BulkDeleter. It returns false, because a bulk delete reads the
-// store and would miss the earlier writes of the same [writeChain].
-func (r *chainReader) CanBulkDelete() bool { return false }
 
 // revisionBound returns the lowest revision B such that the transaction's compares and filters
 // treat all revisions above B alike. Once the cluster has reached B, the transaction can be
@@ -125,26 +130,26 @@ func revisionBound(txn *pb.TxnRequest) (bound int64) {
 
 // resolveResponse replaces the placeholder revisions in a response with the revisions that the
 // chain was assigned.
-func (c *writeChain) resolveResponse(r *eval.Result) {
-	c.resolveKeys(r.Put.GetPrevKv())
-	c.resolveKeys(r.Delete.GetPrevKvs()...)
-	c.resolveTxn(r.Txn)
+func resolveResponse(chain *pipeline.Write, r *eval.Result) {
+	resolveKeys(chain, r.Put.GetPrevKv())
+	resolveKeys(chain, r.Delete.GetPrevKvs()...)
+	resolveTxn(chain, r.Txn)
 }
 
-func (c *writeChain) resolveTxn(txn *pb.TxnResponse) {
+func resolveTxn(chain *pipeline.Write, txn *pb.TxnResponse) {
 	for _, op := range txn.GetResponses() {
-		c.resolveKeys(op.GetResponsePut().GetPrevKv())
-		c.resolveKeys(op.GetResponseDeleteRange().GetPrevKvs()...)
-		c.resolveKeys(op.GetResponseRange().GetKvs()...)
-		c.resolveTxn(op.GetResponseTxn())
+		resolveKeys(chain, op.GetResponsePut().GetPrevKv())
+		resolveKeys(chain, op.GetResponseDeleteRange().GetPrevKvs()...)
+		resolveKeys(chain, op.GetResponseRange().GetKvs()...)
+		resolveTxn(chain, op.GetResponseTxn())
 	}
 }
 
-func (c *writeChain) resolveKeys(kvs ...*mvccpb.KeyValue) {
+func resolveKeys(chain *pipeline.Write, kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv != nil {
-			c.out.Resolve(&kv.CreateRevision)
-			c.out.Resolve(&kv.ModRevision)
+			chain.Resolve(&kv.CreateRevision)
+			chain.Resolve(&kv.ModRevision)
 		}
 	}
 }

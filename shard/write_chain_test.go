@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -25,10 +24,10 @@ func queueForHotKey(t *testing.T, r *Replica, requests ...*Request) (answers []<
 	return answers, release
 }
 
-// randomHotRequest returns a request that latches "hot" for writing, and may use other keys.
-func randomHotRequest(rng *rand.Rand, revision int64) Request {
+// randomHotRequest returns a request that latches "hot" for writing, and may use the key other.
+func randomHotRequest(rng *rand.Rand, revision int64, other []byte) Request {
 	flip := func(oneIn int) bool { return rng.IntN(oneIn) == 0 }
-	hot, other := []byte("hot"), fmt.Append(nil, "other", rng.IntN(2))
+	hot := []byte("hot")
 	put := func(key []byte) *pb.PutRequest {
 		if flip(6) {
 			return &pb.PutRequest{Key: key, IgnoreValue: true}
@@ -81,13 +80,12 @@ func TestBatchedWritesToOneKeyMatchSerialExecution(t *testing.T) {
 	chained, _, _ := single(t, nil)
 	serial, _, _ := single(t, nil)
 	rng := rand.New(rand.NewPCG(1, 1))
-	same := func(want, got proto.Message) { require.True(t, proto.Equal(want, got), "want %v\ngot  %v", want, got) }
 	revision := int64(1)
 	for range 150 {
 		var requests []*Request
 		var wants []answer
 		for range 2 + rng.IntN(12) {
-			req := randomHotRequest(rng, revision)
+			req := randomHotRequest(rng, revision, fmt.Append(nil, "other", rng.IntN(2)))
 			requests, wants = append(requests, new(req)), append(wants, <-call(serial, &req))
 		}
 		answers, release := queueForHotKey(t, chained, requests...)
@@ -96,13 +94,13 @@ func TestBatchedWritesToOneKeyMatchSerialExecution(t *testing.T) {
 			got := <-answers[i]
 			require.Equal(t, want.err, got.err)
 			if want.err == nil {
-				same(want.reply.Put, got.reply.Put)
-				same(want.reply.Delete, got.reply.Delete)
-				same(want.reply.Txn, got.reply.Txn)
+				requireSame(t, want.reply.Put, got.reply.Put)
+				requireSame(t, want.reply.Delete, got.reply.Delete)
+				requireSame(t, want.reply.Txn, got.reply.Txn)
 			}
 		}
 		all := await(t, call(serial, listReq("a", "z")))
-		same(all.Range, await(t, call(chained, listReq("a", "z"))).Range)
+		requireSame(t, all.Range, await(t, call(chained, listReq("a", "z"))).Range)
 		revision = all.Revision
 	}
 	require.Less(t, chained.applied.Load(), serial.applied.Load()*2/3, "few requests shared an entry")

@@ -21,7 +21,8 @@ import (
 //  2. A part's events are the next ones of its shard, so appending them keeps a segment in order.
 //     The decision repeats them, and the segment skips them as it does for a lagging source.
 //  3. The store lacks the events until the decision, so segment.have stays below them. It has their
-//     previous values, because a group writes each key in one revision only.
+//     previous values: a group that writes a key twice announces one part more than it has, and is
+//     never delivered early.
 //  4. A replica withdraws its part before it reports the decision, under the lock that a delivery
 //     holds. The early events therefore never follow the decision's.
 //  5. The revision tracker learns a group's revisions only if every event reached a segment.

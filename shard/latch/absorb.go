@@ -37,6 +37,52 @@ func (m *Manager) Absorb(g *Guard, accept func(Waiter) bool) Waiter {
 	return nil
 }
 
+// TryAdd adds latches on single keys to g, which is idle or holds its latches. It never waits. It
+// returns false, and changes nothing, if another request holds or waits for a conflicting latch. A
+// key that g already holds for writing is no obstacle, because its waiters wait for g anyway.
+func (m *Manager) TryAdd(g *Guard, latches []Latch) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.mu.closed {
+		return false
+	}
+	var missing []*Latch
+	for i := range latches {
+		l := &latches[i]
+		if !l.Span.IsKey() {
+			return false
+		}
+		p := m.mu.points[string(l.Span.Start)]
+		if p != nil && p.holder == g {
+			continue
+		}
+		if m.conflictsLocked(g, p, l) {
+			return false
+		}
+		missing = append(missing, l)
+	}
+	added := &Guard{}
+	for _, l := range missing {
+		m.insertLocked(added, l)
+	}
+	g.state = held
+	m.absorbLocked(g, added)
+	return true
+}
+
+// conflictsLocked reports whether a guard other than g holds or waits for a latch that conflicts
+// with l. p is the point of l's key, or nil.
+func (m *Manager) conflictsLocked(g *Guard, p *point, l *Latch) (conflicts bool) {
+	if p != nil && (p.last != nil || l.Write && slices.ContainsFunc(p.readers, func(r *Guard) bool { return r != g })) {
+		return true
+	}
+	m.visitRangesLocked(&l.Span, func(r *ranged) bool {
+		conflicts = r.guard != g && (l.Write || r.write)
+		return !conflicts
+	})
+	return conflicts
+}
+
 func (m *Manager) absorbLocked(g, d *Guard) {
 	if d.state == waiting {
 		m.removeWaitingLocked(d)

@@ -261,6 +261,15 @@ func TestLatchManagerMatchesReferenceModel(t *testing.T) {
 					tw.remove(o)
 				}
 			},
+			"try to add": func(t *rapid.T) {
+				r, l := pick(t, true), point1(key.Draw(t, "key"), rapid.Bool().Draw(t, "write"))
+				covered := slices.ContainsFunc(r.latches, func(own Latch) bool { return own.Write && own.Span.IsKey() && own.Span.Overlaps(l.Span) })
+				free := !slices.ContainsFunc(tw.requests, func(o *twinRequest) bool { return o != r && tw.conflict(o, &twinRequest{latches: []Latch{l}}) })
+				require.Equal(t, covered || free, m.TryAdd(&r.guard, []Latch{l}))
+				if free {
+					r.latches = append(slices.Clip(r.latches), l)
+				}
+			},
 			"wait for writers": func(t *rapid.T) {
 				w := &twinWait{holders: make(map[*twinRequest]bool)}
 				span := latch.Draw(t, "span").Span

@@ -51,6 +51,7 @@ var scenarios = []scenario{
 	{name: "remote-owner", members: 3, shards: 6, story: countAtRemoteOwner},
 	{name: "lease-races", members: 3, shards: 2, together: true, story: raceWithRevocations},
 	{name: "write-chains", members: 3, shards: 1, together: true, story: checkChains},
+	{name: "cross-shard-chains", members: 3, shards: 2, together: true, story: checkCrossShardChains},
 	{name: "early-events", members: 3, shards: 2, together: true, story: checkEarlyEvents},
 	{name: "outdated-gateway", members: 3, shards: 1, together: true, story: bypassAuthAtOutdatedGateway},
 	{name: "full-member-removed", members: 4, shards: 4, story: removeFullMember},

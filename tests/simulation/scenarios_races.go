@@ -121,11 +121,49 @@ func (l racedLease) revokeAndGrantAgain(key string) {
 // checkChains sends requests that all wait for one put, and therefore share the next commit. Each
 // must have read the key as it was at the revision in its response.
 func checkChains(s *spread) {
-	const key = "k00/hot"
 	owner := s.delayLinks()
 	defer s.stopWorking()
-	get, put := clientv3.OpGet(key), clientv3.OpPut(key, "v")
-	first := s.do(owner, put).Put().Header.Revision
+	s.checkChain(owner, "k00/hot")
+}
+
+// checkCrossShardChains is checkChains for transactions that also write a key in another shard. It
+// also checks the previous values in a follower's events, and how long such transactions take.
+func checkCrossShardChains(s *spread) {
+	owner := s.delayLinks()
+	defer s.stopWorking()
+	s.checkChain(owner, firstShardKey, clientv3.OpPut(secondShardKey, "v"))
+	s.checkChain(owner, secondShardKey, clientv3.OpPut(firstShardKey, "v"))
+
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	watch := s.others(owner)[0].cli.Watch(ctx, firstShardKey, clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
+	<-watch
+	s.working.Go(func() {
+		for resp := range watch {
+			for _, e := range resp.Events {
+				if e.PrevKv.GetVersion() != e.Kv.Version-1 {
+					s.Fail("the event of version %d has the previous version %d", e.Kv.Version, e.PrevKv.GetVersion())
+				}
+			}
+		}
+	})
+	for _, hot := range []struct{ key, otherShard string }{{firstShardKey, secondShardKey}, {secondShardKey, firstShardKey}} {
+		withHotKey := func(key string) preparation {
+			return timedOp(clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(hot.key, "v"), clientv3.OpPut(key, "v")}, nil))
+		}
+		// One client in four has its own key in the same shard as the hot key.
+		prefixes := []string{hot.otherShard, hot.otherShard, hot.otherShard, hot.key}
+		s.checkMedian(concurrentLoad{"transactions that share " + hot.key, owner, prefixes, withHotKey}, roundTrip, 3)
+	}
+}
+
+// checkChain sends one chain of requests for a key. Its writes also contain the operations in also.
+func (s *spread) checkChain(owner *member, key string, also ...clientv3.Op) {
+	get, puts := clientv3.OpGet(key), append(also, clientv3.OpPut(key, "v"))
+	put := clientv3.OpTxn(nil, puts, nil)
+	first := s.do(owner, put).Txn().Header.Revision
+	// Let a decision that follows the response release its latches.
+	time.Sleep(2 * roundTrip)
 	var checks []func()
 	saw := func(kvs []*mvccpb.KeyValue, revision int64) {
 		checks = append(checks, func() {
@@ -138,7 +176,7 @@ func checkChains(s *spread) {
 	putIfBelow := func(bound int64) func() {
 		return func() {
 			below := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "<", bound)}
-			resp := s.do(owner, clientv3.OpTxn(below, []clientv3.Op{get, put}, []clientv3.Op{get})).Txn()
+			resp := s.do(owner, clientv3.OpTxn(below, append([]clientv3.Op{get}, puts...), []clientv3.Op{get})).Txn()
 			kvs, revision := resp.Responses[0].GetResponseRange().Kvs, resp.Header.Revision
 			if resp.Succeeded != (kvs[0].ModRevision < bound) {
 				s.Fail("the compare %d < %d has the result %v", kvs[0].ModRevision, bound, resp.Succeeded)

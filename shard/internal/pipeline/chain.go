@@ -1,6 +1,10 @@
 package pipeline
 
-import "math"
+import (
+	"math"
+
+	"github.com/kvd-io/kvd/mvcc"
+)
 
 // firstProvisional is the first placeholder revision (see [Provisional]). It is above every
 // revision that a sequencer can assign.
@@ -34,12 +38,17 @@ func (w *Write) assign(first int64) {
 	w.Txn.Revision = first
 	for i, link := range w.Chain {
 		link.Txn.Revision = first + int64(i)
-		for j := range link.Txn.Effects {
-			e := &link.Txn.Effects[j]
-			w.Resolve(&e.Create)
-			if e.Ended != nil {
-				w.Resolve(&e.Ended.Create)
-			}
+		w.ResolveEffects(link.Txn.Effects)
+	}
+}
+
+// ResolveEffects calls [Write.Resolve] for the revisions in effects.
+func (w *Write) ResolveEffects(effects []mvcc.Effect) {
+	for i := range effects {
+		e := &effects[i]
+		w.Resolve(&e.Create)
+		if e.Ended != nil {
+			w.Resolve(&e.Ended.Create)
 		}
 	}
 }

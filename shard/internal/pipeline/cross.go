@@ -28,17 +28,19 @@ type CrossWrite struct {
 	Ctx   context.Context
 	Auth  uint64
 	Parts []CrossPart
-	// Revision is set before Env.Stage is called.
-	Revision int64
+	// Revisions is how many consecutive revisions the write needs. It is above 1 if conflicting
+	// requests were combined. Revision is the first of them, and is set before Env.Stage is called.
+	Revisions int
+	Revision  int64
 
 	queued time.Time
 }
 
-// CrossPart is the share of a [CrossWrite] in one shard: the shard's pipeline, and the bytes that
-// the write adds to its log entry.
+// CrossPart is the share of a [CrossWrite] in one shard: the shard's pipeline, and the requests and
+// bytes that the write adds to its log entry.
 type CrossPart struct {
-	Pipeline *Pipeline
-	Bytes    int
+	Pipeline      *Pipeline
+	Writes, Bytes int
 }
 
 // ErrNotStaged means that the shards of a [CrossWrite] could not prepare it together now. The write
@@ -72,7 +74,7 @@ func (c *GroupCommitter) EnqueueCross(w *CrossWrite) {
 	for _, part := range w.Parts {
 		part.Pipeline.crossWrites.Add(1)
 	}
-	c.arrived.Add(1)
+	c.arrived.Add(int64(w.Revisions))
 	c.mu.Lock()
 	c.mu.cross = append(c.mu.cross, w)
 	c.expireLaterLocked()
@@ -123,10 +125,14 @@ func (c *GroupCommitter) stageGroup(plain int) {
 	if len(group) == 0 {
 		return
 	}
-	c.noteRoundSize(plain + len(group))
+	revisions := 0
+	for _, w := range group {
+		revisions += w.Revisions
+	}
+	c.noteRoundSize(plain + revisions)
 	env := &participants[0].p.env
 	ctx, end := c.begin(participants)
-	grant, err := env.Sequencer.Allocate(ctx, len(group), group[0].Auth)
+	grant, err := env.Sequencer.Allocate(ctx, revisions, group[0].Auth)
 	end()
 	if err != nil {
 		if !errors.Is(err, ownership.ErrOldAuth) {
@@ -141,8 +147,9 @@ func (c *GroupCommitter) stageGroup(plain int) {
 		}
 		return
 	}
-	for i, w := range group {
-		w.Revision = grant.First + int64(i)
+	for _, w := range group {
+		w.Revision = grant.First
+		grant.First += int64(w.Revisions)
 	}
 	steps := env.Stage(group)
 	for i := range participants {
@@ -166,9 +173,9 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 	c.mu.Unlock()
 	var locked []*Pipeline
 	var rest, dropped []*CrossWrite
-	shards, now := 0, time.Now()
+	shards, revisions, now := 0, 0, time.Now()
 	for _, w := range waiting {
-		fits, over, added := len(group) == 0 || w.Auth == group[0].Auth && len(group) < maxAllocate, false, 0
+		fits, over, added := len(group) == 0 || w.Auth == group[0].Auth && revisions+w.Revisions <= maxAllocate, false, 0
 		for _, part := range w.Parts {
 			p := part.Pipeline
 			if !p.boarding.locked {
@@ -185,10 +192,10 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 		case over || w.Ctx.Err() != nil || !fits && now.Sub(w.queued) >= maxCrossWait:
 			dropped = append(dropped, w)
 		case fits:
-			group, shards = append(group, w), shards+added
+			group, shards, revisions = append(group, w), shards+added, revisions+w.Revisions
 			for _, part := range w.Parts {
 				part.Pipeline.crossWrites.Add(-1)
-				part.Pipeline.boarding.writes++
+				part.Pipeline.boarding.writes += part.Writes
 				part.Pipeline.boarding.bytes += part.Bytes
 			}
 		default:
