@@ -27,7 +27,7 @@ import (
 type authEnv struct {
 	*env
 	root, alice *clientv3.Client
-	// through holds one client of alice per member, each connected to that member only.
+	// through holds one client per member, logged in as alice and connected to that member only.
 	through []*clientv3.Client
 }
 
@@ -61,8 +61,9 @@ func startAuth(t *testing.T, many bool, args ...string) *authEnv {
 	return e
 }
 
-// TestAuth covers the authentication behavior that kvd shares with etcd.
-func TestAuth(t *testing.T) {
+// TestAuthenticationAndPermissionsBehaveAsInEtcd covers the authentication behavior that kvd shares
+// with etcd.
+func TestAuthenticationAndPermissionsBehaveAsInEtcd(t *testing.T) {
 	t.Run("OneShard", func(t *testing.T) { testAuth(t, false) })
 	t.Run("ManyShards", func(t *testing.T) {
 		onlyKvd(t)
@@ -284,7 +285,7 @@ func authChanges(t *testing.T, ctx context.Context, e *authEnv) {
 			}
 			refused(t, fmt.Sprintf("round %d, request %d just after the revoke", round, (i+round)%4), err, rpctypes.ErrPermissionDenied)
 		}
-		// The earlier watch is cancelled.
+		// Revoking the permission must also cancel the watch that was created earlier.
 		for range w {
 		}
 		if ctx.Err() != nil {

@@ -49,10 +49,10 @@ func addUsers(t *testing.T, c *cluster.Cluster, alicePassword string) {
 	testcluster.EnableAuth(t, testcluster.Client(t, c), "rootpw", alice)
 }
 
-// TestJWTAmongMembers checks that a token signed by one member is valid on all members, including
-// one that has only the public key. A permission change invalidates the token, and the stock client
-// then gets a new one.
-func TestJWTAmongMembers(t *testing.T) {
+// TestJWTSignedByOneMemberIsValidOnAllMembers checks that a token signed by one member is valid on
+// all members, including one that has only the public key. A permission change invalidates the
+// token, and the stock client then gets a new one.
+func TestJWTSignedByOneMemberIsValidOnAllMembers(t *testing.T) {
 	private, public := writeEd25519Keys(t)
 	c := testcluster.New(t, cluster.Options{Members: 3})
 	for i, m := range c.Members {
@@ -87,9 +87,9 @@ func TestJWTAmongMembers(t *testing.T) {
 	must(t, "get with a token that the client renewed", err)
 }
 
-// TestAuthByCommonName checks that a client certificate identifies the user, also for locks. A
-// token takes precedence, and the gateway ignores the common name.
-func TestAuthByCommonName(t *testing.T) {
+// TestClientCertificateCommonNameIdentifiesUser checks that a client certificate identifies the
+// user, also for locks. A token takes precedence, and the gateway ignores the common name.
+func TestClientCertificateCommonNameIdentifiesUser(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	must(t, "certificates", err)
@@ -151,9 +151,9 @@ func TestAuthByCommonName(t *testing.T) {
 	}
 }
 
-// TestSecretsAreNotExposed checks that passwords and tokens from etcdctl and kvctl appear in no
-// log, metric or debug endpoint, even at the debug log level.
-func TestSecretsAreNotExposed(t *testing.T) {
+// TestPasswordsAndTokensStayOutOfLogsAndMetrics checks that passwords and tokens from etcdctl and
+// kvctl appear in no log, metric or debug endpoint, even at the debug log level.
+func TestPasswordsAndTokensStayOutOfLogsAndMetrics(t *testing.T) {
 	onlyKvd(t) // etcd logs its simple tokens
 	c := testcluster.Start(t, cluster.Options{Args: []string{"--bcrypt-cost=4", "--log-level=debug", "--enable-pprof"}})
 	m := c.Members[0]

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestAutomaticSplit checks that the scheduler splits a shard under load once it exceeds the
-// split-bytes setting.
-func TestAutomaticSplit(t *testing.T) {
+// TestSchedulerSplitsShardThatExceedsSizeLimit checks that the scheduler splits a shard under load
+// once it exceeds the split-bytes setting.
+func TestSchedulerSplitsShardThatExceedsSizeLimit(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync("--memtable-bytes=4194304")})
 	e.putSteadyKeys(t, "v")
 	if out := e.must(t, "shard", "rebalance"); !strings.Contains(out, "nothing to do") {
@@ -34,7 +34,7 @@ func TestAutomaticSplit(t *testing.T) {
 		e.put(t, fmt.Sprintf("big/%04d", i), string(value))
 	}
 	testcluster.Eventually(t, func(context.Context) error {
-		// The scheduler would also do this on its own, but later.
+		// Run the scheduler now instead of waiting for its next periodic run.
 		e.must(t, "shard", "rebalance")
 		if n := len(e.shards(t)); n < 2 {
 			return fmt.Errorf("%d shards", n)

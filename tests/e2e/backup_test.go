@@ -21,10 +21,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestContinuousBackup writes to two shards while the member that writes the backup is killed. It
-// restores random revisions and compares each with the cluster. The backup is encrypted, and
-// recovers history that the cluster has lost.
-func TestContinuousBackup(t *testing.T) {
+// TestContinuousBackupRestoresAnyRevisionAfterMemberKill writes to two shards while the member that
+// writes the backup is killed. It restores random revisions and compares each with the cluster. The
+// backup is encrypted, and recovers history that the cluster has lost.
+func TestContinuousBackupRestoresAnyRevisionAfterMemberKill(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=m")})
 	cli := testcluster.Client(t, c)
@@ -53,8 +53,8 @@ func TestContinuousBackup(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				ops = []clientv3.Op{clientv3.OpDelete(a), clientv3.OpPut(b, fmt.Sprint(rng.Uint64()), clientv3.WithLease(lease.ID))}
 			}
-			// An attempt whose response was lost may have been applied, and is then part of the
-			// history.
+			// Retry until the transaction succeeds. An attempt whose response was lost may still
+			// have been applied, which only adds a revision to the history.
 			testcluster.Eventually(t, func(ctx context.Context) error {
 				resp, err := cli.Txn(ctx).Then(ops...).Commit()
 				if err == nil {
@@ -144,7 +144,7 @@ func TestContinuousBackup(t *testing.T) {
 	must(t, "verify", err)
 	wantTexts(t, said, "can be restored", "The cluster has the same state")
 
-	// The cluster loses its history, but the backup keeps it.
+	// Compact the cluster physically, so that the old revision exists only in the backup.
 	to := last - 30
 	was, err := cli.Get(testcluster.Context(t), "a", clientv3.WithPrefix(), clientv3.WithRev(to))
 	must(t, "get", err)

@@ -17,8 +17,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestVersion checks that the first line of --version matches etcd's, because scripts parse it.
-func TestVersion(t *testing.T) {
+// TestVersionFlagPrintsEtcdVersionFirst checks that the first line of --version matches etcd's,
+// because scripts parse it.
+func TestVersionFlagPrintsEtcdVersionFirst(t *testing.T) {
 	out, err := run(t, binaries.server, "--version")
 	if err != nil || !strings.HasPrefix(out, "etcd Version: 3.7.") {
 		t.Errorf("%v\n%s", err, out)
@@ -164,9 +165,9 @@ func TestDataDirectoryInUseIsRejected(t *testing.T) {
 	}
 }
 
-// TestEnvironmentAndRepeatedFlags checks that ETCD_* variables set flags, that the last value of a
-// repeated flag wins, and that both --flag=value and --flag value work.
-func TestEnvironmentAndRepeatedFlags(t *testing.T) {
+// TestEnvironmentSetsFlagsAndLastRepeatedFlagWins checks that ETCD_* variables set flags, that the
+// last value of a repeated flag wins, and that both --flag=value and --flag value work.
+func TestEnvironmentSetsFlagsAndLastRepeatedFlagWins(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{
 		Env:  []string{"ETCD_MAX_TXN_OPS=3"},
 		Args: []string{"--max-request-bytes=100000", "--max-request-bytes", "2000000", "--log-level=info", "--pre-vote", "--strict-reconfig-check=false"},

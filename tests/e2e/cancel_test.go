@@ -11,9 +11,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCancelSplit stops a member that has to copy its part of a split. The shard's next split then
-// waits and can be cancelled without leaving anything behind, but the first split cannot.
-func TestCancelSplit(t *testing.T) {
+// TestQueuedSplitCanBeCanceledButAdvancedSplitCannot kills a member, so that a split cannot finish
+// on all replicas. A second split of the same shard then waits, and canceling it must leave nothing
+// behind. The first split has progressed too far to be canceled.
+func TestQueuedSplitCanBeCanceledButAdvancedSplitCannot(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	c := e.cluster
 	for i := range 100 {
@@ -21,7 +22,8 @@ func TestCancelSplit(t *testing.T) {
 	}
 	id := fmt.Sprint(e.settled(t, 3)[0].ID)
 	e.must(t, "shard", "transfer", id, c.Members[0].Name)
-	// Do not stop the sequencer, because that would also delay the split.
+	// Kill a member other than the leader, because a failover of the sequencer would also delay the
+	// split.
 	down := c.Members[2]
 	status, err := e.cli.Status(testcluster.Context(t), down.ClientURL)
 	must(t, "status", err)

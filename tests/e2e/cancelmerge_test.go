@@ -13,10 +13,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCancelMerge stalls a merge before its point of no return by pausing the right shard's owner
-// for less than the election timeout, and then cancels it. Both shards must serve as before, and a
-// watch over both must miss nothing.
-func TestCancelMerge(t *testing.T) {
+// TestCanceledMergeLeavesBothShardsServing stalls a merge before its point of no return by pausing
+// the right shard's owner for less than the election timeout, and then cancels it. Both shards must
+// serve as before, and a watch over both must miss nothing.
+func TestCanceledMergeLeavesBothShardsServing(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: []string{"--election-timeout=50000", "--heartbeat-interval=500", "--initial-split-keys=m"}})
 	c := e.cluster
 	for _, name := range []string{"owners-follow-sequencer", "balance-owners", "balance-replicas"} {

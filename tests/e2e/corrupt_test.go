@@ -24,10 +24,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCorruption removes a key from a stopped member's store. kvd must detect the divergence, name
-// the member in an alarm and reject writes. With the initial corruption check, the member must not
-// start.
-func TestCorruption(t *testing.T) {
+// TestReplicaWithMissingKeyRaisesCorruptAlarm removes a key from a stopped member's store. kvd must
+// detect the divergence, name the member in an alarm and reject writes. With the initial corruption
+// check, the member must not start.
+func TestReplicaWithMissingKeyRaisesCorruptAlarm(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}})
 	cli := testcluster.Client(t, c)
@@ -99,9 +99,9 @@ func TestCorruption(t *testing.T) {
 	}
 }
 
-// TestLeaseCorruption removes a lease record, which no key reveals, from a stopped member's store.
-// kvd must detect the divergence.
-func TestLeaseCorruption(t *testing.T) {
+// TestReplicaWithMissingLeaseRaisesCorruptAlarm removes a lease record from a stopped member's
+// store. kvd must detect the divergence, although all of the member's keys are intact.
+func TestReplicaWithMissingLeaseRaisesCorruptAlarm(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms"}})
 	cli := testcluster.Client(t, c)

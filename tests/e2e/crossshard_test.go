@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testTxnOverRanges checks that a transaction over distant keys has one revision and produces one
-// watch response.
+// testTxnOverRanges checks that a transaction over keys in several shards has one revision and
+// produces one watch response.
 func testTxnOverRanges(t *testing.T, e *env, p string) {
 	keys := []string{p + "a", p + "g", p + "p", p + "z"}
 	e.split(t, p+"d", p+"k", p+"s")
@@ -126,10 +126,10 @@ const (
 
 func bankKey(i int) string { return fmt.Sprintf("bank/%02d", i) }
 
-// TestBankTransfersUnderFaults moves money between accounts in different shards while members are
-// killed, paused and restarted, and shards are split. The total must be the same in every read, in
-// every watch response and at the end, and no request may hang.
-func TestBankTransfersUnderFaults(t *testing.T) {
+// TestCrossShardBankTransfersPreserveTotalUnderFaults moves money between accounts in different
+// shards while members are killed, paused and restarted, and shards are split. The total must be
+// the same in every read, in every watch response and at the end, and no request may hang.
+func TestCrossShardBankTransfersPreserveTotalUnderFaults(t *testing.T) {
 	onlyKvd(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

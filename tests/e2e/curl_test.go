@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCurl checks that a shell script can put, get, watch, grant leases and lock with the real curl
-// binary over TLS, with and without a token.
-func TestCurl(t *testing.T) {
+// TestCurlCanUseJSONGatewayOverTLS checks that a shell script can put, get, watch, grant leases and
+// lock with the real curl binary over TLS, with and without a token.
+func TestCurlCanUseJSONGatewayOverTLS(t *testing.T) {
 	curl, err := exec.LookPath("curl")
 	if err != nil {
 		t.Skip("there is no curl here")

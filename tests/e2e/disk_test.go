@@ -32,9 +32,9 @@ func fillDisk(t *testing.T, file string) {
 	}
 }
 
-// TestFullDisk fills the disk from outside. The member must survive, restart, serve reads and
-// deletes, and accept writes again automatically once there is disk space.
-func TestFullDisk(t *testing.T) {
+// TestMemberSurvivesFullDiskAndResumesWrites fills the disk from outside. The member must survive,
+// restart, serve reads and deletes, and accept writes again automatically once there is disk space.
+func TestMemberSurvivesFullDiskAndResumesWrites(t *testing.T) {
 	onlyKvd(t)
 	disk := t.TempDir()
 	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=256m"); err != nil {

@@ -110,7 +110,7 @@ func startKvd(t *testing.T, o cluster.Options) *env {
 	return &env{cluster: c, cli: testcluster.Client(t, c), sharded: true}
 }
 
-// connect creates the clients.
+// connect creates e.cli, which uses all members, and one client per member in e.pinned.
 func (e *env) connect(t *testing.T, client func(...*cluster.Member) (*clientv3.Client, error)) {
 	connect := func(members ...*cluster.Member) *clientv3.Client {
 		cli, err := client(members...)
@@ -134,7 +134,8 @@ func (e *env) surface(t *testing.T) {
 	}
 }
 
-// endpoints returns the client URLs of the store under test, which need no DNS.
+// endpoints returns the client URLs of the cluster or tenant under test. For a tenant, the URLs use
+// its own port instead of its host name, so that they need no DNS.
 func (e *env) endpoints() (urls []string) {
 	if e.tenant == "" {
 		return e.cluster.Endpoints()
@@ -145,7 +146,8 @@ func (e *env) endpoints() (urls []string) {
 	return urls
 }
 
-// peerURL returns a pattern for the peer URL that the store under test reports for a member.
+// peerURL returns a regular expression for the peer URL that the cluster or tenant under test
+// reports for a member.
 func (e *env) peerURL(m *cluster.Member) string {
 	if e.tenant == "" {
 		return regexp.QuoteMeta(m.PeerURL)

@@ -18,9 +18,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestEraseSecret follows the procedure in docs/past.md for a tenant and for the host cluster, and
-// then searches every file of every member.
-func TestEraseSecret(t *testing.T) {
+// TestDefragmentErasesCompactedSecretsFromAllFiles erases secret values from a tenant and from the
+// host cluster, as docs/past.md describes. It then searches the files of every member, which must
+// no longer contain the secrets.
+func TestDefragmentErasesCompactedSecretsFromAllFiles(t *testing.T) {
 	host := startKvd(t, cluster.Options{Members: 3, TenantPorts: 1, Args: []string{"--tenant-domain=" + cluster.TenantDomain}})
 	c := host.cluster
 	out, err := host.kvctl(t, "tenant", "create", "leaky", "--port")
@@ -64,8 +65,9 @@ func TestEraseSecret(t *testing.T) {
 	require.Len(t, host.get(t, "", clientv3.WithPrefix()).Kvs, 1)
 }
 
-// writeSecrets writes incompressible values that are stored in tables, blob files, command files
-// and the records of cross-shard transactions. It returns a part of each.
+// writeSecrets writes random values of several sizes, so that they end up in SSTables, blob files,
+// the Raft log's files for large commands, and the records of cross-shard transactions. It returns
+// 16 bytes of each secret value to search for.
 func (e *env) writeSecrets(t *testing.T) (secrets [][]byte) {
 	value := func(size int) []byte {
 		b := make([]byte, size)

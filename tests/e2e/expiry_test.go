@@ -13,10 +13,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestManyLeases checks that keep-alives cause no Raft writes, and that when many leases expire at
-// once, none expires early and the last is not very late. `make bench-leases` measures the effect
-// on other writes.
-func TestManyLeases(t *testing.T) {
+// TestKeepAlivesSkipRaftAndManyLeasesExpireOnTime checks that keep-alives cause no Raft writes, and
+// that when many leases expire at once, none expires early and the last is not very late. `make
+// bench-leases` measures the effect on other writes.
+func TestKeepAlivesSkipRaftAndManyLeasesExpireOnTime(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=expiry/lease/000250,expiry/writer/")})
 	cli := testcluster.Client(t, c)
@@ -31,7 +31,8 @@ func TestManyLeases(t *testing.T) {
 		if r.Early > 0 {
 			t.Errorf("%d of %d leases ended early", r.Early, leases)
 		}
-		// The bound allows for a busy machine. `make bench-leases` has a tight one.
+		// The one-minute limit allows for a busy machine. `make bench-leases` enforces a tighter
+		// limit.
 		if late := r.LastLate(); late > time.Minute {
 			t.Errorf("the last lease ended %v late", late)
 		}

@@ -19,7 +19,8 @@ import (
 )
 
 // TestRequestFloodsUseBoundedMemory has clients send many requests to one member and read few
-// responses. The memory that each holds must be bounded, and other clients must still be served.
+// responses. The member must use a bounded amount of memory for each such client, and must still
+// serve other clients.
 func TestRequestFloodsUseBoundedMemory(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Args: []string{"--enable-pprof"}})
@@ -129,7 +130,8 @@ func testHalfClosed(t *testing.T, c *cluster.Cluster, m *cluster.Member, served 
 	waitUntil(t, "the end of half closed streams", func() (bool, error) { return goroutines() < before+streams/4, nil })
 }
 
-// testBigMetadata sends metadata as large as a client may.
+// testBigMetadata sends requests with very large gRPC metadata. The member may reject them, but
+// must keep serving other clients.
 func testBigMetadata(t *testing.T, c *cluster.Cluster, served func(*testing.T)) {
 	cli := testcluster.Client(t, c)
 	for _, size := range []int{64 << 10, 32 << 20} {

@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// A member is killed right after it has acknowledged a parallel commit, usually before any decision
-// is logged. After --force-new-cluster, the cluster must have the whole transaction, and its
-// revision must not go back.
-func TestForceNewClusterAfterAParallelCommit(t *testing.T) {
+// The only member is killed right after it has acknowledged a cross-shard transaction (a parallel
+// commit), usually before the commit decision is in any Raft log. After --force-new-cluster, the
+// cluster must have the whole transaction, and its revision must not go back.
+func TestForceNewClusterKeepsAcknowledgedCrossShardTxn(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--initial-split-keys=m"}})
 	m, cli, ctx := c.Members[0], testcluster.Client(t, c), testcluster.Context(t)
@@ -38,10 +38,10 @@ func TestForceNewClusterAfterAParallelCommit(t *testing.T) {
 	}
 }
 
-// TestForceNewCluster kills all three members, two of them permanently. The third continues alone
-// with all its data (keys of several shards and their history, leases, users and settings), and
-// then grows to three members again.
-func TestForceNewCluster(t *testing.T) {
+// TestForceNewClusterKeepsAllDataOfSurvivingMember kills all three members, two of them
+// permanently. The third continues alone with all its data (keys of several shards and their
+// history, leases, users and settings), and then grows to three members again.
+func TestForceNewClusterKeepsAllDataOfSurvivingMember(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=g,p", "--bcrypt-cost=4"}})
 	last := c.Members[2]
@@ -187,9 +187,9 @@ func TestForceNewCluster(t *testing.T) {
 	}
 }
 
-// TestForceNewClusterNeedsAllShards checks that a member that lacks a replica of some shard is
-// rejected before anything changes, so that the original cluster can still start.
-func TestForceNewClusterNeedsAllShards(t *testing.T) {
+// TestForceNewClusterIsRejectedOnMemberThatLacksAShard checks that a member that lacks a replica of
+// some shard is rejected before anything changes, so that the original cluster can still start.
+func TestForceNewClusterIsRejectedOnMemberThatLacksAShard(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=d,h,m,q"}})
 	cli := testcluster.Client(t, c)

@@ -54,10 +54,10 @@ func post(ctx context.Context, c *http.Client, url, body string) (map[string]any
 // gatewayToken is the context key for the auth token that post sends.
 type gatewayToken struct{}
 
-// TestGateway checks that a client can put, get, watch (by HTTP stream and by WebSocket), grant
-// leases, lock and run elections through the JSON gateway alone. It runs with and without TLS, and
-// with an auth token.
-func TestGateway(t *testing.T) {
+// TestJSONGatewayServesKeysWatchesLeasesAndLocks checks that a client can put, get, watch (by HTTP
+// stream and by WebSocket), grant leases, lock and run elections through the JSON gateway alone. It
+// runs with and without TLS, and with an auth token.
+func TestJSONGatewayServesKeysWatchesLeasesAndLocks(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("secure=%v", secure), func(t *testing.T) {
 			o := cluster.Options{Args: []string{"--bcrypt-cost=4"}}
@@ -66,7 +66,7 @@ func TestGateway(t *testing.T) {
 				certs, err := cluster.NewCerts(t.TempDir())
 				require.NoError(t, err)
 				// The gateway ignores a certificate's common name, so with authentication enabled
-				// it rejects such clients. See TestAuthByCommonName.
+				// it rejects such clients. See TestClientCertificateCommonNameIdentifiesUser.
 				o.ClientTLS, o.Args = certs, append(o.Args, "--client-cert-auth=false")
 				conf, err = certs.ClientConfig()
 				require.NoError(t, err)
@@ -138,8 +138,8 @@ func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Cli
 
 	held := call("/v3/lock/lock", `{"name":%q,"lease":%q}`, b64("lock"), lease)
 	if binaries.kvd {
-		// On etcd, a client that disconnected keeps waiting, and then holds the lock until its
-		// lease expires.
+		// Test a lock request that times out on kvd only. On etcd, the request of a disconnected
+		// client keeps waiting, and then holds the lock until its lease expires.
 		impatient, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		defer cancel()
 		if got, err := post(impatient, c, url+"/v3/lock/lock", fmt.Sprintf(`{"name":%q}`, b64("lock"))); err == nil {
@@ -223,7 +223,7 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			if what == "leader" {
-				// A client must campaign first.
+				// The election has no leader to return until a client has campaigned.
 				_, err := post(alice, c, url+"/v3/election/campaign", fmt.Sprintf(`{"name":%q}`, b64("a/leader")))
 				require.NoError(t, err)
 			}
@@ -242,8 +242,8 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	}
 }
 
-// refusedBy reports whether a response is an error with a gRPC code. etcd's lock service does not
-// preserve the original code.
+// refusedBy reports whether a response is an error with the given gRPC code. On etcd it also
+// accepts Unknown (2), because etcd's lock service does not preserve the original code.
 func refusedBy(answer map[string]any, code float64) bool {
 	got := errorCode(answer)
 	return got == code || !binaries.kvd && got == 2
@@ -258,7 +258,8 @@ func errorCode(answer map[string]any) float64 {
 	return code
 }
 
-// wantEvents reads a watch until it has delivered v and then w.
+// wantEvents reads two events from a JSON watch stream, and checks that their values are "v" and
+// "w".
 func wantEvents(t *testing.T, what string, next func() ([]byte, error)) {
 	t.Helper()
 	var values []string
@@ -282,9 +283,9 @@ func wantEvents(t *testing.T, what string, next func() ([]byte, error)) {
 	}
 }
 
-// TestSeparateHTTPListeners checks that the HTTP endpoints and the metrics can have their own
-// ports, and that a member serves several client URLs, including a Unix socket.
-func TestSeparateHTTPListeners(t *testing.T) {
+// TestHTTPAndMetricsCanListenOnSeparatePorts checks that the HTTP endpoints and the metrics can
+// have their own ports, and that a member serves several client URLs, including a Unix socket.
+func TestHTTPAndMetricsCanListenOnSeparatePorts(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.New(t, cluster.Options{})
 	m := c.Members[0]

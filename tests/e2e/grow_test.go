@@ -21,14 +21,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// maxMembers is the size to which TestGrowAndShrink grows its cluster:
+// maxMembers is the size to which TestAddingAndRemovingMembersCausesNoClientErrors grows its
+// cluster:
 //
-//	go test ./tests/e2e -run TestGrowAndShrink -args -members=5
+//	go test ./tests/e2e -run TestAddingAndRemovingMembersCausesNoClientErrors -args -members=5
 var maxMembers = flag.Int("members", 3, "members that a cluster grows to")
 
-// TestGrowAndShrink grows a cluster from one member and shrinks it back under a steady load. The
-// clients connect to the member that stays, and must see no errors.
-func TestGrowAndShrink(t *testing.T) {
+// TestAddingAndRemovingMembersCausesNoClientErrors grows a cluster from one member and shrinks it
+// back under a steady load. The clients connect to the member that stays, and must see no errors.
+func TestAddingAndRemovingMembersCausesNoClientErrors(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 1})
 	stays := c.Members[0]
@@ -120,9 +121,9 @@ func (e *env) memberID(t *testing.T, name string) uint64 {
 	return 0
 }
 
-// TestReplicaMoveSurvivesKills kills each participant of a replica move in turn. The move must
-// resume or be cancellable, and no acknowledged write may be lost.
-func TestReplicaMoveSurvivesKills(t *testing.T) {
+// TestReplicaMoveResumesAfterMemberIsKilled kills each participant of a replica move in turn. The
+// move must resume or be cancellable, and no acknowledged write may be lost.
+func TestReplicaMoveResumesAfterMemberIsKilled(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4})
 	c := e.cluster
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")

@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestLargeValuesSurviveKills kills members during writes that are large enough to be stored in
-// separate command files. A member that was down must catch up from the others' files, and all must
-// have every acknowledged write.
-func TestLargeValuesSurviveKills(t *testing.T) {
+// TestLargeValuesSurviveMemberCrashes kills members during writes that are so large that the Raft
+// log stores them in separate files. A member that was down must catch up from the other members'
+// files, and every member must have every acknowledged write.
+func TestLargeValuesSurviveMemberCrashes(t *testing.T) {
 	onlyKvd(t)
 	const writers, eachStep = 4, 20
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=2"}})
@@ -31,7 +31,8 @@ func TestLargeValuesSurviveKills(t *testing.T) {
 	}
 	var acked sync.Map
 	var count, next atomic.Int64
-	// amid calls kill while the writes are running, once enough of them have completed.
+	// amid starts the writers, waits until eachStep more puts are acknowledged, and calls kill
+	// while the writers are still running.
 	amid := func(kill func() error) {
 		ctx, stop := context.WithCancel(testcluster.Context(t))
 		var wg sync.WaitGroup
@@ -84,7 +85,8 @@ func TestLargeValuesSurviveKills(t *testing.T) {
 			}
 			return err
 		})
-		// Only log the count, because a member with a slow disk may write no command files.
+		// Log the number of large-command files without checking it, because a member with a slow
+		// disk may write none.
 		files, _ := filepath.Glob(filepath.Join(m.DataDir, "raft", "log", "*.cmds"))
 		t.Logf("%s has %d files of commands", m.Name, len(files))
 	}

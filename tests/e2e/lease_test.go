@@ -171,8 +171,8 @@ func testLeaseAttachAndDetach(t *testing.T, e *env, p string) {
 	require.NoError(t, err)
 }
 
-// testLeaseOfKeysOnly checks that every kind of keys-only range returns each key's lease. etcd 3.7
-// does not, but Vitess uses it to find the holder of a lock.
+// testLeaseOfKeysOnly checks that every kind of keys-only range returns each key's lease ID. etcd
+// 3.7 omits the lease ID, but Vitess needs it to find the holder of a lock.
 func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 	onlyKvd(t)
 	ctx := testcluster.Context(t)
@@ -213,8 +213,8 @@ func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 	check("stream", kvs, 3)
 }
 
-// testLeaseRevokeRevision checks that the response has the revision at which the keys were deleted,
-// despite concurrent writes.
+// testLeaseRevokeRevision checks that the response to a lease revocation has the revision at which
+// the lease's keys were deleted, despite concurrent writes.
 func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	ctx := testcluster.Context(t)

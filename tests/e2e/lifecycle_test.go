@@ -146,9 +146,9 @@ func TestRestart(t *testing.T) {
 	})
 }
 
-// TestMemberCatchesUp checks that a member that was down rejoins and receives the writes that it
-// missed.
-func TestMemberCatchesUp(t *testing.T) {
+// TestRestartedMemberCatchesUpOnMissedWrites checks that a member that was down rejoins and
+// receives the writes that it missed.
+func TestRestartedMemberCatchesUpOnMissedWrites(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	away := c.Members[2]
 	cli := testcluster.Client(t, c, c.Members[:2]...)

@@ -20,18 +20,20 @@ import (
 )
 
 const (
-	// limitWrites is the noisy clients' rate limit in TestLimits. It is far below what any machine
-	// can write per second.
+	// limitWrites is the noisy clients' rate limit in
+	// TestRateLimitThrottlesOnlyMatchingClientsAcrossMembers. It is far below what any machine can
+	// write per second.
 	limitWrites = 40
 	limitSpan   = 8 * time.Second
-	// limitQuiet is the minimum number of writes that the quiet client must complete meanwhile.
+	// limitQuiet is the minimum number of writes that the client without a rate limit must complete
+	// while the noisy clients are writing.
 	limitQuiet = 50
 )
 
-// TestLimits checks that noisy clients on all members together stay within a rate limit that does
-// not affect a quiet client, that errors and lists name the limit, that a user can have a separate
-// limit, and that limits survive restarts.
-func TestLimits(t *testing.T) {
+// TestRateLimitThrottlesOnlyMatchingClientsAcrossMembers checks that noisy clients on all members
+// together stay within a rate limit that does not affect a quiet client, that errors and lists name
+// the limit, that a user can have a separate limit, and that limits survive restarts.
+func TestRateLimitThrottlesOnlyMatchingClientsAcrossMembers(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--bcrypt-cost=4")})
 	e := &env{cluster: c, cli: testcluster.Client(t, c)}
@@ -84,7 +86,8 @@ func TestLimits(t *testing.T) {
 		_, err := quiet.Put(testcluster.Context(t), "quiet", fmt.Sprint(n))
 		require.NoError(t, err, "the quiet client")
 	}
-	// A client in the longest queue gets an error that names the limit.
+	// The first member has the most waiting writers, so it rejects another write. kvctl's error
+	// must name the limit.
 	testcluster.Eventually(t, func(context.Context) error {
 		out, err := c.Members[0].Kvctl(ctx, binaries.kvctl, "put", "loud/x", "")
 		if err == nil {
@@ -102,8 +105,8 @@ func TestLimits(t *testing.T) {
 	stop()
 	loud.Wait()
 	t.Logf("%d written and %d refused in %v: %.1f a second", sum, refused.Load(), took, float64(sum)/took.Seconds())
-	// Each member may admit a burst of a quarter second's quota, and more until it learns its
-	// share.
+	// Allow some excess over the limit. Each member may admit a burst of a quarter second's quota,
+	// and admits more until it learns its share of the cluster-wide limit.
 	if most := limitWrites * (1.3*took.Seconds() + 3); float64(sum) > most {
 		t.Errorf("%d were written, %.0f is the most", sum, most)
 	}

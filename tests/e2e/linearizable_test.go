@@ -61,7 +61,7 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-func TestRegisterModelFindsAnomalies(t *testing.T) {
+func TestLinearizabilityModelRejectsStaleReadsAndLostSwaps(t *testing.T) {
 	op := func(client int, call, ret int64, in registerInput, out registerOutput) porcupine.Operation {
 		in.key = "k"
 		return porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: ret}
@@ -90,10 +90,10 @@ func TestRegisterModelFindsAnomalies(t *testing.T) {
 	}
 }
 
-// TestLinearizable checks that the clients of all members see a linearizable history per key while
-// members are killed, paused and restarted, and shards are split. The seed repeats a run's requests
-// and faults, but not its timing.
-func TestLinearizable(t *testing.T) {
+// TestRequestsAreLinearizableUnderFaultsAndSplits checks that the clients of all members see a
+// linearizable history per key while members are killed, paused and restarted, and shards are
+// split. The seed repeats a run's requests and faults, but not its timing.
+func TestRequestsAreLinearizableUnderFaultsAndSplits(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
@@ -121,7 +121,8 @@ func TestLinearizable(t *testing.T) {
 				if in.op == "get" {
 					return nil
 				}
-				// The write may take effect at any time after its call.
+				// A write that returned an error may still take effect at any later time, so record
+				// it as never having returned.
 				op.Return = 1 << 62
 			} else {
 				done.Add(1)
@@ -160,8 +161,8 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// injectFaults kills members, pauses members and splits shards in turn, with pauses for the clients
-// in between.
+// injectFaults pauses and kills members and splits shards, one after another. It waits between the
+// faults so that the clients make progress.
 func (e *env) injectFaults(t *testing.T, rng *rand.Rand) {
 	t.Helper()
 	calm := func(d time.Duration) { pause.For(t.Context(), d) }

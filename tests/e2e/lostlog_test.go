@@ -16,8 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// startRefused starts a member that must exit with an error, and checks that this run logged all
-// the texts.
+// startRefused starts a member that must refuse to run and exit with an error. It checks that the
+// member logged all the given texts during this attempt.
 func startRefused(t *testing.T, m *cluster.Member, texts ...string) {
 	t.Helper()
 	before := len(m.Log())
@@ -40,9 +40,10 @@ func wantTexts(t *testing.T, log string, texts ...string) {
 	}
 }
 
-// TestLostRaftLog removes part or all of a member's Raft log. The member must not start, must log
-// what is missing and what to do, and must change nothing: with the log restored, it has all keys.
-func TestLostRaftLog(t *testing.T) {
+// TestMemberWithMissingRaftLogRefusesToStart removes part or all of a member's Raft log. The member
+// must not start, must log what is missing and what to do, and must change nothing: with the log
+// restored, it has all keys.
+func TestMemberWithMissingRaftLogRefusesToStart(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.New(t, cluster.Options{Members: 1})
 	m := c.Members[0]
@@ -104,9 +105,10 @@ func TestLostRaftLog(t *testing.T) {
 	}
 }
 
-// TestDamagedRaftLog flips a bit in the middle of a single member's log. The member must report the
-// position, and the earlier entries must be recoverable as docs/recovery.md describes.
-func TestDamagedRaftLog(t *testing.T) {
+// TestCorruptRaftLogIsReportedAndRecoverableByTruncation flips a bit in the middle of a single
+// member's log. The member must report the position, and the earlier entries must be recoverable as
+// docs/recovery.md describes.
+func TestCorruptRaftLogIsReportedAndRecoverableByTruncation(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 1})
 	m := c.Members[0]

@@ -93,8 +93,9 @@ func grpcError(err error) error {
 	return err
 }
 
-// testHashKV checks that all members have the same hash at every revision from the compaction
-// revision on, and that compaction does not change the response for that revision.
+// testHashKV checks that all members return the same hash at every revision from the compaction
+// revision on, and that compacting at a revision does not change the HashKV response for that
+// revision.
 func testHashKV(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	first := e.put(t, p+"a", "1")
@@ -224,9 +225,10 @@ func testDowngrade(t *testing.T, e *env, _ string) {
 	}
 }
 
-// TestQuota exceeds a tiny quota: after a dozen values on kvd, and after a flush on etcd.
-// Compacting, defragmenting and disarming the alarm must allow writes again.
-func TestQuota(t *testing.T) {
+// TestExceededQuotaBlocksWritesUntilAlarmIsDisarmed writes until a tiny storage quota is exceeded,
+// which takes a dozen values on kvd and a backend flush on etcd. Compacting, defragmenting and
+// disarming the alarm must allow writes again.
+func TestExceededQuotaBlocksWritesUntilAlarmIsDisarmed(t *testing.T) {
 	const page = 4096
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{fmt.Sprintf("--quota-backend-bytes=%d", 13*page)}})
 	cli := testcluster.Client(t, c)
@@ -267,8 +269,9 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestAutoCompaction checks that history is compacted automatically by age.
-func TestAutoCompaction(t *testing.T) {
+// TestPeriodicAutoCompactionRemovesOldRevisions checks that history is compacted automatically by
+// age.
+func TestPeriodicAutoCompactionRemovesOldRevisions(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"}})
 	cli := testcluster.Client(t, c)
 	ctx := testcluster.Context(t)
@@ -291,9 +294,9 @@ func TestAutoCompaction(t *testing.T) {
 	}
 }
 
-// TestDiskReserve checks that writes stop before the disk is full, and resume automatically when
-// there is disk space.
-func TestDiskReserve(t *testing.T) {
+// TestWritesStopAtDiskReserveAndResumeWhenSpaceIsFreed checks that writes stop before the disk is
+// full, and resume automatically when there is disk space.
+func TestWritesStopAtDiskReserveAndResumeWhenSpaceIsFreed(t *testing.T) {
 	onlyKvd(t)
 	dir := t.TempDir()
 	var fs unix.Statfs_t
@@ -341,8 +344,9 @@ func TestDiskReserve(t *testing.T) {
 	})
 }
 
-// TestKvctlMaintenance checks that etcdctl's maintenance commands work in kvctl.
-func TestKvctlMaintenance(t *testing.T) {
+// TestKvctlSupportsEtcdctlMaintenanceCommands checks that etcdctl's maintenance commands work in
+// kvctl.
+func TestKvctlSupportsEtcdctlMaintenanceCommands(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 2})
 	ctl := func(want string, args ...string) string {

@@ -18,20 +18,20 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// merges is the number of merges in TestMergeUnderLoad:
+// merges is the number of merges in TestShardMergesUnderLoadCauseNoClientErrors:
 //
-//	go test ./tests/e2e -run TestMergeUnderLoad -args -merges=50
+//	go test ./tests/e2e -run TestShardMergesUnderLoadCauseNoClientErrors -args -merges=50
 var merges = flag.Int("merges", 6, "merges under load")
 
-// TestMergeUnderLoad splits and merges shards repeatedly. Writes, reads, counts, cross-shard
-// transactions, watches and leases must see nothing but latency, and old revisions must read as
-// before.
-func TestMergeUnderLoad(t *testing.T) {
+// TestShardMergesUnderLoadCauseNoClientErrors splits and merges shards repeatedly. Writes, reads,
+// counts, cross-shard transactions, watches and leases may be delayed but must not fail, and reads
+// at old revisions must return the same data as before.
+func TestShardMergesUnderLoadCauseNoClientErrors(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	e.putSteadyKeys(t, strings.Repeat("x", 100))
 	old := e.revision(t)
 
-	// This lease has keys in both future shards, and is kept alive throughout.
+	// This lease has keys on both sides of the splits below, and is kept alive throughout the test.
 	lease, err := e.cli.Grant(t.Context(), 60)
 	require.NoError(t, err)
 	alive, err := e.cli.KeepAlive(t.Context(), lease.ID)
@@ -70,7 +70,7 @@ func TestMergeUnderLoad(t *testing.T) {
 
 	finish()
 
-	// The old revision is unchanged.
+	// A read at the revision from before the splits and merges must return the original data.
 	got := e.get(t, load.Prefix, clientv3.WithPrefix(), clientv3.WithRev(old))
 	if got.Count != load.Keys || string(got.Kvs[7].Value) != strings.Repeat("x", 100) {
 		t.Errorf("at revision %d there were %d keys, now %d", old, load.Keys, got.Count)

@@ -25,7 +25,8 @@ var (
 )
 
 // TestMergeLarge merges a shard with much data and many leases under load. All data must survive,
-// clients must see nothing but latency, and revoking a lease must still delete its keys.
+// client requests may be delayed but must not fail, and revoking a lease must still delete its
+// keys.
 func TestMergeLarge(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	e.split(t, "large/")

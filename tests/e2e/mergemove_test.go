@@ -9,10 +9,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// TestMergeOfShardsOnDifferentMembers merges, under load, two shards whose replicas are on
-// different members. The merge must first move the right shard's replicas to the left shard's
-// members.
-func TestMergeOfShardsOnDifferentMembers(t *testing.T) {
+// TestMergeFirstMovesReplicasOfBothShardsToSameMembers merges, under load, two shards whose
+// replicas are on different members. The merge must first move the right shard's replicas to the
+// left shard's members.
+func TestMergeFirstMovesReplicasOfBothShardsToSameMembers(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: noFsync()})
 	c := e.cluster
 	e.putSteadyKeys(t, "v")

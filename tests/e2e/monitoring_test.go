@@ -42,9 +42,9 @@ func hasNonZeroSeries(f *dto.MetricFamily) bool {
 	})
 }
 
-// TestMonitoring checks that kvd exports every metric that etcd's dashboard reads, with non-zero
-// values where there is activity.
-func TestMonitoring(t *testing.T) {
+// TestMetricsOfEtcdDashboardAreExported checks that kvd exports every metric that etcd's dashboard
+// reads, with non-zero values where there is activity.
+func TestMetricsOfEtcdDashboardAreExported(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--metrics=extensive"}})
 	cli := testcluster.Client(t, c, c.Members[0])
 	ctx := testcluster.Context(t)

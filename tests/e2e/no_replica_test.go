@@ -17,9 +17,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestEtcdAPIThroughMemberWithoutReplica runs the surface tests through a member that holds no
-// replica. Each shard has a single replica, and all of them are on one of the three members.
-func TestEtcdAPIThroughMemberWithoutReplica(t *testing.T) {
+// TestEtcdAPIWorksThroughMemberWithoutReplicas runs the etcd API tests (surfaceTests) through a
+// member that holds no replica. Each shard has a single replica, and all replicas are on one of the
+// three members.
+func TestEtcdAPIWorksThroughMemberWithoutReplicas(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync("--watch-progress-notify-interval=1s")})
 	c := e.cluster
 	kvctl := func(t *testing.T, format string, args ...any) {

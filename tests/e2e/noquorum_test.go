@@ -108,8 +108,9 @@ func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]erro
 }
 
 // expectOwnCopy waits until a member serves a serializable read of at least the given number of
-// keys from its own replicas. Replicas start shortly after the member, which learns their progress
-// periodically. Until then the member forwards the read, and its router call counter increases.
+// keys from its own replicas. Shortly after startup, the member still forwards such reads, because
+// its replicas start later and it learns their progress only periodically. A forwarded read is
+// detected by an increase of kvd_router_calls_total.
 func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix string, keys int64) {
 	t.Helper()
 	calls := func(ctx context.Context) (sum float64, err error) {
@@ -136,9 +137,10 @@ func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix
 	})
 }
 
-// TestMemberWithoutQuorum pauses two of three members. The third must notice, serve each method
-// that needs no quorum, and reject the rest. It must recover automatically when the others resume.
-func TestMemberWithoutQuorum(t *testing.T) {
+// TestMemberWithoutQuorumServesOnlyLocalRequestsAndRecovers pauses two of three members. The third
+// must notice, serve each method that needs no quorum, and reject the rest. It must recover
+// automatically when the others resume.
+func TestMemberWithoutQuorumServesOnlyLocalRequestsAndRecovers(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	alone, others := c.Members[0], c.Members[1:]

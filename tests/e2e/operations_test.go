@@ -44,9 +44,10 @@ func (e *env) refused(t *testing.T, text string, args ...string) {
 	}
 }
 
-// TestOperationsUnderLoad splits, merges, transfers and moves shards, and restarts all members.
-// Clients must see nothing but latency. It is the small form of `make operations`.
-func TestOperationsUnderLoad(t *testing.T) {
+// TestShardOperationsAndRestartsCauseNoClientErrors splits, merges, transfers and moves shards, and
+// restarts all members. Client requests may be delayed but must not fail. The test is a short
+// version of `make operations`.
+func TestShardOperationsAndRestartsCauseNoClientErrors(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4})
 	c := e.cluster
 	plan := steady.Plan{Kvctl: binaries.kvctl, Splits: 3, Merges: 2, Transfers: 3, Moves: 3, Restarts: 1, Quiet: time.Second, Writers: 4, Log: t.Logf}

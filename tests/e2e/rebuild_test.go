@@ -25,11 +25,12 @@ func corruptMembers(s cluster.Shard) (names []string) {
 	return names
 }
 
-// TestRebuild removes keys of two shards from a stopped member's stores. kvd must name and fence
-// those replicas: the member forwards requests and owns neither shard. One command rebuilds each,
-// although the member is killed during the second. Then the alarm clears, all hashes match, and the
-// member owns shards again.
-func TestRebuild(t *testing.T) {
+// TestShardRebuildRepairsCorruptReplicasAndClearsAlarm removes keys of two shards from a stopped
+// member's stores. kvd must report both replicas as corrupt and stop using them: the member
+// forwards requests and owns neither shard. `kvctl shard rebuild` must repair each replica, even
+// though the member is killed during the second rebuild. Then the alarm must clear, all hashes must
+// match, and the member can own the shards again.
+func TestShardRebuildRepairsCorruptReplicasAndClearsAlarm(t *testing.T) {
 	onlyKvd(t)
 	args := []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: args})
@@ -42,7 +43,8 @@ func TestRebuild(t *testing.T) {
 	shards := e.settled(t, 3)
 	left, right := fmt.Sprint(shards[0].ID), fmt.Sprint(shards[1].ID)
 	bad := c.Members[2]
-	// If the member owns these shards when their data is lost, it must transfer them.
+	// Make the member the owner of a shard that it is about to corrupt. It must give up that
+	// ownership.
 	e.must(t, "shard", "transfer", left, bad.Name)
 	must(t, "stop", bad.Stop(testcluster.Context(t)))
 	loseKey(t, bad, "b7")
@@ -74,7 +76,8 @@ func TestRebuild(t *testing.T) {
 		}
 	}
 	for prefix, key := range map[string]string{"b": "b7", "y": "y7"} {
-		// Historical events are read from a store, which must not be the corrupt one.
+		// A watch from an old revision reads its events from a replica's store. It must not use the
+		// corrupt replica.
 		ctx, stop := context.WithCancel(testcluster.Context(t))
 		events := map[string]int{}
 		for r := range atBad.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(first)) {

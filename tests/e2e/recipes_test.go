@@ -17,8 +17,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// The recipes of etcd's client create keys below a name, each ending in a lease ID or a random
-// number. The tests split there, so that one lock's keys are in several shards.
+// The concurrency recipes of etcd's client (locks, elections, queues) create keys under a common
+// prefix, each ending in a lease ID or a random number. These tests split shards inside that
+// prefix, so that the keys of one lock are in several shards.
 
 // session creates a session, which is a lease that is kept alive, through the given member.
 func (e *env) session(t *testing.T, member int) *concurrency.Session {
@@ -65,7 +66,8 @@ func testMutex(t *testing.T, e *env, p string) {
 				if len(got.Kvs) > 0 {
 					n, _ = strconv.Atoi(string(got.Kvs[0].Value))
 				}
-				// The lock's key is proof that the lock is still held.
+				// Write only if the lock's key still exists, which proves that the lock is still
+				// held.
 				put, err := cli.Txn(ctx).If(m.IsOwner()).Then(clientv3.OpPut(p+"number", strconv.Itoa(n+1))).Commit()
 				if err != nil {
 					return err

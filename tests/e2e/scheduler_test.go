@@ -16,9 +16,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestAutomaticMerge writes to the middle one of five shards. The scheduler must merge the two
-// on its left and the two on its right, and leave the busy shard alone.
-func TestAutomaticMerge(t *testing.T) {
+// TestSchedulerMergesSmallIdleShardsButNotBusyShard writes to the middle one of five shards. The
+// scheduler must merge the two on its left and the two on its right, and leave the busy shard
+// alone.
+func TestSchedulerMergesSmallIdleShardsButNotBusyShard(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=k2,k3,k4,k5")})
 	const keys = 40
 	for _, p := range []string{"k1", "k2", "k3", "k4", "k5"} {
@@ -64,13 +65,14 @@ func TestAutomaticMerge(t *testing.T) {
 	e.sameHashes(t)
 }
 
-// TestLostMemberIsRepaired loses a member permanently. After the configured delay, its replicas
-// must be rebuilt automatically on the spare member while clients write and read.
-func TestLostMemberIsRepaired(t *testing.T) {
+// TestReplicasOfLostMemberAreRebuiltOnSpareMember loses a member permanently. After the configured
+// delay, its replicas must be rebuilt automatically on the spare member while clients write and
+// read.
+func TestReplicasOfLostMemberAreRebuiltOnSpareMember(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=" + load.Key(300) + "," + load.Key(600)}})
 	c := e.cluster
 	e.putSteadyKeys(t, "v")
-	// Rebalancing would obscure the repair.
+	// Turn off replica balancing, so that only the repair can move replicas.
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
 	shards := e.settled(t, 3)
 	names := shards[0].Voters()
@@ -79,7 +81,8 @@ func TestLostMemberIsRepaired(t *testing.T) {
 	require.NoError(t, lost.Kill())
 	stay := slices.DeleteFunc(slices.Clone(c.Members), func(m *cluster.Member) bool { return m == lost })
 	rest := &env{cluster: &cluster.Cluster{Members: stay}, cli: testcluster.Client(t, c, stay...), sharded: true}
-	// Requests in flight during the loss may fail.
+	// Requests may fail right after the member is killed. Wait until writes succeed on all shards
+	// before starting the load that must not fail.
 	for i := 0; i < load.Keys; i += 100 {
 		testcluster.Eventually(t, func(ctx context.Context) error {
 			_, err := rest.cli.Put(ctx, load.Key(i), "v")

@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestShardCommands checks that kvctl lists and splits shards, and rejects invalid splits.
-func TestShardCommands(t *testing.T) {
+// TestKvctlListsAndSplitsShardsAndRejectsInvalidSplits checks that kvctl lists and splits shards,
+// and rejects invalid splits.
+func TestKvctlListsAndSplitsShardsAndRejectsInvalidSplits(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	list := func() []map[string]any {
 		t.Helper()
@@ -81,10 +82,10 @@ func TestShardCommands(t *testing.T) {
 	}
 }
 
-// TestSplitUnderLoad splits shards repeatedly under load. No request may fail, no revision may be
-// skipped, and a watch must deliver every event once and in order. All data must then survive a
-// crash of all members.
-func TestSplitUnderLoad(t *testing.T) {
+// TestShardSplitsUnderLoadLoseNoWritesOrWatchEvents splits shards repeatedly under load. No request
+// may fail, no revision may be skipped, and a watch must deliver every event once and in order. All
+// data must then survive a crash of all members.
+func TestShardSplitsUnderLoadLoseNoWritesOrWatchEvents(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	c := e.cluster
 	const p = "load/"

@@ -20,16 +20,18 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-var slowMiB = flag.Int("slow-mib", 220, "TestOneSlowMember: how much is written while the disk of a member stands still")
+var slowMiB = flag.Int("slow-mib", 220, "TestOneSlowMemberDoesNotBlockWritesOrExhaustMemory: how much is written while the disk of a member stands still")
 
 const (
 	slowValue   = 1 << 20
 	slowWriters = 8
 	// slowAfter is the number of values written after the slow member recovers. slowShort is the
-	// number written during the faults that are too short to fill its memory.
+	// number of values written during the short faults, which do not last long enough to fill the
+	// member's memory.
 	slowAfter, slowShort = 24, 24
-	// slowWait is the longest that one slow member may delay a write. It is far above the latency
-	// on an idle machine, and below the time that one or two elections take on a busy one.
+	// slowWait is the longest that one slow member may delay a write. It is far above the normal
+	// write latency on an idle machine, and below the time that one or two elections take on a busy
+	// machine.
 	slowWait = 6 * time.Second
 	// slowMemory bounds how much a member's memory may grow during the test.
 	slowMemory = 3 << 29
@@ -66,7 +68,8 @@ func (l *largePuts) put(ctx context.Context, cli *clientv3.Client, writer int, v
 	return err == nil
 }
 
-// lap returns the number of writes and the longest wait since the previous call.
+// lap returns the number of puts and the longest put latency since the previous call, including
+// puts that are still running. It also returns all errors so far.
 func (l *largePuts) lap() (written int, longest time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,7 +84,7 @@ func (l *largePuts) lap() (written int, longest time.Duration, err error) {
 	return written, longest, l.err
 }
 
-// pause runs f while nothing is written.
+// pause waits for the running puts, and blocks new puts while it runs f.
 func (l *largePuts) pause(f func()) {
 	l.active.Lock()
 	defer l.active.Unlock()
@@ -129,7 +132,8 @@ func bystander(t *testing.T, c *cluster.Cluster) (member *cluster.Member) {
 	return member
 }
 
-// catchUp waits until a member has applied all current writes.
+// catchUp writes the key mark through cli, and waits until the member behind the client there has
+// applied that write.
 func catchUp(t *testing.T, cli, there *clientv3.Client, mark string) {
 	t.Helper()
 	_, err := cli.Put(testcluster.Context(t), mark, "")
@@ -143,12 +147,14 @@ func catchUp(t *testing.T, cli, there *clientv3.Client, mark string) {
 	})
 }
 
-// TestOneSlowMember stalls one of three members in several ways. Large writes must continue, also
-// while the member catches up, and no member's memory may grow without bound.
-func TestOneSlowMember(t *testing.T) {
+// TestOneSlowMemberDoesNotBlockWritesOrExhaustMemory stalls one of three members in several ways.
+// Large writes must continue, also while the member catches up, and no member's memory may grow
+// without bound.
+func TestOneSlowMemberDoesNotBlockWritesOrExhaustMemory(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.New(t, cluster.Options{Members: 3, Network: true})
-	// The leader is not known before the members run, so each gets its own disk.
+	// The test will freeze the disk of a follower. The leader is not known before the members run,
+	// so every member gets its own freezable disk.
 	disks := make(map[*cluster.Member]*cluster.Disk)
 	var noDisk error
 	for _, m := range c.Members {

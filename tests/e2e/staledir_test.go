@@ -14,9 +14,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestStaleDataDirectoryIsRejected starts a member on an older image of its data directory, and
-// another process on a copy. The other members know of its later run, even after a restart, so both
-// processes must exit and log why, while the other members keep running.
+// TestStaleDataDirectoryIsRejected starts a member on an outdated copy of its data directory, and
+// also starts a second process on such a copy while the member runs. The other members remember,
+// even across their own restart, that the member has run since the copy was made. Both processes
+// must therefore exit and log why, while the other members keep running.
 func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})

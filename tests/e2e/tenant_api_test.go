@@ -18,9 +18,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestEtcdAPIInTenant runs TestSurface on a tenant, next to a noisy neighbor and tenants that are
-// created and deleted. Clients reach the tenant by name, while etcdctl and single-endpoint calls
-// use its port.
+// TestEtcdAPIInTenant runs the etcd API tests of TestSurface on a tenant, while a noisy neighbor
+// writes and other tenants are created and deleted. Clients reach the tenant by its host name.
+// etcdctl and calls to a single endpoint use the tenant's port.
 func TestEtcdAPIInTenant(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{
@@ -69,7 +69,8 @@ func repeat[T any](ctx context.Context, stop <-chan struct{}, pace time.Duration
 	}
 }
 
-// neighbors are the other tenants. They write the same keys as the tests.
+// neighbors generates the activity of the tenants other than the one under test. They write the
+// same keys as the tests do, so that a leak between tenants makes a test fail.
 type neighbors struct {
 	cluster             *cluster.Cluster
 	noisyWrites, passed atomic.Int64

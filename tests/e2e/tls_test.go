@@ -19,8 +19,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestTLS checks that with client and peer TLS, only clients with a certificate are served.
-func TestTLS(t *testing.T) {
+// TestMutualTLSServesOnlyClientsWithTrustedCertificate checks that with client and peer TLS, only
+// clients with a certificate are served.
+func TestMutualTLSServesOnlyClientsWithTrustedCertificate(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	require.NoError(t, err)
@@ -100,7 +101,8 @@ func tryHandshake(t *testing.T, address string, conf *tls.Config) error {
 		conf.ServerName = "127.0.0.1"
 	}
 	conn := tls.Client(plain, conf)
-	// An accepted client receives the HTTP/2 settings frame.
+	// Send the HTTP/2 preface. If the server has accepted the client, it responds with a settings
+	// frame.
 	_, err = conn.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"))
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))

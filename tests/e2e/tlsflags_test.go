@@ -16,9 +16,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClientTLSFlags connects with various certificates to a member that has most of etcd's client
-// TLS flags. Certificates and revocation lists must be reloaded for each connection.
-func TestClientTLSFlags(t *testing.T) {
+// TestClientTLSFlagsAreEnforcedAndCertificatesReloaded connects with various certificates to a
+// member that has most of etcd's client TLS flags. Certificates and revocation lists must be
+// reloaded for each connection.
+func TestClientTLSFlagsAreEnforcedAndCertificatesReloaded(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	require.NoError(t, err)
@@ -106,9 +107,9 @@ func TestClientTLSFlags(t *testing.T) {
 	}
 }
 
-// TestPeerTLSFlags checks that members reject a peer with an unacceptable certificate and log why,
-// and accept the peer once it presents a valid one.
-func TestPeerTLSFlags(t *testing.T) {
+// TestPeerWithUnacceptableCertificateIsRejected checks that members reject a peer with an
+// unacceptable certificate and log why, and accept the peer once it presents a valid one.
+func TestPeerWithUnacceptableCertificateIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	require.NoError(t, err)
@@ -159,9 +160,9 @@ func TestPeerTLSFlags(t *testing.T) {
 	require.NoError(t, outside.WaitReady(testcluster.Context(t)), "a member with a good certificate")
 }
 
-// TestAutoTLS checks that members with self-generated certificates connect, and keep those
-// certificates across a restart.
-func TestAutoTLS(t *testing.T) {
+// TestAutoTLSCertificatesWorkAndSurviveRestart checks that members with self-generated certificates
+// connect, and keep those certificates across a restart.
+func TestAutoTLSCertificatesWorkAndSurviveRestart(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 3})
 	for _, m := range c.Members {
 		m.ClientURL = strings.Replace(m.ClientURL, "http:", "https:", 1)

@@ -10,9 +10,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPeerAllowedHostname checks that with --peer-cert-allowed-hostname, members accept a peer only
-// if its certificate has one of the names, and log rejections.
-func TestPeerAllowedHostname(t *testing.T) {
+// TestPeerCertificateMustHaveAllowedHostname checks that with --peer-cert-allowed-hostname, members
+// accept a peer only if its certificate has one of the names, and log rejections.
+func TestPeerCertificateMustHaveAllowedHostname(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	must(t, "authority", err)
@@ -44,9 +44,9 @@ func TestPeerAllowedHostname(t *testing.T) {
 	must(t, "a member with a certificate for an allowed name", outside.WaitReady(testcluster.Context(t)))
 }
 
-// TestClientAllowedCommonName checks that allowed-cn in the configuration file, for which etcd has
-// no flag, restricts clients by their certificate's common name.
-func TestClientAllowedCommonName(t *testing.T) {
+// TestClientCertificateMustHaveAllowedCommonName checks that allowed-cn in the configuration file,
+// for which etcd has no flag, restricts clients by their certificate's common name.
+func TestClientCertificateMustHaveAllowedCommonName(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	must(t, "authority", err)

@@ -13,14 +13,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestExpiredTokens checks that after its TTL, every member rejects a token with etcd's "invalid
-// auth token". A stock client with a user name and password must get a new token transparently, and
-// its existing watch must continue.
-func TestExpiredTokens(t *testing.T) {
+// TestExpiredAuthTokenIsRejectedAndClientRenewsIt checks that after its TTL, every member rejects a
+// token with etcd's "invalid auth token". A stock client with a user name and password must get a
+// new token transparently, and its existing watch must continue.
+func TestExpiredAuthTokenIsRejectedAndClientRenewsIt(t *testing.T) {
 	private, _ := writeEd25519Keys(t)
 	for kind, o := range map[string]cluster.Options{
 		"simple": {Members: 3, Args: []string{"--bcrypt-cost=4", "--auth-token=simple", "--auth-token-ttl=2"}},
-		// One member is enough, because TestJWTAmongMembers covers several.
+		// One member is enough here, because another test in authtokens_test.go covers JWT on
+		// several members.
 		"JWT": {Args: []string{"--bcrypt-cost=4", "--auth-token=jwt,sign-method=EdDSA,ttl=2s,priv-key=" + private}},
 	} {
 		t.Run(kind, func(t *testing.T) {
@@ -36,7 +37,8 @@ func TestExpiredTokens(t *testing.T) {
 			resp, err := testcluster.Client(t, c, through).Authenticate(ctx, "alice", "alicepw")
 			must(t, "authenticate", err)
 			must(t, "a new token", withToken(ctx, t, through, resp.Token))
-			// Wait twice as long, because etcd checks for expired simple tokens once per second.
+			// Wait for twice the token's TTL, because etcd checks for expired simple tokens only
+			// once per second.
 			pause.For(t.Context(), 4*time.Second)
 			for _, m := range c.Members {
 				refused(t, "ended token through "+m.Name, withToken(ctx, t, m, resp.Token), rpctypes.ErrInvalidAuthToken)

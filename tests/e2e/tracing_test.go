@@ -61,9 +61,9 @@ trace:
 	return fmt.Errorf("no trace with %v among %v", names, s.traces)
 }
 
-// TestTracing checks that a write produces one trace from the RPC to the apply step, whether the
-// client connects to the owner or to another member.
-func TestTracing(t *testing.T) {
+// TestPutProducesOneTraceFromRPCToApply checks that a write produces one trace from the RPC to the
+// apply step, whether the client connects to the owner or to another member.
+func TestPutProducesOneTraceFromRPCToApply(t *testing.T) {
 	onlyKvd(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -102,7 +102,7 @@ func testTxnEffects(t *testing.T, e *env, p string) {
 			t.Errorf("%q modified at %d, not %d", kv.Key, kv.ModRevision, rev)
 		}
 	}
-	// Delete and read keys that no longer exist.
+	// A transaction deletes the keys and then reads them. The read must find nothing.
 	resp = e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(
 		clientv3.OpDelete(p, clientv3.WithPrefix(), clientv3.WithPrevKV()),
 		clientv3.OpGet(p, clientv3.WithPrefix()),

@@ -57,9 +57,10 @@ func (a *repeatModel) list() string {
 	return strings.Join(s, " ")
 }
 
-// txn generates a transaction that etcd accepts, and applies it to the model. Deletions to the end
-// of the key space may precede or follow puts of the same keys. Other deletions may only follow
-// puts in nested transactions. If ended is set, the transaction may delete keys that it has put.
+// txn generates a random transaction that etcd accepts, and applies it to the model. An open-ended
+// delete (WithFromKey) may come before or after puts of the same keys. A single-key delete may
+// follow a put of that key but never precede one, and etcd accepts that only in nested
+// transactions. Unless ended is set, the transaction never deletes a key that it has put.
 func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []string) {
 	a.before = maps.Clone(a.keys)
 	a.rev++
@@ -91,7 +92,8 @@ func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers 
 			ops = append(ops, clientv3.OpPut(a.p+k, string(kv.Value)))
 			answers = append(answers, "put")
 		case 2:
-			// A key that is already deleted cannot be deleted again.
+			// Unless ended is set, skip a delete that would cover a key that this transaction has
+			// put.
 			if !ended && slices.ContainsFunc(slices.Collect(maps.Keys(put)), func(o string) bool { return o >= k }) {
 				continue
 			}
@@ -112,15 +114,17 @@ func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers 
 	if len(put) == 0 && !(deleted && len(a.events) > 0 && a.events[len(a.events)-1].rev == a.rev) {
 		a.rev-- // The transaction had no effect, so it uses no revision.
 	}
-	// etcd accepts fewer combinations within one nesting level.
+	// Wrap each operation in its own nested transaction, because etcd rejects more combinations of
+	// operations within one nesting level.
 	for i := range ops {
 		ops[i] = clientv3.OpTxn(nil, []clientv3.Op{ops[i]}, nil)
 	}
 	return ops, answers
 }
 
-// deletesItsPuts reports whether the cluster accepts transactions that delete their own puts. kvd
-// does from compatibility level 1, which it reaches automatically. Before that it rejects them.
+// deletesItsPuts reports whether the cluster accepts a transaction that deletes a key that it has
+// just put. kvd rejects such transactions until the cluster has reached compatibility level 1,
+// which happens automatically.
 func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
 	before := e.put(t, p+"x", "1")
 	testcluster.Eventually(t, func(ctx context.Context) error {

@@ -16,9 +16,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestUndo deletes a prefix that spans shards and undoes that, in batches and in one revision,
-// while a shard splits and another client writes.
-func TestUndo(t *testing.T) {
+// TestKvctlUndoRestoresDeletedPrefixAcrossShards deletes a prefix that spans several shards, and
+// restores it with `kvctl undo` while a shard splits and another client writes. It covers a large
+// undo that runs in batches, and a small undo that takes one revision.
+func TestKvctlUndoRestoresDeletedPrefixAcrossShards(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync()})
 	admin := kvdpb.NewShardAdminClient(e.cli.ActiveConnection())
 	testcluster.Eventually(t, func(ctx context.Context) error {
@@ -78,7 +79,7 @@ func TestUndo(t *testing.T) {
 		t.Errorf("the plan does not count the keys:\n%s", out)
 	}
 
-	// The last line is the command that reverts the undo.
+	// The last line of kvctl's output is the command that reverts the undo. Run that command.
 	_, command, _ := strings.Cut(strings.TrimSpace(out[strings.LastIndex(strings.TrimSpace(out), "\n"):]), "kvctl undo ")
 	undo(append(strings.Fields(command), "--yes")...)
 	if got := state(); got != "new=by mistake" {

@@ -22,8 +22,8 @@ import (
 
 func prefixEnd(p string) []byte { return []byte(clientv3.GetPrefixRangeEnd(p)) }
 
-// testWatchOrderAndKinds checks that watches of a key, a range, a prefix and an open range each get
-// their own events in order.
+// testWatchOrderAndKinds checks that watches of a key, a range and a prefix each get their own
+// events in order.
 func testWatchOrderAndKinds(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	ctx := testcluster.Context(t)
@@ -129,8 +129,9 @@ func testWatchFromThePast(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchLateRevision checks that the header of historical events has the store's revision, that
-// the header of live events has their own, and that header revisions never decrease.
+// testWatchLateRevision checks the header revision of watch responses. For historical events it is
+// the store's current revision, for live events it is the revision of the events, and it never
+// decreases.
 func testWatchLateRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	first := e.put(t, p+"a", "late")
@@ -150,7 +151,8 @@ func testWatchLateRevision(t *testing.T, e *env, p string) {
 		}
 		own := e.put(t, p+"a", "late")
 		fresh := <-ch
-		// A lease of an earlier test may expire at this moment.
+		// The header revision may be above the put's revision, because a lease of an earlier test
+		// may expire at this moment.
 		if len(fresh.Events) != 1 || fresh.Header.Revision < own || fresh.Header.Revision > e.revision(t) {
 			t.Errorf("member %d: written at %d, and the watch got %+v", i, own, fresh)
 		}
@@ -158,8 +160,8 @@ func testWatchLateRevision(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchFromCompacted checks that a watch can start at the compaction revision and gets no
-// earlier values, even if another watch received them live.
+// testWatchFromCompacted checks that a watch can start at the compaction revision. Its events must
+// have no prev_kv from before that revision, even if another watch received those values live.
 func testWatchFromCompacted(t *testing.T, e *env, p string) {
 	ctx := testcluster.Context(t)
 	for i := range 12 {
@@ -282,8 +284,8 @@ func testWatchFragments(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchProgress checks that a periodic or requested progress notification at R comes after all
-// events up to R.
+// testWatchProgress checks that a periodic or requested progress notification for a revision
+// arrives only after all events up to that revision.
 func testWatchProgress(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	w := openRaw(t, e.pinned[1])
@@ -525,8 +527,9 @@ func testWatchThroughAllMembers(t *testing.T, e *env, p string) {
 		t.Fatalf("%d revisions for %d puts", len(acked), writers*each)
 	}
 	var want []string
-	// An overloaded machine can depose an owner, which skips revisions. The simulator's scenario
-	// dense-revisions checks that splits skip none.
+	// Do not require consecutive revisions: on an overloaded machine a shard can lose its owner,
+	// which skips revisions. The simulator's scenario dense-revisions checks that splits skip no
+	// revision.
 	for _, revision := range slices.Sorted(maps.Keys(acked)) {
 		want = append(want, acked[revision])
 	}

@@ -23,10 +23,11 @@ func connect(endpoints []string) (*clientv3.Client, error) {
 	return direct.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
 }
 
-// TestNoErrorsDuringShardOperations checks that direct clients see no errors during splits, merges,
-// transfers, moves and restarts. Afterward, requests must need no extra hop, even for a user with
-// few permissions.
-func TestNoErrorsDuringShardOperations(t *testing.T) {
+// TestDirectClientsSeeNoErrorsDuringShardOperations checks that clients of package direct, which
+// send requests straight to shard owners, see no errors during splits, merges, transfers, moves and
+// restarts. Afterward, no member should have to forward their requests, even for a user with few
+// permissions.
+func TestDirectClientsSeeNoErrorsDuringShardOperations(t *testing.T) {
 	kvctl := testcluster.Kvctl.Path(t)
 	c := testcluster.Start(t, cluster.Options{Members: 4, Args: []string{"--unsafe-no-fsync"}})
 	var clients []*clientv3.Client
@@ -82,7 +83,8 @@ func waitForDirectRouting(t *testing.T, c *cluster.Cluster, cli *clientv3.Client
 			_, err := cli.Put(ctx, load.Key(i*37), "v")
 			require.NoError(t, err)
 		}
-		// Members also send each other a few frames without a client request.
+		// Members also call each other occasionally without a client request, so the number of hops
+		// need not reach zero.
 		hops := testcluster.Metric(t, "kvd_router_calls_total", c.Members...) - before
 		t.Logf("%.0f frames between routers for %d puts", hops, puts)
 		if hops < puts/10 {
@@ -91,9 +93,9 @@ func waitForDirectRouting(t *testing.T, c *cluster.Cluster, cli *clientv3.Client
 	}
 }
 
-// TestLinearizableUnderFaults checks that the responses to direct clients are linearizable while
-// members are killed and shards change.
-func TestLinearizableUnderFaults(t *testing.T) {
+// TestDirectClientsStayLinearizableUnderFaults checks that the responses to direct clients are
+// linearizable while members are killed and shards change.
+func TestDirectClientsStayLinearizableUnderFaults(t *testing.T) {
 	result, err := chaos.Run(t.Context(), chaos.Config{
 		Binary: testcluster.Kvd.Path(t), Seed: 11, Connect: connect, Faults: 4 * time.Second, Recovery: time.Minute, Log: t.Logf,
 		Only: []string{"kill-owner", "pause-owner", "restart-owner", "transfer", "split", "merge", "move"},

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A write just before a crash is part of the state that history reports for a time during the
-// outage.
-func TestHistoryHasWriteBeforeCrash(t *testing.T) {
+// A key is written just before the member crashes. When the History service resolves a time during
+// the outage to a revision, that revision must include the write.
+func TestHistoryLookupByTimeIncludesWriteJustBeforeCrash(t *testing.T) {
 	o := start(t, cluster.Options{Members: 1})
 	ctx := testcluster.Context(t)
 	require.Eventually(t, func() bool {

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestHeatMap checks that requests through several members appear in one heat map, in which the hot
-// keys stand out.
-func TestHeatMap(t *testing.T) {
+// TestHeatMapCombinesRequestsOfAllMembersAndShowsHotKeys checks that requests through several
+// members appear in one heat map, in which the hot keys stand out.
+func TestHeatMapCombinesRequestsOfAllMembersAndShowsHotKeys(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=m"}})
 	ctx := t.Context()
 	for _, m := range o.Members[:2] {

@@ -18,9 +18,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestHistoryOfCompactedKeys checks that deleted and compacted keys can still be read from history
-// on all shards, while etcd's API reports the compaction as usual.
-func TestHistoryOfCompactedKeys(t *testing.T) {
+// TestCompactedKeysRemainReadableThroughHistoryService checks that deleted and compacted keys can
+// still be read from history on all shards, while etcd's API reports the compaction as usual.
+func TestCompactedKeysRemainReadableThroughHistoryService(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()
 	history := kvdpb.NewHistoryClient(o.cli.ActiveConnection())

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-func TestHistoryWithClientCertificate(t *testing.T) {
+func TestKvctlReadsCompactedRevisionWithClientCertificate(t *testing.T) {
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
 	o := start(t, cluster.Options{Members: 1, ClientTLS: certs, Args: []string{"--unsafe-no-fsync"}})

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestRequestRateStatistics checks that each member's request counts, latencies and errors survive
-// a restart, and are available without quorum.
-func TestRequestRateStatistics(t *testing.T) {
+// TestRequestStatisticsSurviveRestartAndQuorumLoss checks that each member's request counts,
+// latencies and errors survive a restart, and are available without quorum.
+func TestRequestStatisticsSurviveRestartAndQuorumLoss(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync"}})
 	ctx := t.Context()
 	for i, n := range []int{100, 300} {

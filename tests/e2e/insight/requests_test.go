@@ -17,9 +17,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSlowRequestWatchAndLeaseReports checks that a slow write is reported with its key, its client
-// and a breakdown of its time, and that watches and leases are reported with their progress.
-func TestSlowRequestWatchAndLeaseReports(t *testing.T) {
+// TestDiagnosticsListSlowRequestsWatchesAndLeases checks that a slow write is reported with its
+// key, its client and a breakdown of its time, and that watches and leases are reported with their
+// progress.
+func TestDiagnosticsListSlowRequestsWatchesAndLeases(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	ctx := t.Context()
 

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestDiskUsageReport checks that disk usage includes shards without a replica on the queried
-// member, and members that are down.
-func TestDiskUsageReport(t *testing.T) {
+// TestDiskUsageReportCoversAllShardsEvenWithMemberDown checks that disk usage includes shards
+// without a replica on the queried member, and members that are down.
+func TestDiskUsageReportCoversAllShardsEvenWithMemberDown(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,h"}})
 	testcluster.SetReplicas(t, o.Cluster, 3)
 	o.fill(t)
@@ -38,7 +38,8 @@ func TestDiskUsageReport(t *testing.T) {
 		require.Greater(t, resp.Kinds[1].HistoryBytes, int64(19_000))
 		require.Positive(t, resp.DiskBytes)
 	}
-	// Members report what they have applied, which may lag behind the owners.
+	// soon retries a check, because members report the data that they have applied, which may lag
+	// behind the shard owners.
 	soon := func(look func(c *assert.CollectT)) {
 		t.Helper()
 		require.EventuallyWithT(t, look, testcluster.Timeout, 10*time.Millisecond)

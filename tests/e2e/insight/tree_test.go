@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// names returns the children's names in order, and their key counts.
+// names returns the names of the nodes in a key tree listing, in order, and the key count of each
+// node.
 func names(resp *kvdpb.TreeResponse) (all []string, keys []int64) {
 	for _, n := range resp.Nodes {
 		all, keys = append(all, string(n.Name)), append(keys, n.Keys)
@@ -22,9 +23,9 @@ func names(resp *kvdpb.TreeResponse) (all []string, keys []int64) {
 	return all, keys
 }
 
-// TestKeyTreeListing checks that listings include shards without a replica on the queried member,
-// and only keys that the user may read.
-func TestKeyTreeListing(t *testing.T) {
+// TestKeyTreeListsAllShardsButOnlyReadableKeys checks that listings include shards without a
+// replica on the queried member, and only keys that the user may read.
+func TestKeyTreeListsAllShardsButOnlyReadableKeys(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{
 		"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,/registry/pods/ns4/pod,h",
 	}})
@@ -116,7 +117,8 @@ func TestKeyTreeListing(t *testing.T) {
 	}
 	// Each of these namespaces is stored entirely in the shard with the given index.
 	shardOf := map[string]int{"ns0/": 0, "ns2/": 1, "ns3/": 2, "ns5/": 3}
-	// The killed owners' leases must expire before other members serve their shards.
+	// Retry, because other members can serve a killed owner's shards only after its read leases
+	// have expired.
 	require.Eventually(t, func() bool {
 		resp, err = root.Tree(ctx, &kvdpb.TreeRequest{Prefix: []byte("/registry/pods/")})
 		if err != nil {

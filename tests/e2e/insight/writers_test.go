@@ -30,9 +30,10 @@ func (o *fixture) connectFrom(t *testing.T, address string, m *cluster.Member, u
 	})
 }
 
-// TestHistoryNamesTheWriter checks that history names the client or other cause of each change, for
-// any member and any number of shards, and after splits, merges and restarts.
-func TestHistoryNamesTheWriter(t *testing.T) {
+// TestKeyHistoryRecordsWhichClientMadeEachChange checks that history names the client or other
+// cause of each change, for any member and any number of shards, and after splits, merges and
+// restarts.
+func TestKeyHistoryRecordsWhichClientMadeEachChange(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()
 	versions := func(key string) []*kvdpb.HistoryVersion {
@@ -94,8 +95,8 @@ func TestHistoryNamesTheWriter(t *testing.T) {
 	all := func() (text string) {
 		for _, key := range []string{"/apps/a", "/apps/b", "/apps/ends", "/apps/revoked", "/apps/y", "/apps/z"} {
 			for _, v := range versions(key) {
-				// Ignore the time, which is an estimate for the newest revision until a later one
-				// is recorded.
+				// Leave the timestamp out of the comparison. For the newest revision it is only an
+				// estimate, which changes until the time of a later revision is recorded.
 				v.Moment.UnixMillis = 0
 				text += prototext.MarshalOptions{Multiline: true}.Format(v)
 			}

@@ -27,8 +27,9 @@ func eachPath(t *testing.T, pattern string, accident func(string) error) {
 	}
 }
 
-// discard moves a path out of the data directory. Unlike a recursive deletion, that cannot fail
-// because the member creates a file at the same time.
+// discard returns a function that moves a path out of the data directory, to simulate its deletion.
+// A recursive deletion could fail if the member created a file at the same time, but a rename
+// cannot.
 func discard(m *cluster.Member) func(string) error {
 	return func(path string) error {
 		return os.Rename(path, filepath.Join(m.Dir, "discarded-"+filepath.Base(path)))
@@ -43,9 +44,9 @@ func (p *fixture) acceptsWrites(t *testing.T, m *cluster.Member) {
 	})
 }
 
-// TestLostFilesStopTheMember deletes, truncates or moves a running member's files. The member must
-// exit, and must restart with all its writes.
-func TestLostFilesStopTheMember(t *testing.T) {
+// TestMemberExitsWhenItsFilesAreRemovedWhileRunning deletes, truncates or moves a running member's
+// files. The member must exit, and must restart with all its writes.
+func TestMemberExitsWhenItsFilesAreRemovedWhileRunning(t *testing.T) {
 	t.Parallel()
 	wal := filepath.Join(t.TempDir(), "wal")
 	p := start(t, cluster.Options{Members: 1, Args: []string{"--wal-dir=" + wal}})
@@ -81,7 +82,7 @@ func TestLostFilesStopTheMember(t *testing.T) {
 	}
 }
 
-func TestLostStoresAreRebuilt(t *testing.T) {
+func TestDeletedShardAndTenantStoresAreRebuiltWithoutRestart(t *testing.T) {
 	t.Parallel()
 	p := start(t, cluster.Options{Members: 3, TenantPorts: 1})
 	m := p.Members[0]
@@ -103,7 +104,7 @@ func TestLostStoresAreRebuilt(t *testing.T) {
 	require.True(t, m.Running())
 }
 
-func TestLostOnlyStoreRejectsWrites(t *testing.T) {
+func TestSingleMemberRejectsWritesAfterItsStoreIsDeleted(t *testing.T) {
 	t.Parallel()
 	p := start(t, cluster.Options{Members: 1})
 	m := p.Members[0]
@@ -115,7 +116,7 @@ func TestLostOnlyStoreRejectsWrites(t *testing.T) {
 	require.Error(t, m.Health(testcluster.Context(t)))
 }
 
-func TestOutOfInodes(t *testing.T) {
+func TestStatusReportsDiskWithoutFreeInodes(t *testing.T) {
 	t.Parallel()
 	disk, filler := t.TempDir(), "filler"
 	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=256m,nr_inodes=500"); err != nil {
@@ -144,7 +145,7 @@ func TestOutOfInodes(t *testing.T) {
 	p.acceptsWrites(t, other)
 }
 
-func TestHungLogReader(t *testing.T) {
+func TestBlockedLogOutputDoesNotBlockShutdownOrWrites(t *testing.T) {
 	t.Parallel()
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	require.NoError(t, unix.Mkfifo(pipe, 0o600))

@@ -88,9 +88,9 @@ func TestSafeToStopAgreesWithStatusAndReadiness(t *testing.T) {
 	require.Equal(t, 1, code, "it is answered without a majority: %s", said)
 }
 
-// TestForcedRemovalLosesNoData force-removes a stopped member that holds half of some shards'
+// TestForcedMemberRemovalLosesNoData force-removes a stopped member that holds half of some shards'
 // replicas. When restarted, the member must hand over its data and exit, and nothing may be lost.
-func TestForcedRemovalLosesNoData(t *testing.T) {
+func TestForcedMemberRemovalLosesNoData(t *testing.T) {
 	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=c,f,i,l,o,r,u,x"}})
 	m3, rest := p.Members[2], p.Members[:2]
 	cli := testcluster.Client(t, p.Cluster, rest...)

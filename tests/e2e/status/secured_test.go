@@ -21,7 +21,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// The support bundle must not contain these, in any encoding.
+// These strings are private data that the support bundle must not contain, in any encoding.
 const (
 	privateKeyName = "private-key-name"
 	privateValue   = "private-value"
@@ -34,9 +34,10 @@ type secured struct {
 	tls *tls.Config
 }
 
-// TestRepairWithTLSAndAuthentication follows the troubleshooting and recovery guides on a secured
-// cluster, and checks the audit log on the way. Each step continues from the previous one.
-func TestRepairWithTLSAndAuthentication(t *testing.T) {
+// TestRecoveryProceduresWorkWithTLSAndAuthentication follows the troubleshooting and recovery
+// guides on a secured cluster, and checks the audit log on the way. Each step continues from the
+// previous one.
+func TestRecoveryProceduresWorkWithTLSAndAuthentication(t *testing.T) {
 	authority := func() *cluster.Certs {
 		certs, err := cluster.NewCerts(t.TempDir())
 		require.NoError(t, err)
@@ -80,7 +81,8 @@ func TestRepairWithTLSAndAuthentication(t *testing.T) {
 
 func encoded(text string) string { return base64.RawStdEncoding.EncodeToString([]byte(text)) }
 
-// must runs kvctl against the first member, which survives, and returns its output.
+// must runs kvctl against the first member, which stays in the cluster throughout the test. It
+// requires success and returns the output.
 func (s *secured) must(t *testing.T, args ...string) string {
 	t.Helper()
 	out, code := s.run(t, s.Members[:1], append([]string{"--command-timeout=30s", "--dial-timeout=30s"}, args...)...)
@@ -99,7 +101,8 @@ func (s *secured) request(t *testing.T, method, path, body string) {
 	require.Equal(t, http.StatusOK, resp.StatusCode, path)
 }
 
-// audited waits for an audit line on any member. pattern starts at the line's action.
+// audited waits until any member has logged a matching audit line. pattern is a regular expression
+// for the text that follows "action": in the line.
 func (s *secured) audited(t *testing.T, pattern string) {
 	t.Helper()
 	line := regexp.MustCompile(`"msg":"audit".*"action":` + pattern)

@@ -15,11 +15,12 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-func TestLostSpareLogFileIsHarmless(t *testing.T) {
+func TestDeletingOldRaftLogFileLosesNoData(t *testing.T) {
 	t.Parallel()
 	p := start(t, cluster.Options{Members: 1})
 	m := p.Members[0]
-	// A full memtable starts a new file. Larger values would go to command files instead.
+	// Write until the Raft log has a second file, which it starts when its memtable is full. The
+	// values must not be larger, or the log would store them in separate files for large commands.
 	cli, err := p.Client(m)
 	require.NoError(t, err)
 	defer cli.Close()

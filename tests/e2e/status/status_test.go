@@ -19,7 +19,8 @@ import (
 const (
 	// reportTimeout is how soon kvctl status must report a fault or a recovery.
 	reportTimeout = time.Minute
-	// statusTimeout limits one run of kvctl status on a busy machine, whichever members are down.
+	// statusTimeout is the longest that one run of kvctl status may take, even on a busy machine
+	// and with any members down.
 	statusTimeout = 10 * time.Second
 )
 
@@ -82,7 +83,7 @@ func (p *fixture) waitHealthy(t *testing.T) {
 	p.waitForStatus(t, 0, "The cluster is well.")
 }
 
-// do runs a kvctl command that the status output recommends.
+// do runs a kvctl command that must succeed, such as one that the status output recommends.
 func (p *fixture) do(t *testing.T, args ...string) {
 	t.Helper()
 	ctx := testcluster.Context(t)

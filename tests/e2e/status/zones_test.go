@@ -15,9 +15,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestZones checks that a new cluster learns its members' zones once its compatibility level has
-// risen, spreads each shard's replicas over the zones, and then survives the loss of one zone.
-func TestZones(t *testing.T) {
+// TestReplicasSpreadOverZonesAndSurviveLossOfOneZone checks that a new cluster learns its members'
+// zones once its compatibility level has risen, spreads each shard's replicas over the zones, and
+// then survives the loss of one zone.
+func TestReplicasSpreadOverZonesAndSurviveLossOfOneZone(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e"}})
 	zone := map[string]string{}
 	for i, m := range c.Members {

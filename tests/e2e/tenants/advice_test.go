@@ -33,9 +33,9 @@ func TestUndeleteCommandPrintedByRestoreWorks(t *testing.T) {
 	require.Contains(t, h.run("--tenant a-old get k"), "later")
 }
 
-// TestPortInUseOnForwardingHost blocks a tenant's port on the one host that runs no member of that
-// tenant. The tenant list must report the problem until the port is free again.
-func TestPortInUseOnForwardingHost(t *testing.T) {
+// TestTenantListReportsTenantPortThatIsInUse blocks a tenant's port on the one host that runs no
+// member of that tenant. The tenant list must report the problem until the port is free again.
+func TestTenantListReportsTenantPortThatIsInUse(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 1})
 	h.run("tenant create a")

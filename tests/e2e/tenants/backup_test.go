@@ -13,11 +13,13 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestRebuildFromOneBackup backs up a cluster with its tenants, of which one has a backup of its
-// own. It restores one tenant in place, and rebuilds everything on an empty data directory.
-func TestRebuildFromOneBackup(t *testing.T) {
+// TestClusterAndAllTenantsAreRebuiltFromOneBackup backs up a cluster with its tenants, of which one
+// has a backup of its own. It restores one tenant in place, and rebuilds everything on an empty
+// data directory.
+func TestClusterAndAllTenantsAreRebuiltFromOneBackup(t *testing.T) {
 	t.Parallel()
-	// These directories are removed after the member has stopped.
+	// Create the backup directories before the cluster, so that the test's cleanup removes them
+	// only after the member has stopped.
 	target, own := "file://"+t.TempDir(), "file://"+t.TempDir()
 	h := start(t, cluster.Options{TenantPorts: 3})
 	testcluster.AwaitNewestLevel(t, h.Cluster)
@@ -47,8 +49,9 @@ func TestRebuildFromOneBackup(t *testing.T) {
 	}
 	backedUp()
 	h.fails("backup rebuild "+target, "not a newly restored one")
-	// The flush at shutdown gives up after a few seconds, but these commands wait until everything
-	// is stored.
+	// Take a backup snapshot of each tenant and of the host cluster, which waits until all data is
+	// stored. The backup's flush at shutdown is not enough, because it gives up after a few
+	// seconds.
 	for _, of := range []string{"--tenant a ", "--tenant later ", "--tenant own ", ""} {
 		h.run(of + "backup snapshot")
 	}

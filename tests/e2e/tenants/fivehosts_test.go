@@ -10,9 +10,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestFiveHostsSurviveTwoFailures kills two of five hosts. Writes must still succeed on the host
-// cluster, on a tenant that was resized, on a new tenant and on a restored one.
-func TestFiveHostsSurviveTwoFailures(t *testing.T) {
+// TestTenantsOnFiveHostsSurviveTwoHostFailures kills two of five hosts. Writes must still succeed
+// on the host cluster, on a tenant that was resized, on a new tenant and on a restored one.
+func TestTenantsOnFiveHostsSurviveTwoHostFailures(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 5})
 	healthy := func(texts ...string) {

@@ -19,7 +19,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// hosts is a cluster that may have tenants, and kvctl.
+// hosts is the test fixture: a host cluster on which tenants can be created, and the kvctl binary
+// that manages it.
 type hosts struct {
 	*cluster.Cluster
 	t     *testing.T

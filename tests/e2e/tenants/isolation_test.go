@@ -40,8 +40,8 @@ func (h *hosts) refused(cli *clientv3.Client) {
 	require.ErrorContains(h.t, err, noSuchTenantMessage)
 }
 
-// TestTenantsAreIsolated checks that tenants are isolated, on hosts with and without a tenant
-// member, by name and by port.
+// TestTenantsAreIsolated checks that a tenant can neither see nor affect another tenant or the host
+// cluster. It connects by host name and by port, to hosts with and without a member of the tenant.
 func TestTenantsAreIsolated(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 2})
@@ -104,7 +104,8 @@ func TestTenantsAreIsolated(t *testing.T) {
 	_, err = kvdpb.NewTenantAdminClient(plain.ActiveConnection()).List(h.ctx, &kvdpb.TenantListRequest{})
 	require.Equal(t, codes.Unimplemented, status.Code(err))
 
-	// Similar names reach no tenant, and neither does a connection made for another tenant.
+	// A host name that only resembles a tenant's name must be rejected. So must a request for one
+	// tenant on a connection that was made for another.
 	for _, name := range []string{"marke", "marked-", "x.marked", "marked.kvd.test"} {
 		h.refused(h.client(name, nil))
 	}
@@ -164,7 +165,7 @@ func TestTokensAreValidInOneTenantOnly(t *testing.T) {
 			require.Equal(t, i == j, err == nil, "token %d at %d: %v", j, i, err)
 		}
 	}
-	// The host cluster's root needs no password of the tenant.
+	// The host cluster's root user can administer a tenant without a password for that tenant.
 	h.fails("--tenant a get k", "user name is empty")
 	h.fails("tenant list", "user name is empty")
 	h.run("--user root:secret --tenant a user add somebody:secret")
@@ -198,7 +199,9 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	}
 	status(false)
 
-	// A tenant without a CA would make its clients root of the host cluster.
+	// While the host cluster has authentication disabled, a tenant must have its own client CA.
+	// Otherwise, the tenant's clients would use certificates that also give them full access to the
+	// host cluster.
 	snapshot := filepath.Join(t.TempDir(), "a.db")
 	h.run("--tenant a snapshot save " + snapshot)
 	for _, line := range []string{"tenant create open", "tenant set a --client-ca=", "tenant restore a " + snapshot + " --client-ca="} {
@@ -241,9 +244,9 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 			h.run("--tenant " + name + " " + line)
 		}
 	}
-	// as returns a TLS configuration that trusts the CA server and presents a certificate for user,
-	// signed by signer. All configurations share one session cache, so clients try to resume a
-	// session of one tenant with another.
+	// as returns a client TLS configuration that trusts the CA in server, and presents a
+	// certificate for user that signer has signed. All configurations share one session cache, so
+	// clients try to resume one tenant's TLS session with another tenant.
 	tickets := anyNameCache{tls.NewLRUClientSessionCache(1)}
 	as := func(server, signer *cluster.Certs, user string) *tls.Config {
 		conf, err := server.AnonymousConfig()

@@ -44,7 +44,7 @@ func (h *hosts) waitForSeatDirs() {
 	})
 }
 
-func TestTenantRenameDeleteAndRestore(t *testing.T) {
+func TestTenantKeepsDataThroughRenameUndeleteAndRestore(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3, TenantPorts: 1})
 	require.NoDirExists(t, filepath.Join(h.Members[0].DataDir, "tenants"))
@@ -112,9 +112,10 @@ func TestTenantRenameDeleteAndRestore(t *testing.T) {
 	require.EqualValues(t, 4, h.put(h.client("copy", nil), "k", ""), "a clean restart skips no revision")
 }
 
-// TestTenantLifecycleSurvivesKills kills all members while tenants are created, written, deleted
-// and purged. Acknowledged operations must survive, and those in flight must be atomic.
-func TestTenantLifecycleSurvivesKills(t *testing.T) {
+// TestAcknowledgedTenantOperationsSurviveClusterCrash kills all members while tenants are created,
+// written, deleted and purged. Acknowledged operations must survive, and those in flight must be
+// atomic.
+func TestAcknowledgedTenantOperationsSurviveClusterCrash(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
 	first := testcluster.Client(t, h.Cluster)
@@ -177,9 +178,9 @@ func TestTenantLifecycleSurvivesKills(t *testing.T) {
 	h.waitForSeatDirs()
 }
 
-// TestShutdownDuringTenantCreation checks that shutdown does not wait for new tenants that will
-// never serve and whose clients have disconnected.
-func TestShutdownDuringTenantCreation(t *testing.T) {
+// TestShutdownDoesNotWaitForTenantsBeingCreated checks that shutdown does not wait for new tenants
+// that will never serve and whose clients have disconnected.
+func TestShutdownDoesNotWaitForTenantsBeingCreated(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{})
 	first := testcluster.Client(t, h.Cluster)

@@ -39,7 +39,8 @@ func TestMemberWithoutTenantDomainRejectsTenantNames(t *testing.T) {
 	require.Empty(t, h.run("get k"))
 	h.fails("status", "none on "+m.Name)
 
-	// Commands for a specific member reach it through the host cluster.
+	// kvctl commands that address one tenant member still work, because they reach it through the
+	// host cluster.
 	for _, seat := range h.waitForMembers(3)[0].Seats {
 		h.retry("--tenant a move-leader " + seat.HostName)
 		h.until(func(t *assert.CollectT) {
@@ -50,9 +51,9 @@ func TestMemberWithoutTenantDomainRejectsTenantNames(t *testing.T) {
 	}
 }
 
-// TestChangedDomain checks that the clients of a tenant do not reach the host cluster after all
-// members got another --tenant-domain.
-func TestChangedDomain(t *testing.T) {
+// TestOldTenantHostNamesAreRejectedAfterDomainChange checks that the clients of a tenant do not
+// reach the host cluster after all members got another --tenant-domain.
+func TestOldTenantHostNamesAreRejectedAfterDomainChange(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 1})
 	h.run("tenant create a")
@@ -65,9 +66,9 @@ func TestChangedDomain(t *testing.T) {
 	}
 }
 
-// TestRecoverWithoutHostShard loses the host cluster's only shard. A host that never had a replica
-// of that shard must still be able to recover the tenant that it runs.
-func TestRecoverWithoutHostShard(t *testing.T) {
+// TestForceNewClusterRecoversTenantDespiteLostHostShard loses the host cluster's only shard. A host
+// that never had a replica of that shard must still be able to recover the tenant that it runs.
+func TestForceNewClusterRecoversTenantDespiteLostHostShard(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4})
 	for _, name := range []string{"a", "b"} {
@@ -99,7 +100,7 @@ func TestRecoverWithoutHostShard(t *testing.T) {
 	require.Contains(t, h.run("get own"), "again")
 }
 
-func TestTenantPortsAcrossRepeatedRestores(t *testing.T) {
+func TestTenantPortsAreExclusiveAndRepeatedRestoresSucceed(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{TenantPorts: 2})
 	second := h.Members[0].TenantURL(2)
@@ -113,7 +114,8 @@ func TestTenantPortsAcrossRepeatedRestores(t *testing.T) {
 	h.fails("tenant create c --port", "reuse a port with "+port)
 	h.run("tenant create c " + port)
 
-	// A suggested command also works for the tenant's own users, and only in that tenant.
+	// kvctl's suggested commands include --tenant. The flag must also work for a tenant's own
+	// users, who connect to the tenant's port, but only with that tenant's name.
 	own := func(name string) error {
 		return exec.CommandContext(h.ctx, h.kvctl, "--command-timeout=30s", "--endpoints", second, "--tenant", name, "get", "k").Run()
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// add joins a new member to the running ones.
+// add adds a new member to the host cluster and starts it.
 func (h *hosts) add() *cluster.Member {
 	h.t.Helper()
 	m, err := h.Add(slices.DeleteFunc(slices.Clone(h.Members), func(m *cluster.Member) bool { return !m.Running() })...)
@@ -106,7 +106,8 @@ func TestCorruptTenantMemberIsRebuilt(t *testing.T) {
 	require.NotEqual(t, before[0], after[0])
 	require.Equal(t, before[1], after[1])
 
-	// Once stopping is reported as safe, the new tenant member must have all data.
+	// Once safe-to-stop allows stopping another host, the rebuilt tenant member must have all the
+	// data.
 	h.retry("member safe-to-stop " + h.Members[1].Name)
 	require.NoError(t, h.Members[1].Kill())
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"))

@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// waitAsleep waits until a member reports the given number of sleeping tenants.
+// waitAsleep waits until a member reports the given number of sleeping (idle) tenants in its
+// kvd_tenant_asleep metric.
 func (h *hosts) waitAsleep(m *cluster.Member, count int) {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
@@ -24,9 +25,10 @@ func (h *hosts) waitAsleep(m *cluster.Member, count int) {
 	})
 }
 
-// TestTenantsWithoutClientsSleep checks that idle tenants sleep, that a client on one host wakes
-// all tenant members, and that writes succeed even if a host has stalled in the meantime.
-func TestTenantsWithoutClientsSleep(t *testing.T) {
+// TestIdleTenantsSleepAndWakeOnClientRequest checks that idle tenants sleep, that a client on one
+// host wakes all tenant members, and that writes succeed even if a host has stalled in the
+// meantime.
+func TestIdleTenantsSleepAndWakeOnClientRequest(t *testing.T) {
 	t.Parallel()
 	const tenants = 3 // so that each host leads one
 	h := start(t, cluster.Options{Members: 3})
