@@ -17,7 +17,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// The leases of the round trip. The short one expires unless a client keeps it alive.
+// These are the IDs of the leases that the snapshot round-trip test creates. shortLease expires
+// unless a client keeps it alive.
 const (
 	longLease clientv3.LeaseID = 0x1001 + iota
 	otherLease
@@ -26,7 +27,7 @@ const (
 	revokedLease
 )
 
-// Users of the round trip and their passwords.
+// These are the users that the snapshot round-trip test creates, and their passwords.
 const (
 	root, rootPassword   = "root", "geheim"
 	alice, alicePassword = "alice", "pass:word"
@@ -97,7 +98,8 @@ func makeUsers(ctx context.Context, t *testing.T, c *clientv3.Client) {
 	must(c.AuthEnable(ctx))
 }
 
-// beside is a store's state other than its keys.
+// beside is the part of a cluster's state that a snapshot must preserve besides the keys:
+// authentication, users, roles and leases.
 type beside struct {
 	Auth    bool
 	AuthRev uint64
@@ -145,13 +147,14 @@ func besideOf(ctx context.Context, t *testing.T, c *clientv3.Client) beside {
 		for _, k := range ttl.Keys {
 			b.Keys[l.ID] = append(b.Keys[l.ID], string(k))
 		}
-		// etcd has no order of them.
+		// Sort the attached keys, because etcd returns them in no particular order.
 		slices.Sort(b.Keys[l.ID])
 	}
 	return b
 }
 
-// requireLogins logs in, and looks whether permissions are in force.
+// requireLogins checks that alice can log in and has only her permissions, and that invalid
+// credentials are rejected.
 func requireLogins(ctx context.Context, t *testing.T, c *cluster.Cluster, n int) {
 	t.Helper()
 	a := testcluster.As(t, c, alice, alicePassword)
@@ -167,8 +170,9 @@ func requireLogins(ctx context.Context, t *testing.T, c *cluster.Cluster, n int)
 	}
 }
 
-// requireExpiry waits until the short lease, which is no longer renewed, has expired with its keys.
-// It also revokes another lease.
+// requireExpiry waits until shortLease, which is no longer renewed, has expired, and then revokes
+// otherLease. It checks that the keys of both leases are deleted, and that the keys of longLease
+// remain.
 func requireExpiry(ctx context.Context, t *testing.T, c *clientv3.Client, n int, before beside) {
 	t.Helper()
 	for {

@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestEtcdStartsFromAContinuousBackup also checks that `backup stop` stores the last write.
+// TestEtcdStartsFromAContinuousBackup restores a continuous backup of kvd to a snapshot file and
+// starts etcd from that file. etcd must have the last write before `backup stop`.
 func TestEtcdStartsFromAContinuousBackup(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -23,9 +23,11 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestJoin restores a single-member cluster and adds two members. A restored shard's log starts
-// empty, so they must receive its data as a snapshot. Then the restored member is lost.
-func TestJoin(t *testing.T) {
+// TestMembersJoiningRestoredClusterReceiveAllData restores a single-member cluster and adds two
+// members. A restored shard's Raft log starts empty, so the new members must receive the data as a
+// Raft snapshot. The test then kills the restored member, and the other two must serve all the
+// data.
+func TestMembersJoiningRestoredClusterReceiveAllData(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	kvctl := testcluster.Kvctl.Path(t)
@@ -40,7 +42,8 @@ func TestJoin(t *testing.T) {
 	require.NoError(t, m1.Start())
 	require.NoError(t, m1.WaitReady(ctx))
 	c1 := testcluster.Client(t, c, m1)
-	// A write on top of the restored state, so that it is not all that there is.
+	// Write one more key, so that the new members need a log entry in addition to the restored
+	// data.
 	put, err := c1.Put(ctx, "after", "1", clientv3.WithLease(lease))
 	require.NoError(t, err)
 	require.EqualValues(t, rows+2, put.Header.Revision)
@@ -121,8 +124,9 @@ func until(ctx context.Context, t *testing.T, try func(context.Context) error) {
 	}))
 }
 
-// snapshotFile writes a file of puts to half as many keys, from revision 2 on. Each tenth key is
-// attached to a lease of 600 s.
+// snapshotFile writes an etcd snapshot file with the given number of puts, starting at revision 2,
+// and returns its path. Each key is put twice. Every tenth key is attached to a lease with a TTL of
+// 600 s.
 func snapshotFile(t *testing.T, rows, lease int64) string {
 	t.Helper()
 	w, err := etcdfile.Create(filepath.Join(t.TempDir(), "db"))

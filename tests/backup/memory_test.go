@@ -20,13 +20,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// memoryBound is the memory that a save or a restore may use, for a store of any size.
+// memoryBound is the most memory, in bytes, that saving or restoring a snapshot may use, for a
+// store of any size.
 const memoryBound = 256 << 20
 
-// TestMemory saves a store of KVD_BACKUP_MB megabytes on a member that has just been started, with
-// an empty block cache, and restores the file. It is about stores that are larger than the bound,
-// and takes minutes.
-func TestMemory(t *testing.T) {
+// TestSnapshotSaveAndRestoreUseBoundedMemory checks that saving and restoring a snapshot stay
+// within memoryBound. It saves a store of KVD_BACKUP_MB megabytes from a member that has just been
+// restarted, so that its block cache is empty, and then restores the file. The test is meant for
+// stores larger than memoryBound, and takes minutes.
+func TestSnapshotSaveAndRestoreUseBoundedMemory(t *testing.T) {
 	mb, err := strconv.Atoi(os.Getenv("KVD_BACKUP_MB"))
 	if err != nil {
 		t.Skip("set KVD_BACKUP_MB to the size of the store")

@@ -38,7 +38,8 @@ func run(t *testing.T, path string, args ...string) string {
 	return runWith(t, "", path, args...)
 }
 
-// runWith runs a program that reads input.
+// runWith runs a program with input as its standard input. It requires success and returns the
+// standard output.
 func runWith(t *testing.T, input, path string, args ...string) string {
 	t.Helper()
 	var errs bytes.Buffer
@@ -69,7 +70,8 @@ func statusOf(t *testing.T, tool, file string) (s status) {
 	return s
 }
 
-// load writes n keys, some of them twice, some deleted, in transactions over all shards.
+// load puts or deletes each of n keys, in transactions that span all shards, and returns the last
+// revision. Calls with different values of from write different values and delete different keys.
 func load(ctx context.Context, t *testing.T, c *clientv3.Client, n, from int) (revision int64) {
 	t.Helper()
 	for at := 0; at < n; at += batch {
@@ -90,8 +92,8 @@ func load(ctx context.Context, t *testing.T, c *clientv3.Client, n, from int) (r
 	return revision
 }
 
-// dump reads all keys at a revision, a page at a time: large ones, because etcd counts all that is
-// left for each.
+// dump reads all keys at a revision, one page at a time. The pages are large, because etcd counts
+// all remaining keys for every page.
 func dump(ctx context.Context, c *clientv3.Client, rev int64) ([]*mvccpb.KeyValue, error) {
 	var all []*mvccpb.KeyValue
 	for from := "\x00"; ; {
@@ -131,10 +133,10 @@ func requireSame(ctx context.Context, t *testing.T, want, got *clientv3.Client, 
 	}
 }
 
-// TestRoundTrip moves a store with leases, users and roles from kvd to etcd and back. The snapshot
-// is saved over TLS with authentication, while one of three members is down, clients write and
-// shards split.
-func TestRoundTrip(t *testing.T) {
+// TestSnapshotRoundTripThroughEtcdKeepsKeysLeasesAndUsers moves a store with leases, users and
+// roles from kvd to etcd and back. The snapshot is saved over TLS with authentication, while one of
+// three members is down, clients write and shards split.
+func TestSnapshotRoundTripThroughEtcdKeepsKeysLeasesAndUsers(t *testing.T) {
 	n := keys
 	if s := os.Getenv("KVD_BACKUP_KEYS"); s != "" {
 		var err error
@@ -246,8 +248,8 @@ func TestRoundTrip(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, st.Revision+1, put.Header.Revision)
 
-	// The restored data must be durable, and must not be loaded a second time after all members are
-	// killed.
+	// Kill and restart all members. The restored data must be durable, and the members must not
+	// load it a second time.
 	require.NoError(t, third.KillAll())
 	require.NoError(t, third.StartAll(ctx))
 	c3 = testcluster.As(t, third, root, rootPassword)
