@@ -77,7 +77,8 @@ func (r *round) sequencer(ctx context.Context) (*cluster.Member, error) {
 	return m, nil
 }
 
-// reserveSplit counts a split, and reports whether the round is still within maxSplits.
+// reserveSplit counts one more shard split, and reports whether this test round has still made at
+// most maxSplits splits.
 func (r *round) reserveSplit() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestEachKindOfFault runs a few rounds whose plans cover each kind of fault. `make soak` runs many
-// more.
-func TestEachKindOfFault(t *testing.T) {
+// TestClusterRecoversFromEachKindOfFault runs one short round of fault injection for each group of
+// faults, such as kills, pauses and network faults. `make soak` runs many more rounds.
+func TestClusterRecoversFromEachKindOfFault(t *testing.T) {
 	if testing.Short() {
 		t.Skip("rounds take half a minute each")
 	}
@@ -42,8 +42,9 @@ func TestEachKindOfFault(t *testing.T) {
 	}
 }
 
-// TestPlanDependsOnlyOnSeed checks that a plan depends on its seed and on nothing else.
-func TestPlanDependsOnlyOnSeed(t *testing.T) {
+// TestFaultPlanDependsOnlyOnSeed checks that the same seed always produces the same sequence of
+// faults, and that another seed produces a different one.
+func TestFaultPlanDependsOnlyOnSeed(t *testing.T) {
 	plan := func(seed uint64) (names []string) {
 		p, err := makePlan(Config{Faults: time.Minute}, rand.New(rand.NewPCG(seed, 1)))
 		require.NoError(t, err)

@@ -38,9 +38,11 @@ func (r *round) checkServing(ctx context.Context, healed time.Time) error {
 		c := r.clients[3*i]
 		checker := r.traffic.Client(400+i, m.Name, r.plain[i], c.Rand)
 		wg.Go(func() {
-			// All requests must succeed in one attempt, to show that the recovery is stable.
+			// One attempt sends a whole series of requests. All of them must succeed, which shows
+			// that the recovery is stable.
 			errs[i] = until(ctx, healed.Add(r.cfg.Recovery), "service through "+m.Name, func(ctx context.Context) error {
-				// A member may exit late because of a full disk. Restart it, as a supervisor would.
+				// A member whose disk was full may exit only now, after the fault has ended.
+				// Restart it, as a service manager would.
 				if err := r.start(m); err != nil {
 					return err
 				}
@@ -67,8 +69,9 @@ func (r *round) checkServing(ctx context.Context, healed time.Time) error {
 	return nil
 }
 
-// awaitEnoughHistory lets the clients continue until the history has enough responses and watches.
-// It waits only if the machine stalled during the round.
+// awaitEnoughHistory lets the clients continue until the recorded history has enough responses and
+// watches to be worth checking. Normally it has enough already, unless the machine stalled during
+// the test.
 func (r *round) awaitEnoughHistory(ctx context.Context) error {
 	return until(ctx, time.Now().Add(r.cfg.Recovery), "traffic", func(context.Context) error {
 		responses := 0
@@ -110,8 +113,8 @@ func (r *round) crashErrors() []error {
 	r.mu.Unlock()
 	for _, m := range r.cluster.Members {
 		said := m.Panic()
-		// A member panics on purpose if it cannot write its Raft log. That is expected only if the
-		// round filled its disk.
+		// A member panics on purpose if it cannot write its Raft log. Accept that panic only if the
+		// test filled this member's disk.
 		first, _, _ := strings.Cut(said, "\n")
 		if said != "" && !(strings.HasSuffix(first, "no space left on device") && r.mu.mayExit[m]) {
 			errs = append(errs, fmt.Errorf("member %s printed %s", m.Name, said))
@@ -139,7 +142,8 @@ func (r *round) checkHashes(ctx context.Context) error {
 	})
 }
 
-// saveEvidence saves the evidence of a failure, and adds its location to the error.
+// saveEvidence writes the timeline, the recorded history and the members' logs of a failed round to
+// a temporary directory, and adds the directory's path to the error.
 func (r *round) saveEvidence(err error) error {
 	dir, mkErr := os.MkdirTemp("", fmt.Sprintf("kvd-chaos-%d-", r.cfg.Seed))
 	if mkErr != nil {

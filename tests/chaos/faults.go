@@ -24,12 +24,12 @@ type fault struct {
 
 const second = time.Second
 
-// moveFault needs a member without a replica of some shard, so a round that plans it has four
-// members.
+// moveFault is the name of the fault that moves a replica. A move needs a member that has no
+// replica of the shard, so a round whose plan includes this fault starts one more member.
 const moveFault = "move"
 
-// faults lists all faults. Their durations are around the election timeout of one second, so that
-// shorter ones test survival and longer ones test failover.
+// faults lists all faults. Their durations vary around the election timeout of one second, so that
+// a short fault tests that the cluster rides it out, and a long fault tests failover.
 var faults = []fault{
 	{"kill-owner", [2]time.Duration{0, 2 * second}, killing(owner), false},
 	{"kill-sequencer", [2]time.Duration{0, 2 * second}, killing(sequencer), false},
@@ -73,13 +73,14 @@ func anyMember(_ context.Context, r *round, rng *rand.Rand) (*cluster.Member, er
 	return r.cluster.Members[rng.IntN(len(r.cluster.Members))], nil
 }
 
-// owner picks the owner of a random key's shard, so members that own more are hit more often.
+// owner picks the owner of a random key's shard, so members that own more keys are picked more
+// often.
 func owner(ctx context.Context, r *round, rng *rand.Rand) (*cluster.Member, error) {
 	return r.ownerOf(ctx, traffic.Key(rng.IntN(traffic.Keys)))
 }
 
 // anchor picks the owner of the last shard that clients write to. That shard is the anchor of most
-// cross-shard transactions.
+// cross-shard transactions, which means that it records their commit decision.
 func anchor(ctx context.Context, r *round, _ *rand.Rand) (*cluster.Member, error) {
 	return r.ownerOf(ctx, traffic.Key(traffic.Keys-1))
 }
@@ -118,8 +119,8 @@ func killAll(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) e
 	}, nil
 }
 
-// restarting is a graceful restart: the member drains, transfers its shards, exits and starts
-// again.
+// restarting returns a fault that restarts a member gracefully: the member drains, transfers its
+// shards and exits. Healing the fault starts the member again.
 func restarting(who role) injectFunc {
 	return func(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m, err := who(ctx, r, rng)
@@ -221,7 +222,8 @@ func reset(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) err
 	return nil, nil
 }
 
-// networkHealer heals the network. Half of the time it also drops the delayed data.
+// networkHealer returns a function that removes all network faults. Half of the time, the function
+// first closes all peer connections, which drops the delayed data.
 func (r *round) networkHealer(rng *rand.Rand) func(context.Context) error {
 	breaks := rng.IntN(2) == 0
 	return func(context.Context) error {
@@ -233,8 +235,8 @@ func (r *round) networkHealer(rng *rand.Rand) func(context.Context) error {
 	}
 }
 
-// runInBackground runs an administrative operation in the background, during later faults. Its
-// error is only logged.
+// runInBackground runs an administrative operation in a goroutine, so that it can overlap with
+// later faults. An error from the operation is logged and does not fail the test.
 func (r *round) runInBackground(ctx context.Context, what string, do func(context.Context) error) {
 	r.background.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -257,7 +259,8 @@ func split(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context)
 }
 
 // merge merges a shard with its right neighbor in the background, and sometimes cancels the merge.
-// The last shard has no such neighbor, so it picks one of the first keys.
+// It picks the shard of a key in the first half of the key space, because the last shard has no
+// right neighbor.
 func merge(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, cancels := traffic.Key(rng.IntN(traffic.Keys/2)), rng.IntN(4) == 0
 	after := time.Duration(rng.IntN(60)) * time.Millisecond
@@ -293,8 +296,8 @@ func moveLeader(ctx context.Context, r *round, rng *rand.Rand) (func(context.Con
 	return nil, nil
 }
 
-// move moves a replica to the member that has none of its shard. It runs in the background, and
-// must survive the loss of the member that received the request.
+// move moves a replica of a random shard to a member that has no replica of that shard. It runs in
+// the background, and the move must survive the loss of the member that received the request.
 func move(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, pick := traffic.Key(rng.IntN(traffic.Keys)), rng.Uint64()
 	r.runInBackground(ctx, "move of a replica of the shard of "+key, func(ctx context.Context) error { return r.move(ctx, key, pick) })
@@ -309,8 +312,9 @@ func rebuild(ctx context.Context, r *round, rng *rand.Rand) (func(context.Contex
 	return nil, nil
 }
 
-// compact compacts up to 100 revisions before the revision that the history's watches have all
-// reached, so that they miss no event.
+// compact compacts the store at a random revision up to 100 below the revision that all watches of
+// the whole key space have reached. Those watches supply the recorded history, so they must not
+// miss any event.
 func compact(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	rev := r.watchers.Position() - rng.Int64N(100)
 	if rev < 2 {
@@ -337,7 +341,8 @@ func lag(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) e
 	return func(context.Context) error { return r.start(m) }, nil
 }
 
-// burst writes more entries than a Raft log keeps. It writes to a few keys, as fast as possible.
+// burst starts background clients that write to a few keys as fast as possible, so that the Raft
+// logs grow past their truncation threshold.
 func burst(ctx context.Context, r *round, rng *rand.Rand) {
 	for range 4 {
 		c := r.traffic.Client(300+r.nextClient(), r.clients[0].Member, r.plain[0], rand.New(rand.NewPCG(rng.Uint64(), 0)))

@@ -12,11 +12,13 @@ import (
 )
 
 const (
-	// pebbleAllocator allocates Pebble's memtables and block cache. They have limits of their own,
-	// and grow with the data. They are on the Go heap without cgo, and in a random half of the
-	// processes that have the race detector.
+	// pebbleAllocator is the name of the function that allocates Pebble's memtables and block
+	// cache. The leak check ignores this memory, because it has its own limits and grows with the
+	// data. The memory is on the Go heap in builds without cgo, and in a random half of the
+	// processes that run with the race detector.
 	pebbleAllocator = "github.com/cockroachdb/pebble/v2/internal/manual.New"
-	// heapSampleBytes is the average distance between the samples of a heap profile.
+	// heapSampleBytes is the average number of allocated bytes between two samples of a Go heap
+	// profile.
 	heapSampleBytes = 512 << 10
 )
 

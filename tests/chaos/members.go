@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// start starts a member unless it is running, and records an unexpected exit.
+// start starts a member unless it is running. If the new process later exits unexpectedly, that is
+// recorded as a failure.
 func (r *round) start(m *cluster.Member) error {
 	if m.Running() {
 		return nil
@@ -30,7 +31,8 @@ func (r *round) start(m *cluster.Member) error {
 	return nil
 }
 
-// expectExit records that the round itself is about to end the member's current process.
+// expectExit records that the test is about to stop or kill the member's current process, so that
+// its exit is not reported as a failure.
 func (r *round) expectExit(m *cluster.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,7 +61,8 @@ func (r *round) stop(ctx context.Context, m *cluster.Member) error {
 	if !m.Running() {
 		return nil
 	}
-	// A fault that this one overlaps may have frozen the member or its disk.
+	// Another fault that is still active may have paused the member or frozen its disk. Undo both,
+	// so that the member can shut down.
 	if r.disk != nil {
 		_ = r.disk.Thaw()
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// step is one fault of a plan.
+// step is one entry in the sequence of faults that a round injects (its plan).
 type step struct {
 	fault *fault
 	// calm is the pause before the fault, and hold is the fault's duration.
@@ -26,7 +26,7 @@ func (s *step) has(name string) bool {
 	return s != nil && (s.fault.name == name || s.overlap.has(name))
 }
 
-// makePlan chooses faults for about the configured duration.
+// makePlan chooses a random sequence of faults that lasts about cfg.Faults in total.
 func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	var from []*fault
 	for i := range faults {
@@ -58,14 +58,16 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	return plan, nil
 }
 
-// executeUnderLoad runs the plan concurrently with the round's custom workload, if it has one.
+// executeUnderLoad injects the planned faults while the round's custom workload runs, if the round
+// has one.
 func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Result) error {
 	if r.load == nil {
 		return r.execute(ctx, plan, result)
 	}
 	stop, stopped := make(chan struct{}), make(chan error)
 	go func() { stopped <- r.load(ctx, r, stop) }()
-	// Until the first handover, one member owns all shards and uses the parallel commit.
+	// Run the workload without faults at first. Until the first ownership transfer, one member owns
+	// all shards, so cross-shard transactions use the parallel commit protocol.
 	pause.For(ctx, r.cfg.Faults/2)
 	err := r.execute(ctx, plan, result)
 	close(stop)

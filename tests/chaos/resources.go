@@ -13,13 +13,14 @@ import (
 type resources struct {
 	goroutines, fds int
 	heap            int64 // bytes in use after a garbage collection, without Pebble's buffers
-	// largest is the function that allocated the most of them.
+	// largest is the name of the function that allocated the largest part of the heap.
 	largest  string
 	replicas int
 }
 
-// These are the allowed increases over a round. Each replica has its own goroutines, files and
-// buffers, so the allowance grows with the round's splits and moves.
+// These constants limit how much a member's resource use may grow during a round before it counts
+// as a leak. Each replica has its own goroutines, files and buffers, so the limit rises with every
+// replica that the member gains through splits and moves.
 const (
 	tolerance            = 1.05
 	slackGoroutines      = 24 // client streams and watches come and go
@@ -103,7 +104,8 @@ func (r *round) checkResources(ctx context.Context, before []resources, healed t
 		}
 		for i, m := range r.cluster.Members {
 			b, n := before[i], now[i]
-			// Fewer replicas do not lower the allowance, because the member may own more of them.
+			// A member that now has fewer replicas keeps its earlier limit, because it may have
+			// become the owner of more shards.
 			more := max(n.replicas-b.replicas, 0)
 			if limit := int(tolerance*float64(b.goroutines)) + slackGoroutines + more*goroutinesPerReplica; n.goroutines > limit {
 				return fmt.Errorf("%s has %d goroutines, had %d, may have %d", m.Name, n.goroutines, b.goroutines, limit)

@@ -33,11 +33,12 @@ const (
 	requestInterval = 10 * time.Millisecond
 	// defaultRecovery is the allowed recovery time on an idle machine after all faults are healed.
 	defaultRecovery = 10 * time.Second
-	// minResponses and minWatches are the least that a round must record to prove anything.
+	// minResponses and minWatches are the minimum numbers of responses and watches that a round
+	// must record for its checks to be meaningful.
 	minResponses, minWatches = 100, 20
 )
 
-// Config configures a round.
+// Config configures one round of fault injection; see [Run].
 type Config struct {
 	// Binary is the server to test.
 	Binary string
@@ -58,7 +59,7 @@ type Config struct {
 	Log func(format string, args ...any)
 }
 
-// Result summarizes a round that passed.
+// Result summarizes a round of fault injection that passed all checks.
 type Result struct {
 	Report  history.Report
 	Watches int
@@ -83,7 +84,7 @@ func Names() []string {
 // package traffic, and may use other keys without recording them.
 type workload func(ctx context.Context, r *round, stop <-chan struct{}) error
 
-// round is the state of a running round.
+// round is the state of one call to [Run]: the cluster, its clients and the faults injected so far.
 type round struct {
 	cfg        Config
 	load       workload
@@ -109,10 +110,12 @@ type round struct {
 	}
 }
 
-// Run runs one round. The error lists every violated guarantee, and the location of the evidence.
+// Run starts a cluster, injects one round of faults under load, and checks the results. The error
+// lists every violated guarantee, and the directory that holds the logs and the recorded history.
 func Run(ctx context.Context, cfg Config) (Result, error) { return runWith(ctx, cfg, 3, nil) }
 
-// runWith runs a round with the given workload, or with the even mix of package traffic if nil.
+// runWith runs a round with the given workload. If load is nil, the round uses the default request
+// mix of package traffic.
 func runWith(ctx context.Context, cfg Config, members int, load workload) (Result, error) {
 	if cfg.Log == nil {
 		cfg.Log = func(string, ...any) {}
@@ -266,7 +269,8 @@ func (r *round) run(ctx context.Context, rng *rand.Rand, plan []step, result *Re
 	return r.checkResources(ctx, before, healed)
 }
 
-// connect opens the clients: one for watches and three for requests through each member.
+// connect opens one connection to each member, which the watches use, and creates three
+// request-sending clients per member.
 func (r *round) connect(ctx context.Context) error {
 	for i, m := range r.cluster.Members {
 		cli, err := r.cluster.Client(m)

@@ -20,8 +20,8 @@ var (
 	stressSeed     = flag.Uint64("seed", 0, "run only the round of TestStress with this seed")
 )
 
-// TestStress runs competing clients against members that were built with the race detector and the
-// assertions, during splits, merges and handovers.
+// TestStress looks for data races. It runs competing clients during splits, merges and ownership
+// transfers, against members that were built with the race detector and with assertions enabled.
 func TestStress(t *testing.T) {
 	binary := os.Getenv("KVD_TEST_RACE_BIN")
 	if binary == "" {
@@ -42,7 +42,8 @@ func TestStress(t *testing.T) {
 	}
 }
 
-// stress runs one round, and ends the test if it fails. The lowest seeds select the fixed mixes.
+// stress runs one round of the stress test, and ends the test if the round fails. The seeds 1 to
+// len(contention.Fixed) select the predefined request mixes, and other seeds generate a random mix.
 func stress(t *testing.T, binary string, seed uint64) {
 	mix := contention.Random(rand.New(rand.NewPCG(seed, 3)))
 	if seed-1 < uint64(len(contention.Fixed)) {
