@@ -63,8 +63,8 @@ func NewCerts(dir string) (*Certs, error) {
 	return c, nil
 }
 
-// Client creates another client certificate, and writes it and its key to dir under the common
-// name.
+// Client creates another client certificate with the given common name. It writes the certificate
+// and its key to dir, in files named after the common name.
 func (c *Certs) Client(dir, commonName string) (certPath, keyPath string, err error) {
 	return c.sign(dir, commonName, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth})
 }
@@ -73,8 +73,8 @@ func (c *Certs) sign(dir, name string, usage []x509.ExtKeyUsage) (certPath, keyP
 	return c.Issue(dir, name, Subject{CommonName: name, Usage: usage})
 }
 
-// Subject describes a certificate. The defaults are localhost, both usages, and the lifetime of the
-// certificate authority.
+// Subject describes a certificate to issue. By default, the certificate is for the host localhost,
+// is valid for both server and client authentication, and expires with the certificate authority.
 type Subject struct {
 	CommonName string
 	Hosts      []string
@@ -82,7 +82,8 @@ type Subject struct {
 	NotAfter   time.Time
 }
 
-// Issue signs a certificate for loopback and writes it and its key to dir, under a name.
+// Issue signs a certificate that is valid for 127.0.0.1 and the subject's hosts. It writes the
+// certificate and its key to dir, as name.crt and name.key.
 func (c *Certs) Issue(dir, name string, s Subject) (certPath, keyPath string, err error) {
 	if len(s.Hosts) == 0 {
 		s.Hosts = []string{"localhost"}

@@ -22,7 +22,8 @@ import (
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
-// The tests use their own binary as a fake member: TestMain runs the role that roleEnv selects.
+// The tests run their own test binary as a fake cluster member. The environment variable roleEnv
+// tells TestMain which of these behaviors to run.
 const (
 	roleEnv     = "CLUSTER_TEST_ROLE"
 	memberRole  = "member" // serves /health and exits on SIGTERM
@@ -97,7 +98,7 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-func TestMemberStartStopAndKill(t *testing.T) {
+func TestMembersCanBeStartedRestartedKilledAndStopped(t *testing.T) {
 	t.Setenv("ETCD_NAME", "leaks")
 	o := memberOptions()
 	o.Members = 3
@@ -145,7 +146,7 @@ func TestMemberStartStopAndKill(t *testing.T) {
 	}
 }
 
-func TestPausedMemberDoesNotStop(t *testing.T) {
+func TestStopTimesOutWhileMemberProcessIsPaused(t *testing.T) {
 	c, err := Start(testContext(t), memberOptions())
 	require.NoError(t, err)
 	defer c.Close()
@@ -170,7 +171,7 @@ func TestStartReportsLogOfExitedMember(t *testing.T) {
 }
 
 // No member keeps running after the program that started the cluster panics.
-func TestMembersDieWithTheirParent(t *testing.T) {
+func TestMemberProcessesExitWhenParentProcessPanics(t *testing.T) {
 	cmd := exec.CommandContext(testContext(t), os.Args[0])
 	cmd.Env = append(os.Environ(), roleEnv+"="+parentRole)
 	out, err := cmd.CombinedOutput()
@@ -213,7 +214,7 @@ func TestLogReaderFindsTextSplitAcrossReads(t *testing.T) {
 	}
 }
 
-func TestCPUTime(t *testing.T) {
+func TestCPUTimeIncreasesWhileProcessComputes(t *testing.T) {
 	before, err := CPUTime(os.Getpid())
 	require.NoError(t, err)
 	busy, total, err := MachineCPU()
@@ -239,7 +240,7 @@ func TestCPUTime(t *testing.T) {
 	}
 }
 
-func TestCertificates(t *testing.T) {
+func TestNewCertsWritesLoadableClientCertificate(t *testing.T) {
 	c, err := NewCerts(t.TempDir())
 	require.NoError(t, err)
 	conf, err := c.ClientConfig()

@@ -2,8 +2,8 @@ package cluster
 
 import "strings"
 
-// Add allocates a member that will join a running cluster. Add it to the cluster's membership
-// before you start it. join lists the existing members.
+// Add allocates a member that will join a running cluster, but does not start it. The caller must
+// register the member with MemberAdd before starting it. join lists the existing members.
 func (c *Cluster) Add(join ...*Member) (*Member, error) {
 	m, err := newMember(c, len(c.Members))
 	if err != nil {

@@ -34,7 +34,8 @@ type Member struct {
 	// ClientURL is the member's client listener, and Address is that URL's host and port. PeerURL
 	// is the URL that the member advertises to its peers.
 	ClientURL, PeerURL, Address string
-	// DataDir and LogPath are below Dir. All runs append to the same log.
+	// Dir is the member's own directory, which contains DataDir and LogPath. The log file is
+	// appended to across restarts.
 	Dir, DataDir, LogPath string
 
 	cluster         *Cluster
@@ -62,7 +63,8 @@ func (m *Member) binaryLocked() string {
 	return cmp.Or(m.mu.binary, m.cluster.opts.Binary)
 }
 
-// SetArgs replaces the flags that are appended to the member's own at its next start.
+// SetArgs sets extra flags for the member's next start, replacing any earlier extra flags. They
+// come after the default flags, and so override them.
 func (m *Member) SetArgs(args ...string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -213,11 +215,11 @@ func (m *Member) Restart(ctx context.Context) error {
 	return m.WaitReady(ctx)
 }
 
-// WaitReady waits until the current run has logged that it serves clients.
+// WaitReady waits until the member's current process has logged that it serves clients.
 func (m *Member) WaitReady(ctx context.Context) error { return m.WaitLog(ctx, readyText) }
 
-// WaitLog waits until the current run has logged text. If the process exits first, the error
-// includes the end of its log.
+// WaitLog waits until the member's current process has logged text. If the process exits first, the
+// error includes the end of its log.
 func (m *Member) WaitLog(ctx context.Context, text string) error {
 	m.mu.Lock()
 	p, offset := m.mu.proc, m.mu.logOffset
@@ -329,7 +331,7 @@ func (m *Member) wait(ctx context.Context, cond func(context.Context) error) err
 	}
 }
 
-// Log returns the log of all runs.
+// Log returns the member's whole log, including the output of its earlier processes.
 func (m *Member) Log() string {
 	b, err := os.ReadFile(m.LogPath)
 	if err != nil {
@@ -338,7 +340,8 @@ func (m *Member) Log() string {
 	return string(b)
 }
 
-// Panic returns the output of a crash or of the race detector in any run, or "" if there is none.
+// Panic returns the first panic, fatal error or data race report that it finds in the member's log,
+// including the output of earlier processes. It returns "" if there is none.
 func (m *Member) Panic() string {
 	log := m.Log()
 	for _, sign := range []string{"\npanic: ", "\nfatal error: ", "WARNING: DATA RACE"} {

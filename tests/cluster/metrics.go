@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Metrics scrapes the member's Prometheus metrics from its client port, which must use plain HTTP.
+// Metrics scrapes the member's Prometheus metrics from its client port.
 func (m *Member) Metrics(ctx context.Context) (map[string]*dto.MetricFamily, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/metrics", nil)
 	if err != nil {

@@ -77,7 +77,8 @@ func (n *Network) DelayAll(delay time.Duration) {
 	}
 }
 
-// Lose delays a share of one direction's data as if it had been lost and retransmitted.
+// Lose simulates packet loss in one direction of a link. It delays the given fraction of the data
+// as if that data had been lost and retransmitted.
 func (n *Network) Lose(from, to int, share float64) {
 	n.change(from, to, func(r *rule) { r.loss = share })
 }
@@ -239,7 +240,8 @@ func (c *proxiedConn) close() {
 	})
 }
 
-// chunk is the data of one read, with the time at which it is due.
+// chunk holds the bytes of one read from a proxied connection, and the time at which they should be
+// delivered.
 type chunk struct {
 	bytes []byte
 	at    time.Time

@@ -20,8 +20,8 @@ func CPUTime(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, fmt.Errorf("reading CPU time: %w", err)
 	}
-	// The second field is the command in parentheses and may hold anything; the fields that follow
-	// are counted from the last ')'.
+	// The second field of the stat file is the command name in parentheses, which may contain any
+	// character. Count the following fields from the last ')'.
 	i := bytes.LastIndexByte(b, ')')
 	if i < 0 {
 		return 0, fmt.Errorf("reading CPU time: unexpected %q", b)
@@ -71,7 +71,8 @@ func MachineCPU() (busy, total time.Duration, err error) {
 	if len(f) < 9 || f[0] != "cpu" {
 		return 0, 0, fmt.Errorf("reading the machine's CPU time: unexpected %q", line)
 	}
-	// user nice system idle iowait irq softirq steal; guest time is already in user.
+	// The columns are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is
+	// already included in user.
 	var t [8]int64
 	for i := range t {
 		if t[i], err = strconv.ParseInt(f[i+1], 10, 64); err != nil {
