@@ -17,7 +17,8 @@ type Store struct {
 	Dir string
 }
 
-// Shards lists the stores of a member's shards that have tables, in order.
+// Shards returns the shard replica stores in a member's data directory that have at least one
+// SSTable, sorted by path.
 func Shards(dataDir string) ([]Store, error) {
 	found, err := filepath.Glob(filepath.Join(dataDir, "shards", "*-*", "data-*"))
 	if err != nil {
@@ -107,8 +108,8 @@ func (s Store) files(part string) (paths []string, err error) {
 	return paths, nil
 }
 
-// pick chooses a file whose name contains part. It picks a random table, but the newest manifest,
-// marker or options file, because the store uses only the newest.
+// pick chooses a file whose name contains part. For SSTables it picks a random file. For manifest,
+// marker and options files it picks the newest, because Pebble uses only the newest.
 func (s Store) pick(rng *rand.Rand, part string) (string, error) {
 	paths, err := s.files(part)
 	switch {
@@ -143,7 +144,8 @@ func (s Store) remove(rng *rand.Rand, part string) error {
 	return os.Remove(path)
 }
 
-// swap replaces a table with another table of this store or, if it has only one, of another store.
+// swap overwrites a random SSTable of the store with an SSTable of a different size from any of the
+// member's stores. If there is no such SSTable, it removes the file instead.
 func swap(s Store, rng *rand.Rand) error {
 	path, err := s.pick(rng, table)
 	if err != nil {

@@ -26,15 +26,16 @@ var (
 	rounds = flag.Int("rounds", len(Kinds), "number of corruptions")
 )
 
-// TestDamagedStores corrupts one replica's store after another, on running and on stopped members,
-// while a client writes. No member may exit, no acknowledged write may be lost, and each member
-// must keep serving all keys. In the end all replicas must be intact and identical.
-func TestDamagedStores(t *testing.T) {
+// TestCorruptReplicaStoresAreRepairedWithoutDataLoss corrupts one replica's store after another, on
+// running and on stopped members, while a client writes. No member may exit, no acknowledged write
+// may be lost, and each member must keep serving all keys. In the end all replicas must be intact
+// and identical.
+func TestCorruptReplicaStoresAreRepairedWithoutDataLoss(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a cluster of three for half a minute")
 	}
 	kvctl := testcluster.Kvctl.Path(t)
-	// A low snapshot count makes members write tables often.
+	// A low snapshot count makes the members flush often, so that there are SSTables to corrupt.
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=g,n,t", "--snapshot-count=50"}})
 	w := newWriter(t, c)
 	w.write(t, 600)
@@ -43,7 +44,8 @@ func TestDamagedStores(t *testing.T) {
 	background := load.New(writing)
 	background.Loop(1, 10*time.Millisecond, func(_, _ int) error { return w.put(writing) })
 	rng := rand.New(rand.NewPCG(*seed, 0))
-	// Corruption can go undetected until it is read, so only one member may have a bad disk.
+	// Corrupt only one member throughout the test. Corruption can stay undetected until the data is
+	// read, so corrupting a second member could damage two replicas of one shard.
 	m := c.Members[rng.IntN(len(c.Members))]
 	t.Logf("-seed=%d -rounds=%d: %s has a bad disk", *seed, *rounds, m.Name)
 	for i, at := range rng.Perm(*rounds) {
@@ -59,7 +61,8 @@ func TestDamagedStores(t *testing.T) {
 		require.NoError(t, s.Spoil(k, rng))
 		if running {
 			w.check(t, m)
-			// So far, reads may have come from memory.
+			// Restart the member, because its reads so far may have come from memory instead of
+			// from the corrupt files.
 			require.NoError(t, m.Stop(testcluster.Context(t)))
 		}
 		require.NoError(t, m.Start())
