@@ -31,8 +31,8 @@ func findGaps(events []seen, first int64) []gap {
 
 // limits describes which revisions a failover may skip, and how many.
 type limits struct {
-	// after is the highest revision that was acknowledged before any of the interrupted puts began.
-	// Those puts got higher revisions, so every gap must be above it.
+	// after is the highest revision that was acknowledged before the start of any put that the kill
+	// interrupted. The interrupted puts got higher revisions, so every gap must be above after.
 	after int64
 	// before is the lowest revision of a put that began after all shards had recovered. Every gap
 	// must be below it. It is 0 if there is no such put.

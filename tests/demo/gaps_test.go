@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestFindGaps(t *testing.T) {
+func TestFindGapsReturnsSkippedRevisionRanges(t *testing.T) {
 	ev := func(revs ...int64) (out []seen) {
 		for _, r := range revs {
 			out = append(out, seen{revision: r})
@@ -31,7 +31,7 @@ func TestFindGaps(t *testing.T) {
 
 // A gap must be above every revision that was acknowledged before the interrupted puts began, and
 // below the revision of every put that began after the recovery.
-func TestLossLimitsBoundGapsAroundFailover(t *testing.T) {
+func TestRevisionGapsAreAllowedOnlyAroundFailover(t *testing.T) {
 	s := func(n int) time.Duration { return time.Duration(n) * time.Second }
 	puts := []put{
 		{outcome: acked, revision: 10, started: s(1), ended: s(2)},

@@ -13,10 +13,11 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// putTimeout limits a put, whose outcome is then unknown.
+// putTimeout is how long the demo waits for a put. The outcome of a put that times out is unknown.
 const putTimeout = 10 * time.Second
 
-// writers put every stanza once, in random order, and then update random stanzas until stopped.
+// writers are the demo's writing clients. They put every entry (stanza) of the package index once,
+// in random order, and then update random entries until they are stopped.
 type writers struct {
 	*load.Generator
 	model   *model

@@ -20,7 +20,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// minWindow is the size of the revision window of an idle cluster, of which a crash skips the rest.
+// minWindow is the number of revisions that the sequencer of an idle cluster reserves at a time. If
+// the sequencer crashes, the unused revisions of that reservation are skipped.
 const minWindow = 256
 
 type options struct {
@@ -58,7 +59,7 @@ func main() {
 	fmt.Println("\nThe demo holds what it promises.")
 }
 
-// demo is one run.
+// demo holds the state of one run of the demo.
 type demo struct {
 	o         *options
 	model     *model
@@ -77,7 +78,8 @@ type demo struct {
 	checks    checks
 }
 
-// mark is an old revision to read at later.
+// mark is a revision that was current at a notable moment of the demo. The final checks read the
+// store at that revision.
 type mark struct {
 	when     string
 	revision int64
@@ -188,7 +190,8 @@ func (d *demo) close() {
 
 func (d *demo) admin() *admin { return &admin{kvctl: d.o.kvctl, endpoints: d.cluster.Endpoints()} }
 
-// progress prints a line about each second.
+// progress prints one line per second with the put counts and the revision that each watch has
+// reached.
 func (d *demo) progress(ctx context.Context, done chan<- struct{}) {
 	defer close(done)
 	last := 0
@@ -221,8 +224,8 @@ func (d *demo) loadAndSplit(ctx, loadCtx, watchCtx context.Context) error {
 	if d.o.kvctl != "" {
 		d.cuts = boundaries(d.model.keys, d.o.shards)
 		a := d.admin()
-		// The middle first, then the middles of the halves: every split divides a range that is in
-		// use.
+		// Split in the middle first and then in the middle of each half, so that every split
+		// divides a range that is being written.
 		order := halving(len(d.cuts))
 		for i, at := range order {
 			if err := d.load.waitCount(ctx, total*int64(i+1)/int64(len(order)+2)); err != nil {
@@ -260,7 +263,8 @@ func (d *demo) loadAndSplit(ctx, loadCtx, watchCtx context.Context) error {
 	return nil
 }
 
-// halving orders 0..n-1 so that the middle comes first, then the middles of what remains.
+// halving returns the numbers 0..n-1 in bisection order: the middle first, then the middle of each
+// half, and so on.
 func halving(n int) []int {
 	var out []int
 	queue := [][2]int{{0, n}}
@@ -277,8 +281,8 @@ func halving(n int) []int {
 	return out
 }
 
-// killAndRestart kills the leader's process under updates, waits for new owners, and brings the
-// member back.
+// killAndRestart kills the leader's process while clients update keys, waits until every shard has
+// an owner again, and restarts the member.
 func (d *demo) killAndRestart(ctx context.Context) error {
 	step("updating for %v", d.o.calm)
 	if err := pause.Wait(ctx, d.o.calm); err != nil {
@@ -322,7 +326,8 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	return pause.Wait(ctx, d.o.calm)
 }
 
-// leader is the member that Status calls the leader: in kvd the one that hands out revisions.
+// leader returns the member that Status reports as the leader. In kvd, that is the member that runs
+// the sequencer and assigns revisions.
 func (d *demo) leader(ctx context.Context) (*cluster.Member, error) {
 	list, err := d.pinned[0].MemberList(ctx)
 	if err != nil {
@@ -342,7 +347,8 @@ func (d *demo) leader(ctx context.Context) (*cluster.Member, error) {
 	return nil, fmt.Errorf("status names leader %x, which is none of the members", st.Leader)
 }
 
-// awaitOwners puts one package of every shard until each was answered.
+// awaitOwners waits until every shard accepts writes again. It puts one key in each shard, and
+// retries until each put succeeds.
 func (d *demo) awaitOwners(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -371,8 +377,8 @@ func (d *demo) awaitOwners(ctx context.Context) error {
 	return nil
 }
 
-// settle puts one last package and waits until every watch has seen it: as watches are ordered,
-// they then have seen all before it.
+// settle sends one last put and waits until every watch has delivered it. Watches deliver events in
+// order, so they have then also delivered all earlier puts.
 func (d *demo) settle(ctx context.Context) error {
 	step("waiting for the watches")
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
@@ -390,7 +396,7 @@ func (d *demo) settle(ctx context.Context) error {
 	return nil
 }
 
-// verify compares everything with the model.
+// verify checks the watch events and the store's contents against the recorded puts (the model).
 func (d *demo) verify(ctx context.Context) error {
 	step("checking")
 	end := d.marks[len(d.marks)-1].revision
@@ -447,9 +453,10 @@ func (d *demo) verify(ctx context.Context) error {
 	return nil
 }
 
-// checkDensity prints every gap in the revisions and checks where it lies and how large it is.
-// Revisions may be lost with the member that was killed, and with an ownership that a live member
-// lost, which is printed: no member should, but one that gets no CPU does.
+// checkDensity prints every gap in the sequence of revisions, and checks the position and size of
+// the gaps. Revisions may be skipped when the member is killed. They may also be skipped when a
+// running member loses ownership of a shard or of the sequencer, which should happen only if it is
+// starved of CPU. Such ownership changes are printed too.
 func (d *demo) checkDensity(h *history) {
 	l := lossLimits(h.puts, d.killed, d.recovered)
 	rate := peakRate(h.puts)

@@ -43,7 +43,8 @@ const (
 	unknown // the put failed, so it applied either once or not at all
 )
 
-// tag begins the last line of every value; the put's number follows.
+// tag is the prefix of the last line of every value. It is followed by the number of the put that
+// wrote the value.
 const tag = "X-Demo-Put: "
 
 func newModel(stanzas []stanza) *model {

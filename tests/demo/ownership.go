@@ -17,9 +17,9 @@ const (
 	metricsTimeout = 5 * time.Second
 )
 
-// change is a time interval in which a member lost a shard or the sequencer without a handover.
-// That happens to a running member if its CPU or disk stalls for longer than the election timeout.
-// As after a crash, the revisions in flight are skipped.
+// change is a time interval in which a member lost ownership of a shard or of the sequencer without
+// a graceful transfer. That happens to a running member if its CPU or disk stalls for longer than
+// the election timeout. As after a crash, the revisions in flight are skipped.
 type change struct {
 	member   string
 	from, to time.Duration
@@ -52,8 +52,9 @@ func (o *observer) run(ctx context.Context) {
 	}
 }
 
-// record handles a counter sum that was scraped between began and ended. The first sum is only a
-// baseline. A sum that decreased comes from a restarted process, whose counters began at zero.
+// record processes one sample of the summed changeCounters, scraped between began and ended, and
+// records an ownership change if the sum has increased. The first sample is only a baseline. A sum
+// that has decreased comes from a restarted process, whose counters began at zero.
 func (o *observer) record(count float64, began, ended time.Duration) {
 	if count < o.last {
 		o.last = 0

@@ -8,9 +8,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// An ownership change is dated between the start of the last scrape that missed it and the end of
-// the first scrape that showed it.
-func TestObserverDatesOwnershipChanges(t *testing.T) {
+// The observer must date an ownership change between the start of the last metrics scrape that did
+// not show it and the end of the first scrape that did.
+func TestOwnershipChangeIsDatedBetweenTwoMetricScrapes(t *testing.T) {
 	o := &observer{member: &cluster.Member{Name: "m1"}}
 	ms := time.Millisecond
 	for _, scrape := range []struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCheckedInExcerptParses(t *testing.T) {
+func TestBundledPackageIndexParsesAndYieldsSplitKeys(t *testing.T) {
 	stanzas, err := parseIndex(bytes.NewReader(excerpt))
 	require.NoError(t, err)
 	var keys []string
@@ -30,7 +30,7 @@ func TestCheckedInExcerptParses(t *testing.T) {
 	}
 }
 
-func TestParseIndexEdgeCases(t *testing.T) {
+func TestParseIndexHandlesBlankLinesAndMissingFields(t *testing.T) {
 	got, err := parseIndex(strings.NewReader("\n\nPackage: a\nSection: x/y\n\n\nPackage: b\nDescription: c\n more"))
 	require.NoError(t, err)
 	if len(got) != 2 || got[0].key != "/debian/x/y/a" || got[1].key != "/debian/unknown/b" || got[1].text != "Package: b\nDescription: c\n more\n" {

@@ -52,7 +52,8 @@ func (a *admin) table(ctx context.Context) (string, error) {
 }
 
 // boundaries returns up to n-1 split keys that divide the sorted keys into parts of about equal
-// count. If a section begins near a split key, the split moves to that section's first package.
+// count. If a Debian archive section begins near a split key, the split moves to that section's
+// first package.
 func boundaries(keys []string, n int) []string {
 	var out []string
 	for i := 1; i < n; i++ {

@@ -72,7 +72,7 @@ func TestChecksRejectInvalidHistory(t *testing.T) {
 	}
 }
 
-func TestFollowerRejectsInvalidEvents(t *testing.T) {
+func TestWatchRecorderRejectsStaleOrUnknownEvents(t *testing.T) {
 	m, _ := sample()
 	event := func(rev int64, key, value string) *clientv3.Event {
 		return &clientv3.Event{Kv: &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), ModRevision: rev}}
@@ -96,7 +96,7 @@ func TestFollowerRejectsInvalidEvents(t *testing.T) {
 	}
 }
 
-func TestPeakRate(t *testing.T) {
+func TestPeakRateCountsAcknowledgedPutsInBusiestSecond(t *testing.T) {
 	var puts []put
 	for i := range 30 {
 		puts = append(puts, put{outcome: acked, ended: time.Duration(i) * 100 * time.Millisecond})
