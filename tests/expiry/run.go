@@ -73,8 +73,8 @@ func (r *Report) String() string {
 	return b.String()
 }
 
-// lease has the times of its last renewal. An expiry before sent plus the TTL is early, and one
-// after acked plus the TTL is late.
+// lease records when a lease's last keep-alive was sent and acknowledged. The lease expires too
+// early if it expires before sent plus the TTL. Its lateness is measured from acked plus the TTL.
 type lease struct {
 	id          clientv3.LeaseID
 	sent, acked time.Time
