@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestDemo runs the exact commands that kvd demo and the README's first screen suggest.
-func TestDemo(t *testing.T) {
+// TestCommandsSuggestedByKvdDemoAndReadmeWork runs the exact commands that `kvd demo` prints and
+// that the top of the README suggests.
+func TestCommandsSuggestedByKvdDemoAndReadmeWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a cluster of three")
 	}

@@ -1,11 +1,12 @@
 // Package firstday tests what a new user and a new operator do first.
 //
-// TestDemo follows the README and the output of kvd demo. TestGuides reads the sh blocks of the
-// how-to guides from docs/ and runs them in a shell, with example values replaced. It fails if one
-// of these guides has an sh block that no test covers. TestSecureCluster follows the TLS guide
-// without replacing values, on hosts in their own namespaces, which requires root. TestFirstDay
-// saves and restores a cluster with TLS, replaces a member, renews certificates and upgrades. Other
-// suites cover load and faults.
+// TestCommandsSuggestedByKvdDemoAndReadmeWork follows the README and the output of kvd demo.
+// TestCommandsInHowToGuidesWork reads the sh blocks of the how-to guides from docs/ and runs them
+// in a shell, with example values replaced. It fails if one of these guides has an sh block that no
+// test covers. TestCommandsInTLSGuideWorkUnchanged follows the TLS guide without replacing values,
+// on hosts in their own namespaces, which requires root.
+// TestOperatorCanRestoreReplaceMemberRenewCertsAndUpgrade saves and restores a cluster with TLS,
+// replaces a member, renews certificates and upgrades. Other suites cover load and faults.
 //
 // Environment:
 //

@@ -18,8 +18,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestFirstDay runs an operator's first tasks on three members with TLS.
-func TestFirstDay(t *testing.T) {
+// TestOperatorCanRestoreReplaceMemberRenewCertsAndUpgrade runs an operator's first tasks on three
+// members with TLS: it saves and restores a snapshot, replaces a member, renews certificates and
+// upgrades.
+func TestOperatorCanRestoreReplaceMemberRenewCertsAndUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("two clusters of three")
 	}
@@ -99,8 +101,8 @@ kvctl snapshot save before-upgrade.db`)
 	done("upgraded")
 }
 
-// restore restores a snapshot to a second cluster, and checks that it has the data that the first
-// has lost.
+// restore restores a snapshot to a second cluster, and checks that this cluster has the keys from
+// the time of the snapshot, including one that the first cluster has since deleted.
 func restore(t *testing.T, programs, snapshot string) {
 	t.Helper()
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 3, Token: "restored"})

@@ -15,8 +15,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestGuides runs the commands of the how-to guides. Guides share a cluster where they can.
-func TestGuides(t *testing.T) {
+// TestCommandsInHowToGuidesWork runs the commands of the how-to guides. Guides share a cluster
+// where they can.
+func TestCommandsInHowToGuidesWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts several clusters")
 	}
@@ -32,7 +33,8 @@ func TestGuides(t *testing.T) {
 	}
 }
 
-// localCluster replaces the ports of the guides' three local members with free ones.
+// localCluster returns a shell for guides that start three members on 127.0.0.1. It also returns
+// string replacement pairs that map the guides' example ports to free ports.
 func localCluster(t *testing.T, programs string) (sh *shell, replacements []string) {
 	sh = newShell(t, programs)
 	for _, port := range []string{"2379", "2380"} {
@@ -51,7 +53,8 @@ func runningCluster(t *testing.T, programs string, members int) (*cluster.Cluste
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: members})
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	sh := newShell(t, programs, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","))
-	// The setting can be changed once the new cluster has raised its level.
+	// Wait until the new cluster has raised its compatibility level. This setting cannot be changed
+	// before then.
 	sh.retry(t, "kvctl cluster settings set history-seconds 3600 && kvctl status")
 	return c, sh
 }

@@ -18,23 +18,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// network is a workstation and hosts at 10.0.0.N. Each has its own namespaces, and a bridge in the
-// workstation's namespace connects them, so no packet reaches the real machine's network.
+// network simulates an operator's workstation and several hosts at 10.0.0.N. Each has its own Linux
+// namespaces, and a bridge in the workstation's namespace connects them, so no packet reaches the
+// real machine's network.
 type network struct {
 	// dir has a directory for each host, named after its address.
 	dir, programs string
 	workstation   *host
 }
 
-// host is the first process of a set of namespaces. All processes of the host end with it.
+// host is a simulated machine, represented by the init process of its Linux namespaces. When that
+// process exits, all of the host's processes are killed.
 type host struct {
 	dir      string
 	pid      int
 	powerOff func()
 }
 
-// standIns are scripts that replace the programs that the guide uses to reach a host and to
-// start the service.
+// standIns maps ssh, scp and systemctl to shell scripts that replace them on the simulated hosts.
+// The TLS guide uses these programs to reach a host and to start the service.
 var standIns = map[string]string{
 	"ssh": `host=$HOSTS/${1#root@}; shift
 exec nsenter --target "$(cat "$host/pid")" --net --mount --pid env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -euc "$*"`,
@@ -47,7 +49,8 @@ stop) pid=$(cat /var/lib/pid); kill "$pid"; tail --pid "$pid" --sleep-interval 0
 esac`,
 }
 
-// newNetwork skips the test if this machine does not let it create namespaces.
+// newNetwork creates the simulated network and its workstation. It skips the test if this machine
+// does not allow creating namespaces.
 func newNetwork(t *testing.T, programs string) *network {
 	probe := exec.Command("unshare", "--net", "--pid", "--fork", "--mount-proc", "bash", "-ec",
 		"type nsenter setpriv; ip link add lan type bridge; ip link add name end1 type veth peer name end2")
@@ -63,7 +66,8 @@ func newNetwork(t *testing.T, programs string) *network {
 	return n
 }
 
-// boot runs setup in new namespaces, which last until powerOff or the end of this process.
+// boot starts a simulated host by running the shell script setup in new namespaces. The namespaces
+// last until powerOff is called or the test process exits.
 func boot(t *testing.T, dir, setup string) *host {
 	cmd := exec.Command("bash", "-euc", "exec 2>&1; mount --make-rprivate /; ip link set lo up\n"+setup+"\necho booted; read -r _")
 	cmd.Dir = dir
@@ -90,7 +94,8 @@ func (n *network) terminal(t *testing.T) *shell {
 	return sh
 }
 
-// addHost boots 10.0.0.i with the user, directories and command line that the package installs.
+// addHost boots the simulated host 10.0.0.i, with the system user, directories and service command
+// line that kvd's Linux package would install.
 func (n *network) addHost(t *testing.T, i int) *host {
 	unit, err := os.ReadFile("../../packaging/package/kvd.service")
 	require.NoError(t, err)

@@ -57,7 +57,7 @@ func (p *page) block(t *testing.T, text string) string {
 	return ""
 }
 
-// guide runs the blocks of one page in a shell.
+// guide runs the command blocks of one documentation page in a shell.
 type guide struct {
 	t    *testing.T
 	page *page
@@ -66,7 +66,8 @@ type guide struct {
 	replacements []string
 }
 
-// follow runs steps on a page of docs/ in a subtest, and fails if they leave out an sh block.
+// follow tests the page docs/name in a subtest, by calling steps to run the page's commands. The
+// test fails if the page has an sh code block that steps did not use.
 func follow(t *testing.T, name string, sh *shell, replacements []string, steps func(*testing.T, *guide)) {
 	t.Helper()
 	passed := t.Run(name, func(t *testing.T) {
@@ -81,26 +82,30 @@ func follow(t *testing.T, name string, sh *shell, replacements []string, steps f
 	}
 }
 
-// needs skips the page if a program is missing. The README requires only make and Go.
+// needs skips the test of this page if a program is not installed, because the README requires only
+// make and Go for running the tests.
 func (g *guide) needs(program string) {
 	if _, err := exec.LookPath(program); err != nil {
 		g.t.Skipf("%s is not installed", program)
 	}
 }
 
-// commands returns the block that contains text, with the test's values in it.
+// commands returns the page's first code block that contains text, with the example values replaced
+// by the test's values.
 func (g *guide) commands(text string) string {
 	g.t.Helper()
 	return strings.NewReplacer(g.replacements...).Replace(g.page.block(g.t, text))
 }
 
-// run runs a block that must succeed, and returns its standard output.
+// run runs the code block that contains text. The block must succeed, and run returns its standard
+// output.
 func (g *guide) run(text string) string {
 	g.t.Helper()
 	return g.sh.run(g.t, g.commands(text))
 }
 
-// retry runs a block until it succeeds, for commands that wait for the cluster to settle.
+// retry runs the code block that contains text until it succeeds. Use it for commands that fail
+// until the cluster has settled.
 func (g *guide) retry(text string) string {
 	g.t.Helper()
 	return g.sh.retry(g.t, g.commands(text))
@@ -121,18 +126,20 @@ type job struct {
 	log string
 }
 
-// start runs a block that consists of one long-running command.
+// start runs the code block that contains text in the background. The block must consist of one
+// long-running command.
 func (g *guide) start(text string) *job {
 	g.t.Helper()
 	return g.sh.start(g.t, "exec "+g.commands(text))
 }
 
-// startMembers runs commands that start three members in the background. Stopping the job runs the
-// commands that the cluster guide gives for that.
+// startMembers runs commands that start three members in the background, and waits until they serve
+// clients. Stopping the returned job stops the members with the commands from docs/cluster.md.
 func (g *guide) startMembers(commands string) *job {
 	g.t.Helper()
 	stop := readPage(g.t, "docs/cluster.md").block(g.t, "kill %1")
-	// The kernel kills only the shell if the test process dies, so each member watches the shell.
+	// If the test process dies, the kernel kills only the shell. Start each member with a
+	// parent-death signal, so that it dies with the shell.
 	const kvd = `kvd() { if type setpriv >/dev/null; then exec setpriv --pdeathsig KILL kvd "$@"; else exec kvd "$@"; fi; }`
 	j := g.sh.start(g.t, kvd+"\ntrap '"+stop+"' TERM\n"+commands+"\nwait || wait")
 	j.await(g.t, "ready to serve client requests", 3)

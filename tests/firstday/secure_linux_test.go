@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSecureCluster runs the TLS guide as it is written, on hosts with the guide's addresses.
-func TestSecureCluster(t *testing.T) {
+// TestCommandsInTLSGuideWorkUnchanged runs the commands of docs/security.md unchanged, on simulated
+// hosts that have the guide's IP addresses.
+func TestCommandsInTLSGuideWorkUnchanged(t *testing.T) {
 	if testing.Short() {
 		t.Skip("two clusters of three")
 	}
@@ -61,7 +62,8 @@ func TestSecureCluster(t *testing.T) {
 	})
 }
 
-// asUser returns the start of a command of the stock etcdctl for the host 10.0.0.i.
+// asUser returns the beginning of a stock etcdctl command line that connects to the host 10.0.0.i
+// with the named user's certificate.
 func asUser(name, i string) string {
 	return fmt.Sprintf("etcdctl --endpoints https://10.0.0.%s:2379 --command-timeout 1m --dial-timeout 1m "+
 		"--cacert prod/users/%[2]s/ca.crt --cert prod/users/%[2]s/client.crt --key prod/users/%[2]s/client.key ", i, name)
@@ -93,13 +95,14 @@ func checkRestrictedUser(t *testing.T, sh *shell, m1 *host) {
 		_, err := sh.try(t, asUser("app", "2")+command)
 		require.ErrorContains(t, err, "permission denied", command)
 	}
-	// The context's certificate is not sent to endpoints from a flag, unless the context is named.
+	// kvctl must not send the current context's certificate to endpoints given by --endpoints,
+	// unless --context also names that context.
 	_, err := sh.try(t, "kvctl --endpoints https://10.0.0.1:2379 get /app/hello")
 	require.ErrorContains(t, err, "cannot connect")
 	sh.run(t, "kvctl --context prod --endpoints https://10.0.0.1:2379 get /app/hello")
 
-	// The joining process trusts the members' CA, so only the members' own certificate check can
-	// reject it.
+	// Try to join the cluster with a user's client certificate. The joining process trusts the
+	// members' CA, so only the members' check of its certificate can reject it.
 	joining := sh.start(t, `exec kvd --name app --join https://10.0.0.1:2380 --peer-trusted-ca-file prod/ca/peer-ca.crt \
   --peer-cert-file prod/users/app/client.crt --peer-key-file prod/users/app/client.key \
   --listen-peer-urls https://10.0.0.100:2380 --initial-advertise-peer-urls https://10.0.0.100:2380`)
@@ -114,7 +117,8 @@ func checkRestrictedUser(t *testing.T, sh *shell, m1 *host) {
 	awaitMembers(t, sh, "m1", "m2", "m3")
 }
 
-// renewUnderLoad renews while clients write. Each request has a new connection to one member.
+// renewUnderLoad renews all certificates while clients write, and checks that no write fails. Each
+// write opens a new connection to one member.
 func renewUnderLoad(t *testing.T, g *guide, n *network) {
 	var clients []*job
 	for _, i := range []string{"1", "2", "3"} {
@@ -142,7 +146,8 @@ func renewUnderLoad(t *testing.T, g *guide, n *network) {
 			base := filepath.Join(g.sh.dir, "prod/members", fmt.Sprint("m", i), name)
 			renewed, err := tls.LoadX509KeyPair(base+".crt", base+".key")
 			require.NoError(t, err)
-			// In TLS 1.3, the client finishes its handshake before the server rejects it.
+			// Read the server's certificate without presenting a client certificate. That works
+			// because in TLS 1.3, the client finishes its handshake before the server rejects it.
 			conn := tls.Client(n.workstation.dial(t, fmt.Sprintf("10.0.0.%d:%d", i, port)), &tls.Config{InsecureSkipVerify: true})
 			require.NoError(t, conn.HandshakeContext(testcluster.Context(t)))
 			require.True(t, renewed.Leaf.Equal(conn.ConnectionState().PeerCertificates[0]), base)

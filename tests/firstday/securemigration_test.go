@@ -11,7 +11,7 @@ import (
 
 // A migration must work although the root user of a cluster from `kvctl cert init` has no password
 // and the source's root user has one.
-func TestMigrationIntoASecureCluster(t *testing.T) {
+func TestMigrationWorksWhenTargetRootUserHasNoPassword(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts two members")
 	}

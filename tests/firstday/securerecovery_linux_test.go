@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// prepared is a cluster from kvctl cert init, whose members run in prod/members/NAME.
+// prepared is a cluster that was configured by `kvctl cert init`. Its members run in the
+// directories prod/members/NAME.
 type prepared struct {
 	sh *shell
 	// ports holds the client port of each member. Its peer port is the next one.
@@ -23,9 +24,10 @@ type prepared struct {
 
 var preparedMembers = []string{"m1", "m2", "m3"}
 
-// TestSecureRecovery follows the steps for volume snapshots in docs/recovery.md and for leaked keys
-// in docs/security.md, with TLS and authentication. Each step continues from the previous one.
-func TestSecureRecovery(t *testing.T) {
+// TestVolumeRestoreAndCAReplacementWorkWithTLSAndAuth follows the steps for volume snapshots in
+// docs/recovery.md and for leaked keys in docs/security.md, with TLS and authentication. Each step
+// continues from the previous one.
+func TestVolumeRestoreAndCAReplacementWorkWithTLSAndAuth(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three members several times")
 	}
@@ -47,7 +49,8 @@ func TestSecureRecovery(t *testing.T) {
 	p.serve(t, "", preparedMembers...)
 	p.sh.run(t, "kvctl cert add-user prod app --readwrite /app/; kvctl put /app/early v")
 
-	// History dates a write to within a second, so no write may be that close to this time.
+	// Choose the point in time that the salvage step restores. History records write times only to
+	// within a second, so no write may happen within a second of that time.
 	before := time.Now().Add(2 * time.Second).Truncate(time.Second)
 	require.Eventually(t, func() bool { return time.Since(before) > time.Second }, testcluster.Timeout, 10*time.Millisecond)
 	p.snapshotVolumes(t)
@@ -87,13 +90,15 @@ func (p *prepared) killAll() {
 	}
 }
 
-// as returns the start of a command that a user of the directory dir sends to one member.
+// as returns the beginning of a kvctl command line that connects to one member with a user's
+// certificate. dir is the `kvctl cert init` directory that holds the certificate.
 func (p *prepared) as(dir, user, member string) string {
 	return fmt.Sprintf("kvctl --endpoints https://127.0.0.1:%d --cacert %s/users/%s/ca.crt "+
 		"--cert %[2]s/users/%[3]s/client.crt --key %[2]s/users/%[3]s/client.key ", p.ports[member], dir, user)
 }
 
-// check verifies that the cluster is healthy, has these keys, and limits app to its prefix.
+// check verifies that the cluster is healthy, that it has exactly the given keys under /app/, and
+// that the user app cannot read outside that prefix.
 func (p *prepared) check(t *testing.T, dir string, keys ...string) {
 	t.Helper()
 	awaitMembers(t, p.sh, preparedMembers...)
@@ -104,7 +109,8 @@ func (p *prepared) check(t *testing.T, dir string, keys ...string) {
 	}
 }
 
-// snapshotVolumes copies each running member at one instant, with writes in between. m1 is last.
+// snapshotVolumes simulates volume snapshots taken at different times. It pauses each member in
+// turn and archives its data directory, with writes in between. The snapshot of m1 is the newest.
 func (p *prepared) snapshotVolumes(t *testing.T) {
 	for _, name := range []string{"m3", "m2", "m1"} {
 		// After two rounds of writes, each member has persisted the log positions of the other
@@ -128,7 +134,7 @@ func (p *prepared) restoreVolumes(t *testing.T) {
 	p.sh.run(t, "for m in m1 m2 m3; do rm -r prod/members/$m/data; tar -C prod/members/$m -xf $m.tar; done")
 }
 
-// continueFromOneMember follows "Restore from volume snapshots".
+// continueFromOneMember runs the procedure "Restore from volume snapshots" in docs/recovery.md.
 func (p *prepared) continueFromOneMember(t *testing.T) {
 	p.restoreVolumes(t)
 	newest := p.start(t, "", "m1")
@@ -148,7 +154,7 @@ func (p *prepared) continueFromOneMember(t *testing.T) {
 	p.check(t, "prod", "/app/early", "/app/late")
 }
 
-// salvage follows "Salvage keys from mismatched volume snapshots".
+// salvage runs the procedure "Salvage keys from mismatched volume snapshots" in docs/recovery.md.
 func (p *prepared) salvage(t *testing.T, before time.Time) {
 	p.restoreVolumes(t)
 	p.serve(t, "unsafe-no-fsync: true", "m1", "m2")
@@ -167,7 +173,8 @@ done`)
 	p.check(t, "prod", "/app/early")
 }
 
-// replaceCAs follows "Revoke access".
+// replaceCAs runs the procedure "Revoke access" in docs/security.md, which replaces the certificate
+// authorities.
 func (p *prepared) replaceCAs(t *testing.T) {
 	p.init(t, "new")
 	p.sh.run(t, "kvctl cert add-user new app")
@@ -189,8 +196,8 @@ func (p *prepared) replaceCAs(t *testing.T) {
 		require.ErrorContains(t, err, "requires a valid client certificate")
 	}
 
-	// The new directory's configuration files, which have another cluster token, can replace a
-	// member.
+	// Replace a member with the configuration files from the new certificate directory. That must
+	// work although these files have a different cluster token.
 	p.running["m3"].stop()
 	p.sh.retry(t, "kvctl member remove m3")
 	p.sh.run(t, "rm -r prod/members/m3/data; cp new/members/m3/* prod/members/m3/")

@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// install puts kvd and kvctl into a directory, as a package does.
+// install copies kvd and kvctl into a temporary directory, as a package installation would, and
+// returns the directory.
 func install(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -38,14 +39,17 @@ func copyProgram(t *testing.T, from, to string) {
 // shell runs commands as a terminal session would, with a working directory and exported variables.
 type shell struct {
 	dir, exports string
-	// enter is a command that runs its arguments on the terminal's machine. It may be empty.
+	// enter is a command prefix, such as nsenter, that runs the shell on a simulated host. If it is
+	// empty, the shell runs on the real machine.
 	enter []string
 }
 
-// bash returns the command line that runs bash with args on the terminal's machine.
+// bash returns the command line that runs bash with args, on the simulated host if the shell has
+// one.
 func (s *shell) bash(args ...string) []string { return slices.Concat(s.enter, []string{"bash"}, args) }
 
-// newShell opens a terminal that finds the installed programs.
+// newShell returns a shell in a temporary directory. Its PATH includes the directory programs, and
+// it exports the given variables.
 func newShell(t *testing.T, programs string, exports ...string) *shell {
 	s := &shell{dir: t.TempDir(), exports: "export PATH='" + programs + "':$PATH\n"}
 	s.exports += "export XDG_CONFIG_HOME='" + t.TempDir() + "'\n" // for kvctl's contexts

@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// tenantBackupGuide restores the newest state in place of the page's time of day.
+// tenantBackupGuide runs the commands of docs/backup-tenants.md. It drops the guide's --at flag, so
+// that restores use the newest state instead of the example time.
 func tenantBackupGuide(t *testing.T, programs string) {
 	target := "file://" + t.TempDir() // the directory is removed after the member has stopped
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 1, TenantPorts: 4})
@@ -36,7 +37,8 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		g.run("tenant restore")
 		requireRestored(t)
 
-		// A snapshot also stores the tenant's newest settings, and its record in the host cluster.
+		// `backup snapshot` must also store the tenant's newest settings and the host cluster's
+		// record of the tenant. Change both, and then restore the tenant after it is purged.
 		sh.run(t, "kvctl tenant set team-a --writes 400 && kvctl --tenant team-a cluster settings set history-seconds 86400")
 		definitions = sh.run(t, "kvctl tenant export")
 		require.Contains(t, definitions, "86400")
@@ -58,7 +60,8 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		g.run(`rebuild s3://bucket/store --at`)
 		requireRestored(t)
 		require.Equal(t, "last\n", sh.run(t, "kvctl user list"))
-		// Of the four tenant ports, one is retired and one is in use.
+		// Only two of the four tenant ports are free: the purged tenant's port is not reused, and
+		// team-a has one.
 		sh.run(t, "kvctl tenant create b && kvctl tenant create c && ! kvctl tenant create d")
 	})
 }

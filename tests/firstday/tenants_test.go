@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// tenantGuides reaches tenants by port instead of by DNS name, and backs them up to a directory.
+// tenantGuides runs the commands of the tenant guides. Unlike the guides, it reaches tenants by
+// port instead of by DNS name, and backs them up to a directory instead of S3.
 func tenantGuides(t *testing.T, programs string) {
 	target := "file://" + t.TempDir() // the directory is removed after the member has stopped
 	source, old := runningCluster(t, programs, 1)

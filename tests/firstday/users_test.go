@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/internal/loopback"
 )
 
-// TestUsersFromFiles runs a member and kvctl as the Helm chart does with authentication enabled.
-func TestUsersFromFiles(t *testing.T) {
+// TestAuthApplyCreatesAndUpdatesUsersFromFile runs a member and kvctl as the Helm chart does with
+// authentication enabled.
+func TestAuthApplyCreatesAndUpdatesUsersFromFile(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a member")
 	}
