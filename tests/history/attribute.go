@@ -8,10 +8,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// attributeRevisions explains each revision of the log that no acknowledged write accounts for.
-// Such a revision must come from a write with an unknown outcome or from the end of a lease, and
-// the function returns how many of each it found. Any other revision is a violation: a rejected
-// request took effect, a request was applied twice, or the store invented a write.
+// attributeRevisions finds the cause of each revision in the event log that no acknowledged write
+// accounts for. Such a revision must come from a write with an unknown outcome, or from a lease
+// expiry or revocation, and the function returns how many of each it found. Any other revision is a
+// violation: a rejected request took effect, a request was applied twice, or the store invented a
+// write.
 func (c *checker) attributeRevisions() (happened, ended int) {
 	byValue := map[string]*Operation{}
 	deletes := c.leaseEnds() // candidates for the revisions that only delete keys
@@ -95,9 +96,10 @@ func (c *checker) deadlines() []int64 {
 	return deadline
 }
 
-// match assigns each delete-only revision to a different operation in deletes, and returns the
-// assignment. Several operations may fit one revision, so this is bipartite matching with
-// augmenting paths. A revision without a match is a violation.
+// match assigns each revision in orphans, which only delete keys, to a different operation in
+// deletes that could have caused it. It returns the assignment. Several operations may fit one
+// revision, so this is bipartite matching with augmenting paths. A revision without a match is a
+// violation.
 func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64) map[*Operation]int64 {
 	taken := make(map[*Operation]int64)
 	fits := func(op *Operation, rev int64) bool {

@@ -47,8 +47,8 @@ type Report struct {
 	Skipped int64
 }
 
-// Check verifies a run's operations and lease calls against its log. The error lists the first
-// violations.
+// Check verifies that the recorded operations and lease calls are linearizable and agree with the
+// log of watch events. The error lists the first violations.
 func Check(operations []*Operation, leases []*LeaseCall, log *Log) (Report, error) {
 	c := &checker{log: log, operations: operations, leases: leases, owner: map[int64]*Operation{}, owned: map[*Operation]bool{}}
 	report := Report{Operations: len(operations), Revisions: len(log.Revisions)}
@@ -83,8 +83,8 @@ func (c *checker) violate(format string, args ...any) {
 	c.violations = append(c.violations, fmt.Errorf(format, args...))
 }
 
-// checkResponse compares an operation's response with the model's, and records the operation's
-// position in revision order.
+// checkResponse compares an operation's response with the response of the etcd model
+// ([State.Apply]), and records the operation's position in revision order.
 func (c *checker) checkResponse(op *Operation) {
 	rev := op.Response.revision()
 	switch {

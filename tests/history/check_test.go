@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-func TestValidHistoriesPass(t *testing.T) {
+func TestCheckAcceptsValidRandomHistories(t *testing.T) {
 	for seed := range uint64(20) {
 		d := newFakeStore(t)
 		d.run(seed, 400)
@@ -22,7 +22,7 @@ func TestValidHistoriesPass(t *testing.T) {
 
 // Concurrent requests may take effect in any order, so a read that overlaps a write may return the
 // old value.
-func TestOverlappingOperations(t *testing.T) {
+func TestReadConcurrentWithWriteMayReturnOldValue(t *testing.T) {
 	d := newFakeStore(t)
 	d.do(put("a", "1"))
 	r := d.do(get("a", "", 0))
@@ -31,9 +31,9 @@ func TestOverlappingOperations(t *testing.T) {
 	mustPass(t, d.operations, d.log())
 }
 
-// TestCheckFindsPlantedBugs plants each kind of violation in a valid history, and checks that Check
-// reports it with the right message.
-func TestCheckFindsPlantedBugs(t *testing.T) {
+// TestCheckReportsEachKindOfInjectedViolation plants each kind of violation in a valid history, and
+// checks that Check reports it with the right message.
+func TestCheckReportsEachKindOfInjectedViolation(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
 		plant      func(d *fakeStore) []*Operation
@@ -168,9 +168,9 @@ func TestCheckFindsPlantedBugs(t *testing.T) {
 	}
 }
 
-// TestPorcupineCheckFindsBugsIndependently checks that the Porcupine check detects a stale read and
-// a wrong response without help from the other checks.
-func TestPorcupineCheckFindsBugsIndependently(t *testing.T) {
+// TestPorcupineAloneDetectsStaleReadAndWrongResponse checks that the Porcupine check detects a
+// stale read and a wrong response without help from the other checks.
+func TestPorcupineAloneDetectsStaleReadAndWrongResponse(t *testing.T) {
 	d := newFakeStore(t)
 	d.run(3, 300)
 	opinion := func(ops []*Operation) []error {
@@ -216,7 +216,7 @@ func TestNewLogRejectsConflictingWatches(t *testing.T) {
 
 // Two deletions have an unknown outcome. Either could have created the first delete revision, but
 // only the range deletion could have created the second. The matching must revise its first choice.
-func TestUnknownDeletionsAreMatched(t *testing.T) {
+func TestDeletesWithUnknownOutcomeAreMatchedToRevisions(t *testing.T) {
 	d := newFakeStore(t)
 	d.do(put("a", "1"))
 	lost(d.do(del("a", "")))

@@ -2,6 +2,6 @@ package history
 
 // Verdict returns its argument.
 //
-// Deprecated: it recorded failures so that a second run of a test could not hide them. No test is
-// run twice.
+// Deprecated: Use the error directly. Verdict used to record failures so that rerunning a test
+// could not hide them, but tests are no longer rerun.
 func Verdict(found error) error { return found }

@@ -27,7 +27,8 @@ type LeaseCall struct {
 	Member string
 	Kind   LeaseKind
 	ID     int64
-	// Call and Return are as in Operation.
+	// Call and Return are the times at which the request was sent and returned, in nanoseconds on
+	// the Recorder's clock.
 	Call, Return int64
 	Outcome      Outcome
 	// TTL is the TTL in the response to a grant or keep-alive, in seconds. Revision is the revision
@@ -98,8 +99,8 @@ func (r *Recorder) lease(l *LeaseCall, do func(*LeaseCall) error) error {
 
 // leaseLifetime holds what the recorded calls prove about one lease.
 type leaseLifetime struct {
-	// aliveUntil is the time before which the lease must not expire. It is the latest send time
-	// plus TTL of any successful grant or keep-alive, and by is that call.
+	// aliveUntil is the time before which the lease must not expire: the maximum of send time plus
+	// TTL over all successful grants and keep-alives. by is the call that gave that maximum.
 	aliveUntil int64
 	by         *LeaseCall
 	// revoked is the send time of the first revocation that may have taken effect. ended is the
@@ -139,9 +140,9 @@ func (c *checker) leaseEnds() (ends []*Operation) {
 	return ends
 }
 
-// checkLeases checks that a lease stays ended: it has no keys after its revocation, no later put
-// attaches one, and no keep-alive succeeds after the revocation. An early expiry is detected
-// elsewhere, through the call times that leaseEnds assigns.
+// checkLeases checks that a lease is gone for good once it has expired or been revoked: it has no
+// keys after its revocation, no later put attaches a key, and no keep-alive succeeds after the
+// revocation. An early expiry is detected elsewhere, through the call times that leaseEnds assigns.
 func (c *checker) checkLeases() {
 	dead := map[int64]int64{} // the revision at which each lease ended
 	for rev, op := range c.owner {

@@ -26,9 +26,9 @@ func (d *fakeStore) leaseCall(kind LeaseKind, id, ttl int64) *LeaseCall {
 // advance moves the clock forward.
 func (d *fakeStore) advance(t time.Duration) { d.now += int64(t) }
 
-// TestCheckLeaseHistories checks that valid lease histories pass, and that Check reports each kind
-// of planted violation with the right message.
-func TestCheckLeaseHistories(t *testing.T) {
+// TestCheckAcceptsValidAndRejectsInvalidLeaseHistories checks that valid lease histories pass, and
+// that Check reports each kind of planted violation with the right message.
+func TestCheckAcceptsValidAndRejectsInvalidLeaseHistories(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
 		act        func(d *fakeStore) []*LeaseCall

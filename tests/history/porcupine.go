@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// porcupineTimeout limits the Porcupine check. The revisions prune its search so much that tens of
-// thousands of operations take only seconds.
+// porcupineTimeout limits the Porcupine linearizability check. Knowing each operation's revision
+// prunes the search so much that tens of thousands of operations take only seconds.
 const porcupineTimeout = 2 * time.Minute
 
 // step is an operation as porcupine's model sees it.
@@ -22,16 +22,17 @@ type step struct {
 	reads  int   // for a write, the number of reads of the state that it replaces
 }
 
-// modelState is a state, and the number of reads of it that porcupine has ordered so far.
+// modelState is the state of the Porcupine model: the store's state, and the number of reads of
+// that state that Porcupine has linearized so far.
 type modelState struct {
 	*State
 	reads int
 }
 
-// model simulates all of etcd. It starts empty and executes the requests itself. The revisions of
-// the operations only prune the search: a state never returns, so all its reads precede the next
-// write. Without that rule, porcupine would try every subset of the concurrent reads before each
-// write.
+// model is the Porcupine model of etcd. It starts empty and executes the requests itself. It uses
+// the operations' revisions only to prune the search: the store never returns to an earlier state,
+// so all reads of a state must come before the next write. Without that rule, Porcupine would try
+// every subset of the concurrent reads before each write.
 var model = porcupine.Model{
 	Init: func() any { return modelState{State: newState()} },
 	Step: func(state, input, output any) (bool, any) {
@@ -48,8 +49,9 @@ var model = porcupine.Model{
 		}
 		return true, modelState{State: s.after(in.rev, events)}
 	},
-	// A revision has one state, because the model is deterministic. Porcupine compares states only
-	// after the same set of operations, so their numbers of reads are equal too.
+	// Comparing revisions is enough, because the model is deterministic and so has one state per
+	// revision. Porcupine compares two states only after the same set of operations, so their read
+	// counts are equal too.
 	Equal:             func(a, b any) bool { return a.(modelState).Revision == b.(modelState).Revision },
 	Hash:              func(s any) uint64 { return uint64(s.(modelState).Revision) },
 	DescribeOperation: func(input, _ any) string { return input.(step).op.String() },

@@ -21,7 +21,7 @@ func failing(ev *Evidence, w *Watch) []string {
 	return names
 }
 
-func TestValidatorsPassGoodWatches(t *testing.T) {
+func TestWatchValidatorsAcceptCorrectWatches(t *testing.T) {
 	for seed := range uint64(10) {
 		d := newFakeStore(t)
 		d.run(seed, 300)
@@ -37,9 +37,9 @@ func TestValidatorsPassGoodWatches(t *testing.T) {
 	}
 }
 
-// TestValidatorsFindPlantedBugs plants bugs for each validator, and checks that only the expected
-// validators report them.
-func TestValidatorsFindPlantedBugs(t *testing.T) {
+// TestEachWatchValidatorDetectsItsInjectedViolation plants bugs for each validator, and checks that
+// only the expected validators report them.
+func TestEachWatchValidatorDetectsItsInjectedViolation(t *testing.T) {
 	everything := WatchRequest{Key: "\x00", End: "\x00", Revision: 2, PrevKV: true}
 	events := func(w *Watch) (at []int) { // indexes of the responses with events
 		for i, r := range w.Responses {
@@ -143,7 +143,7 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 
 // A watch may be canceled as compacted, but only if it needed a revision that a requested
 // compaction removed.
-func TestWatchMayBeCanceledByCompaction(t *testing.T) {
+func TestCompactionMayCancelOnlyWatchesThatNeedOldRevisions(t *testing.T) {
 	d := newFakeStore(t)
 	for i := range 10 {
 		d.do(put("a", fmt.Sprint(i)))
@@ -164,9 +164,9 @@ func TestWatchMayBeCanceledByCompaction(t *testing.T) {
 	assert.ErrorContains(t, CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w), "needed only")
 }
 
-// A watch that has received more than the log contains can be checked up to the log's last
-// revision.
-func TestWatchAheadOfTheLog(t *testing.T) {
+// If a watch has received events beyond the end of the event log, Watch.Until must truncate it so
+// that it passes the checks.
+func TestWatchAheadOfEventLogPassesAfterTruncation(t *testing.T) {
 	d := newFakeStore(t)
 	for i := range 5 {
 		d.do(put("a", fmt.Sprint(i)))

@@ -118,7 +118,8 @@ func (r *Recorder) Watch(ctx context.Context, cli *clientv3.Client, client int, 
 		}
 	}
 	go func() {
-		// Watch blocks until the member responds, and the member may be down.
+		// Call cli.Watch in this goroutine, because it blocks until the member responds, and the
+		// member may be down.
 		for resp := range cli.Watch(ctx, req.Key, opts...) {
 			w.add(r.Now(), resp)
 		}
