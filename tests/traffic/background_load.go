@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Company is the background load during cluster operations: recorded clients, watches, and a
-// control probe that measures the machine's own delays.
+// Company is the background load that runs while a test operates on a cluster. It consists of
+// clients whose requests are recorded, watches, and a probe that measures the test machine's own
+// scheduling and disk delays.
 type Company struct {
 	*Traffic
 	Watchers *Watchers
@@ -30,9 +31,10 @@ type Company struct {
 	}
 }
 
-// Accompany starts a client on each connection, which sends one request per pace, and watches all
-// keys on the first two connections. The seed determines the requests. dir must be on the members'
-// disk.
+// Accompany starts the background load. It starts a client on each connection, which sends one
+// request per interval pace, and it watches all keys on the first two connections. The seed
+// determines the requests. dir must be on the same disk as the members' data, because the delay
+// probe syncs a file there.
 func Accompany(ctx context.Context, dir string, conns []*clientv3.Client, seed uint64, pace time.Duration) (*Company, error) {
 	t := New()
 	c := &Company{Traffic: t, done: make(chan struct{})}
@@ -60,12 +62,13 @@ func (c *Company) Rest() {
 	c.working.Wait()
 }
 
-// Verdict summarizes a run and its longest wait.
+// Verdict holds the statistics of a checked run, and its worst request latencies.
 type Verdict struct {
 	history.Report
 	Watches int
-	// Seen is the longest request latency outside of a fault, and Late is the control probe's delay
-	// during that request. Longest is the longest latency after subtracting the machine's delays.
+	// Seen is the longest request latency outside of a fault. Late is the machine's own delay
+	// during that request, as the probe measured it. Longest is the longest latency after
+	// subtracting the machine's delays.
 	Seen, Late, Longest time.Duration
 	// Slowest describes the request whose latency is Seen.
 	Slowest string
@@ -78,8 +81,8 @@ func (v Verdict) String() string {
 		v.Slowest, v.Late.Round(time.Millisecond), v.Longest.Round(time.Millisecond))
 }
 
-// Judge checks the history, the watches and the latencies. Call it after Rest. For complete, see
-// Watchers.Judge.
+// Judge checks the recorded history, the watches and the request latencies. Call it after Rest. Set
+// complete if every watch had time to catch up; see [Watchers.Judge].
 func (c *Company) Judge(complete bool) (v Verdict, err error) {
 	waited := c.checkLatencies(&v)
 	var told error
@@ -87,7 +90,7 @@ func (c *Company) Judge(complete bool) (v Verdict, err error) {
 	return v, errors.Join(c.control.err(), waited, told)
 }
 
-// Close stops the watches and the control.
+// Close stops the watches and the probe that measures machine delays.
 func (c *Company) Close() {
 	c.Watchers.Close()
 	c.cancel()

@@ -16,9 +16,9 @@ import (
 // cargoValueBytes is the size of each value that Cargo writes.
 const cargoValueBytes = 64 << 10
 
-// Cargo is bulk data that makes shards large, and gives a member that was down a backlog. It is
-// read only at the end. Its keys sort before and after the clients' keys, in the first and the last
-// shard.
+// Cargo writes bulk data, so that shards become large and a member that was down has much to catch
+// up on. The data is read back only at the end of a test. Its keys sort before and after the
+// clients' keys, so they are in the first and the last shard.
 type Cargo struct {
 	cli  *clientv3.Client
 	seed uint64
@@ -70,7 +70,8 @@ func (c *Cargo) put(ctx context.Context, i int) error {
 	}
 }
 
-// Check verifies that the store behind cli has the first loaded values.
+// Check verifies that the cluster behind cli has the first values that Load wrote. loaded is the
+// number of values to check.
 func (c *Cargo) Check(ctx context.Context, cli *clientv3.Client, loaded int) error {
 	const page = 64
 	var errs []error

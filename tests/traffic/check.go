@@ -10,8 +10,9 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Judge runs all checks of package history on the recorded traffic. Set complete if every watch had
-// time to catch up. Otherwise, operations after the end of the log are not checked.
+// Judge runs all checks of package history on the recorded requests and watches. Set complete if
+// every watch had time to catch up. Otherwise, operations with revisions beyond the last watched
+// event are not checked.
 func (w *Watchers) Judge(complete bool) (report history.Report, watches int, err error) {
 	all, done, open := w.Snapshot()
 	log, err := history.NewLog(all)

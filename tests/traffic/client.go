@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// Keys is the number of keys. All are between Begin and End.
+	// Keys is the number of keys that the clients use. All of these keys are between Begin and End.
 	Keys       = 40
 	Begin, End = "k", "l"
 	// Timeout is how long a client waits for a response.
@@ -61,7 +61,8 @@ func (t *Traffic) Hold() (release func()) {
 // Client sends one request at a time over one connection.
 type Client struct {
 	ID int
-	// Member is the name of the client's member in the history.
+	// Member is the name of the member that the client is connected to, as it appears in the
+	// recorded history.
 	Member string
 	KV     pb.KVClient
 	Rand   *rand.Rand
@@ -75,8 +76,8 @@ func (t *Traffic) Client(id int, member string, cli *clientv3.Client, rng *rand.
 	return &Client{ID: id, Member: member, KV: clientv3.RetryKVClient(cli), Rand: rng, t: t, known: map[string]*mvccpb.KeyValue{}}
 }
 
-// Work sends one request at a time until stop is closed. It sends at most one per pace, to keep the
-// history small enough to check.
+// Work sends random requests, one at a time, until stop is closed. It sends at most one request per
+// interval pace, to keep the history small enough to check.
 func (c *Client) Work(stop <-chan struct{}, pace time.Duration) {
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
@@ -278,7 +279,8 @@ func (t *txnMaker) compare() *pb.Compare {
 	return c
 }
 
-// Burst returns a put to one of five fixed keys.
+// Burst returns a put of a unique value to one of five fixed keys, for tests that send a burst of
+// writes.
 func (c *Client) Burst() history.Request {
 	return history.Request{Put: &pb.PutRequest{Key: []byte(Key(7 * c.Rand.IntN(Keys/7))), Value: c.Value()}}
 }

@@ -11,17 +11,19 @@ import (
 )
 
 const (
-	// probeInterval is the interval between the control's probes.
+	// probeInterval is the pause between two measurements of the machine's delays.
 	probeInterval = 10 * time.Millisecond
-	// normalProbeTime is how long waking up and syncing take on a healthy machine.
+	// normalProbeTime is how long a healthy machine takes to wake the probe's goroutine and sync
+	// its file. Only time beyond this counts as a delay.
 	normalProbeTime = 10 * time.Millisecond
-	// delayFactor is how many times a machine delay that one probe sees can affect one write. The
-	// client, the receiving member, the owner and a follower are scheduled in turn, and two of them
-	// sync.
+	// delayFactor converts a machine delay that the probe measured into the delay that it can cause
+	// for one write. A write can suffer the delay several times, because the client, the receiving
+	// member, the owner and a follower are scheduled in turn, and two of them sync to disk.
 	delayFactor = 3
 )
 
-// control measures the scheduling and disk delays of the machine, which are not the store's fault.
+// control is a probe that measures the test machine's scheduling and disk delays, so that the
+// latency checks do not blame kvd for them.
 type control struct {
 	t    *Traffic
 	file *os.File
@@ -33,7 +35,8 @@ type control struct {
 	}
 }
 
-// beat is the result of one probe: its end time and its delay.
+// beat is one measurement of the delay probe: the time at which it ended, and how much longer than
+// normal it took.
 type beat struct{ end, late time.Duration }
 
 // control starts a probe that repeatedly syncs a file in dir, until ctx ends.
@@ -62,7 +65,7 @@ func (c *control) run(ctx context.Context) {
 	}
 }
 
-// late returns the total delay of the probes between two times.
+// late returns the total machine delay that the probe measured between two times.
 func (c *control) late(from, to time.Duration) (sum time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +79,7 @@ func (c *control) late(from, to time.Duration) (sum time.Duration) {
 	return sum
 }
 
-// err returns the control's write errors.
+// err returns the errors from writing and syncing the probe's file.
 func (c *control) err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -21,7 +21,8 @@ const (
 	maxReported = 5
 )
 
-// Strike is an unplanned fault. Until it is over, requests may be delayed or fail.
+// Strike records the time span of an unplanned fault, such as a member crash. Requests during that
+// span may be delayed or fail.
 type Strike struct {
 	company     *Company
 	begin, over time.Duration
@@ -36,16 +37,17 @@ func (c *Company) Strike() *Strike {
 	return s
 }
 
-// Over declares that the cluster must have recovered after the given time from now.
+// Over sets the end of the fault to the given duration from now. The cluster must have recovered by
+// then.
 func (s *Strike) Over(after time.Duration) {
 	s.company.mu.Lock()
 	defer s.company.mu.Unlock()
 	s.over = s.company.now() + after
 }
 
-// checkedFrom returns the time from which the latency of a request that ran between from and to is
-// measured. That is from, or the end of an unplanned fault that overlaps the request if that is
-// later.
+// checkedFrom returns the time at which the latency check starts counting for a request that ran
+// between from and to. Normally that is from. If the request overlaps an unplanned fault, it is the
+// end of that fault.
 func (c *Company) checkedFrom(from, to time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,7 +88,8 @@ func (c *Company) checkLatencies(v *Verdict) error {
 	return errors.Join(errs...)
 }
 
-// isAnswer reports whether an error is a valid response to a request.
+// isAnswer reports whether an error is one that a healthy cluster may return: the requested
+// revision is in the future or has been compacted.
 func isAnswer(err string) bool {
 	return err == rpctypes.ErrGRPCFutureRev.Error() || err == rpctypes.ErrGRPCCompacted.Error()
 }

@@ -26,14 +26,14 @@ func (s slowKV) Put(context.Context, *pb.PutRequest, ...grpc.CallOption) (*pb.Pu
 	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 2}}, s.err
 }
 
-// TestLatencyCheck checks that a slow or failed request is a violation, unless an unplanned fault
-// or a delay of the machine explains it.
-func TestLatencyCheck(t *testing.T) {
+// TestLatencyCheckReportsUnexplainedSlowOrFailedRequests checks that a slow or failed request is a
+// violation, unless an unplanned fault or a delay of the machine explains it.
+func TestLatencyCheckReportsUnexplainedSlowOrFailedRequests(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		kv   slowKV
-		// strike is how long before the request a two-second fault began. late is the control's
-		// delay during the request.
+		// strike is how long before the request a two-second fault began. late is the machine delay
+		// that the probe measured during the request.
 		strike, late time.Duration
 		want         string
 	}{
@@ -69,9 +69,9 @@ func TestLatencyCheck(t *testing.T) {
 	}
 }
 
-// TestControlProbeSumsDelaysInAnInterval checks that only the part of the control's delay between
-// two times is counted.
-func TestControlProbeSumsDelaysInAnInterval(t *testing.T) {
+// TestMachineDelayProbeSumsOnlyDelaysWithinInterval checks that control.late counts only the part
+// of each measured machine delay that falls within the given interval.
+func TestMachineDelayProbeSumsOnlyDelaysWithinInterval(t *testing.T) {
 	c := &control{}
 	c.mu.beats = []beat{{end: 10, late: 0}, {end: 30, late: 10}, {end: 50, late: 5}}
 	for _, want := range []struct{ from, to, late time.Duration }{{0, 100, 15}, {0, 20, 0}, {0, 25, 5}, {25, 47, 7}, {30, 45, 0}, {60, 70, 0}} {

@@ -50,7 +50,8 @@ func (c *Client) useLease(cli *clientv3.Client, stop <-chan struct{}) {
 		return r.Grant(ctx, lease, c.ID, c.Member, id, 1+rng.Int64N(MaxLeaseTTL))
 	})
 	if err != nil {
-		// The lease may have been granted, and must then expire with its keys.
+		// The grant may have succeeded despite the error. Attach a key anyway, to check that such a
+		// lease also expires with its keys.
 		attach()
 	}
 	for beats := rng.IntN(8); beats >= 0 && !stopped(stop); beats-- {

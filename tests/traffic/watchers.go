@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Watchers are the watches of a run: one of all keys per connection, from which the log is built,
-// and others that are opened and closed at random.
+// Watchers holds the recorded watches of a test run. Each connection has one watch of all keys,
+// from which the [history.Log] of events is built. Other watches are opened and closed at random.
 type Watchers struct {
 	t          *Traffic
 	key, end   string
@@ -29,8 +29,8 @@ type Watchers struct {
 	}
 }
 
-// Watch opens the watches of all keys. The range must contain all recorded keys. The watches start
-// at the store's first write.
+// Watch opens one watch per client on the range from key to end, which must contain all recorded
+// keys. The watches start at the store's first write.
 func (t *Traffic) Watch(ctx context.Context, key, end string, clients []*clientv3.Client, names []string) *Watchers {
 	w := &Watchers{t: t, key: key, end: end, clients: clients, names: names}
 	w.mu.open = map[*history.LiveWatch]struct{}{}
@@ -40,7 +40,7 @@ func (t *Traffic) Watch(ctx context.Context, key, end string, clients []*clientv
 	return w
 }
 
-// Position returns the revision that every watch of all keys has reached.
+// Position returns the highest revision that all the watches of the whole key range have reached.
 func (w *Watchers) Position() int64 {
 	least := w.everything[0].Position()
 	for _, l := range w.everything[1:] {
@@ -49,8 +49,8 @@ func (w *Watchers) Position() int64 {
 	return least
 }
 
-// Come repeatedly opens random watches until stop is closed. It closes one whenever 20 are open,
-// and leaves the last ones open.
+// Come keeps opening watches with random parameters until stop is closed. Whenever 20 watches are
+// open, it closes one of them. The last watches stay open when it returns.
 func (w *Watchers) Come(ctx context.Context, stop <-chan struct{}, rng *rand.Rand) {
 	pace := time.NewTicker(150 * time.Millisecond)
 	defer pace.Stop()
@@ -108,8 +108,8 @@ func (w *Watchers) random(rng *rand.Rand, seen int64) history.WatchRequest {
 	return req
 }
 
-// Snapshot returns copies of the watches of all keys, of the closed random watches and of the open
-// ones.
+// Snapshot returns copies of three groups of watches: those of the whole key range, the random
+// watches that are closed, and the random watches that are still open.
 func (w *Watchers) Snapshot() (all, done, open []*history.Watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
