@@ -11,14 +11,15 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// firstSharedLease is above the lease IDs that package traffic uses.
+// firstSharedLease is the start of the ID range for the leases that all clients share. It is above
+// the lease IDs that package traffic uses.
 const firstSharedLease = 1 << 32
 
 func (c *client) do(ctx context.Context, a action) error {
 	keys := c.keys(3)
 	switch a {
 	case failCompare:
-		// No key is written at revision 1.
+		// This comparison always fails, because no key is ever written at revision 1.
 		return c.send(ctx, history.Request{Txn: &pb.TxnRequest{Compare: modifiedAt(keys[0], 1), Success: c.puts(keys, 0)}})
 	case swap:
 		return c.swap(ctx, keys)
@@ -69,7 +70,8 @@ func modifiedAt(key []byte, revision int64) []*pb.Compare {
 	return []*pb.Compare{{Key: key, Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}}
 }
 
-// swap writes the keys if the first one has not changed since the client last read it.
+// swap is a compare-and-swap: it writes all the keys if the first key has not changed since the
+// client last read it.
 func (c *client) swap(ctx context.Context, keys [][]byte) error {
 	first := string(keys[0])
 	read := history.Part(history.Request{Range: &pb.RangeRequest{Key: keys[0]}})
@@ -87,7 +89,8 @@ func (c *client) swap(ctx context.Context, keys [][]byte) error {
 	return nil
 }
 
-// useLease replaces, revokes, renews or attaches keys to a lease that all clients share.
+// useLease picks one of the leases that all clients share. At random, it replaces the lease with a
+// new one, revokes it, renews it, or attaches keys to it.
 func (c *client) useLease(ctx context.Context, keys [][]byte) error {
 	recorder, leases := c.traffic.Recorder, pb.NewLeaseClient(c.conn.ActiveConnection())
 	slot := &c.leases[c.Rand.IntN(len(c.leases))]

@@ -15,9 +15,11 @@ import (
 
 const (
 	firstLockLease = 1 << 48
-	// lockTTL, in seconds, is longer than a round, so that no holder loses its lock by expiry.
+	// lockTTL is the TTL of a lock's lease, in seconds. It is longer than a round of the stress
+	// test, so that no client loses a lock because its lease expired.
 	lockTTL = 3600
-	// cleanupTimeout limits the calls that must not be abandoned.
+	// cleanupTimeout limits the lease grants and revocations, which keep running even if the
+	// client's action is canceled.
 	cleanupTimeout = time.Minute
 )
 
@@ -30,7 +32,8 @@ func (c *client) lock(ctx context.Context) error {
 	if _, err := pb.NewLeaseClient(conn).LeaseGrant(uncanceled, &pb.LeaseGrantRequest{ID: id, TTL: lockTTL}); err != nil {
 		return err
 	}
-	// If this fails, revokeLockLeases releases the lock.
+	// Revoking the lease releases the lock. If this call fails, revokeLockLeases revokes the lease
+	// at the end of the run.
 	defer c.conn.Revoke(uncanceled, clientv3.LeaseID(id))
 	i := c.Rand.IntN(len(c.holders))
 	if _, err := v3lockpb.NewLockClient(conn).Lock(ctx, &v3lockpb.LockRequest{Name: fmt.Appendf(nil, "mutex%d", i), Lease: id}); err != nil {

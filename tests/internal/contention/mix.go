@@ -22,7 +22,7 @@ const (
 
 var actions = []action{failCompare, swap, putAll, put, get, deleteRange, useLease, lock, watch}
 
-// Mix describes the load of one round.
+// Mix describes the request mix of one round of the stress test.
 type Mix struct {
 	Name string
 	// Keys is the number of keys. They are spread evenly over the keys of package traffic.
@@ -41,7 +41,7 @@ type Mix struct {
 	OneMember bool
 }
 
-// Fixed are the mixes that every run starts with.
+// Fixed lists the predefined request mixes, which every stress test runs before any random ones.
 var Fixed = []Mix{
 	{Name: "FailedCompares", Keys: 8, Weights: map[action]int{failCompare: 100, putAll: 1}, OneMember: true},
 	{Name: "CanceledWrites", Keys: 4, Weights: map[action]int{swap: 10, put: 10, get: 3, deleteRange: 1},
@@ -51,7 +51,7 @@ var Fixed = []Mix{
 		GiveUpPercent: 50, GiveUpWithin: 500 * time.Millisecond, ValueBytes: 3 << 10},
 }
 
-// Random returns a mix in which one action dominates.
+// Random returns a random request mix in which one kind of request dominates.
 func Random(rng *rand.Rand) Mix {
 	m := Mix{
 		Name: "Random", Keys: 1 << rng.IntN(4), Weights: map[action]int{putAll: 1}, AtSequencer: rng.IntN(2) == 0, OneMember: rng.IntN(4) == 0,
@@ -63,7 +63,8 @@ func Random(rng *rand.Rand) Mix {
 	return m
 }
 
-// deck lists each action as often as its weight.
+// deck returns a slice in which each action occurs as many times as its weight, so that a uniform
+// draw from the slice follows the weights.
 func (m Mix) deck() (deck []action) {
 	for _, a := range actions {
 		for range m.Weights[a] {

@@ -15,7 +15,8 @@ import (
 
 const (
 	clients = 256
-	// firstClientID is above the IDs of the other clients in a history.
+	// firstClientID is the ID of this package's first client in the recorded history. It is above
+	// the IDs of all other clients.
 	firstClientID = 1000
 	// interval is the time between a client's actions. It keeps the history small enough to check.
 	// The clients tick together, so their requests arrive in bursts.
@@ -33,7 +34,8 @@ type shared struct {
 	mix      Mix
 	traffic  *traffic.Traffic
 	leaseIDs atomic.Int64
-	// leases are the IDs of the most recent leases, which may have ended.
+	// leases holds the IDs of the most recently granted shared leases. These leases may already
+	// have expired or been revoked.
 	leases [3]atomic.Int64
 	// holders counts the holders of each lock.
 	holders   [2]atomic.Int32
@@ -46,7 +48,8 @@ type client struct {
 	conn *clientv3.Client
 	// modified is the last revision that the client saw of each key.
 	modified map[string]int64
-	// violation is a broken guarantee that the history does not record.
+	// violation is set if the client itself saw a broken guarantee that the recorded history cannot
+	// show, such as a lock with two holders.
 	violation error
 }
 
@@ -84,8 +87,9 @@ func (c *client) run(ctx context.Context, stop <-chan struct{}) error {
 	return c.violation
 }
 
-// limit returns the context of one action. A member learns of a deadline in advance and of a
-// cancellation only when it happens, so both are used.
+// limit returns the context for one action. For Mix.GiveUpPercent of the actions, the context ends
+// early, either by a deadline or by cancellation. Both are tested, because the server knows a
+// deadline in advance but learns of a cancellation only when it happens.
 func (c *client) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c.Rand.IntN(100) >= c.mix.GiveUpPercent {
 		return context.WithTimeout(ctx, traffic.Timeout)

@@ -15,7 +15,7 @@ const maxErrors = 20
 
 // Generator runs request loops and collects their errors. It is safe for concurrent use.
 type Generator struct {
-	// ctx is the caller's context. running also ends when Stop is called.
+	// ctx is the caller's context. running is derived from ctx, and is also canceled by Stop.
 	ctx, running context.Context
 	stop         context.CancelFunc
 	clients      sync.WaitGroup
@@ -108,5 +108,6 @@ func Each(ctx context.Context, n, limit int, do func(ctx context.Context, i int)
 	return calls.Wait()
 }
 
-// clock formats a time so that it can be found in the members' logs.
+// clock formats a time as a UTC time of day, so that it can be matched with the timestamps in the
+// members' logs.
 func clock(t time.Time) string { return t.UTC().Format("15:04:05.000") }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLoopWaitsForResponsesAndRateDoesNot(t *testing.T) {
+func TestGeneratorLoopWaitsForResponsesButRateDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var loop, rate Recorder
 		slow := func(r *Recorder) error {
@@ -31,7 +31,7 @@ func TestLoopWaitsForResponsesAndRateDoesNot(t *testing.T) {
 	})
 }
 
-func TestStopReportsErrorsUntilTheContextEnds(t *testing.T) {
+func TestGeneratorReportsOnlyErrorsFromBeforeContextEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		g := New(ctx)
@@ -47,7 +47,7 @@ func TestStopReportsErrorsUntilTheContextEnds(t *testing.T) {
 	})
 }
 
-func TestWatchIsComparedWithAcknowledgedWrites(t *testing.T) {
+func TestWatchCheckDetectsMissingExtraAndWrongEvents(t *testing.T) {
 	acked := []write{{revision: 2, events: "a"}, {revision: 4, events: "b"}}
 	compare := func(exclusive bool, seen ...write) error {
 		w := &watch{done: make(chan struct{})}

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// phase holds the latency of the requests that started in a period, and the watch lag of the writes
-// that were acknowledged in it. An event that arrives before its acknowledgment has no lag. A
-// stalled watch shows up as the lag of the first write after it stalled.
+// phase holds the measurements of one named period of a test: the latency of the requests that
+// started in the period, and the watch lag of the writes that were acknowledged in it. Watch lag is
+// the time from a write's acknowledgment to its event, or zero if the event arrives first. A
+// stalled watch shows up as the lag of the first write after the stall began.
 type phase struct {
 	name           string
 	began          time.Time
@@ -32,7 +33,7 @@ func (s *series) add(what string, at time.Time, took time.Duration) {
 	}
 }
 
-// Figures are the statistics of one phase.
+// Figures holds the request and watch statistics of one phase of a [Steady] load.
 type Figures struct {
 	Name     string
 	Began    time.Time
@@ -47,7 +48,8 @@ type Figures struct {
 	WatchSlowest string
 }
 
-// Phase starts a new phase of the statistics. It may be called from any goroutine.
+// Phase starts a new named period, for which requests are counted and timed separately. It may be
+// called from any goroutine.
 func (s *Steady) Phase(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

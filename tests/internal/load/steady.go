@@ -16,14 +16,15 @@ const (
 	// Prefix is the prefix of the keys that Steady's writers use, and Keys is their number.
 	Prefix = "steady/"
 	Keys   = 1000
-	// left and right sort before and after Prefix. Each cross-shard transaction writes both.
+	// left and right are two keys that sort before and after the keys under Prefix. Each
+	// cross-shard transaction writes both.
 	left, right = "pair/left", "steady~/right"
-	// leased is attached to a lease of leaseTTL seconds that is kept alive.
+	// leased is a key that is attached to a lease of leaseTTL seconds, which the load keeps alive.
 	leased   = "pair/leased"
 	leaseTTL = 15
 	// watchStart and watchEnd bound the watched range.
 	watchStart, watchEnd = "pair/", "steady~0"
-	// steadyInterval is the time between two rounds of a client's requests.
+	// steadyInterval is the time between two iterations of a client's request loop.
 	steadyInterval = 4 * time.Millisecond
 	// watchTimeout limits how long Finish waits for the watches to catch up.
 	watchTimeout = 2 * time.Minute
@@ -45,11 +46,12 @@ type SteadyOptions struct {
 	Exclusive bool
 }
 
-// Steady is a light load for tests that change a cluster's layout. Writers put, read and count
-// keys, and each client watches all keys.
+// Steady is a light background load for tests that split, merge or move shards, or add and remove
+// members. Writers put, read and count keys, and each client watches all keys.
 //
-// Requests are not retried beyond what the client library does itself, and every error counts. Each
-// watch must deliver every acknowledged write exactly once, atomically and in revision order.
+// Requests are not retried beyond what the client library does itself, and every error counts as a
+// failure. Each watch must deliver every acknowledged write exactly once, atomically and in
+// revision order.
 type Steady struct {
 	ctx      context.Context
 	options  SteadyOptions
@@ -70,7 +72,7 @@ type Steady struct {
 // write is one revision, as acknowledged to a writer or as delivered by a watch.
 type write struct {
 	revision int64
-	// events has one line per event; see event.
+	// events lists the revision's changes, one line per key, as the function event formats them.
 	events string
 	at     time.Time
 }
@@ -96,7 +98,8 @@ func StartSteady(ctx context.Context, clients []*clientv3.Client, o SteadyOption
 		s.watches = append(s.watches, w)
 		go w.follow(streams, cli, first.Header.Revision+1, func(err error) { s.failed(w.name, time.Now(), err) })
 	}
-	// Errors are recorded in their phase, not in the generator.
+	// The loops always return nil, because writeKey and writePair record their own errors in the
+	// current phase.
 	s.requests.Loop(o.Writers, steadyInterval, func(writer, n int) error {
 		s.writeKey(clients[writer%len(clients)], writer, n)
 		return nil
@@ -134,8 +137,8 @@ func (s *Steady) keepLease(ctx context.Context) error {
 	return nil
 }
 
-// writeKey is a writer's n-th round: a put, which is a single-key transaction in every 8th round.
-// Every 4th round reads the key back, and every 16th counts all keys.
+// writeKey runs the n-th iteration of a writer. It puts a key, using a single-key transaction in
+// every 8th iteration. Every 4th iteration also reads the key back, and every 16th counts all keys.
 func (s *Steady) writeKey(cli *clientv3.Client, writer, n int) {
 	key, value := Key(n*37+writer*101), fmt.Sprint(writer, "-", n)
 	var wrote int64

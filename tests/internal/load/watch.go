@@ -87,8 +87,9 @@ func (w *watch) at(ctx context.Context, i int) (write, error) {
 	}
 }
 
-// compare checks that the watch delivered the acknowledged writes in order, and returns the lag of
-// each up to the first mismatch. Other revisions are skipped unless exclusive is set.
+// compare checks that the watch delivered the acknowledged writes in order. It returns the time
+// from acknowledgment to event for each write, up to the first mismatch. Events that match no
+// acknowledged write are an error if exclusive is set, and are skipped otherwise.
 func (w *watch) compare(ctx context.Context, acked []write, exclusive bool) (lags []time.Duration, err error) {
 	i := 0
 	for _, a := range acked {

@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// Until calls cond, with a pause of interval between calls, until it returns nil or ctx ends. It
-// then returns the last error that the end of ctx did not cause.
+// Until calls cond, with a pause of interval between calls, until cond returns nil. If ctx ends
+// first, Until returns cond's last error from before ctx ended, which is more informative than a
+// context error.
 func Until(ctx context.Context, interval time.Duration, cond func(context.Context) error) error {
 	var last error
 	for {

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The programs that tests run. The Makefile sets the variables of the first two.
+// These are the programs that tests run. Each can be overridden by an environment variable, which
+// the Makefile does for kvd and kvctl.
 var (
 	Kvd     = program("KVD_TEST_BIN", "kvd", ".", "./cmd/kvd")
 	Kvctl   = program("KVD_TEST_KVCTL", "kvctl", ".", "./cmd/kvctl")
@@ -24,8 +25,9 @@ var (
 // Program returns the path of a binary, which it builds on first use.
 type Program func() (string, error)
 
-// program returns the binary that an environment variable names. If the variable is unset, it
-// builds pkg in a module of this repository, and keeps the result in .tools for the next run.
+// program returns a Program that uses the path in the given environment variable. If the variable
+// is unset, the Program builds pkg in the given module of this repository, and keeps the binary in
+// .tools for the next run.
 func program(variable, name, module, pkg string) Program {
 	return sync.OnceValues(func() (string, error) {
 		if path := os.Getenv(variable); path != "" {

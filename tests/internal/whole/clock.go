@@ -4,13 +4,14 @@ import "time"
 
 // clock describes how a machine's clocks differ from virtual time.
 type clock struct {
-	// uptime is the reading of CLOCK_BOOTTIME at the start of the run, and drift its rate error.
+	// uptime is the value of the machine's CLOCK_BOOTTIME at the start of the simulation. drift is
+	// the relative error of that clock's rate.
 	uptime time.Duration
 	drift  float64
 	// wall is added to the wall clock.
 	wall time.Duration
-	// missed is the total time for which the machine's clocks were stopped. If they are stopped
-	// now, stoppedAt is the time at which they stopped.
+	// missed is the total time for which the machine's clocks were stopped by Suspend. If they are
+	// stopped now, stoppedAt is the virtual time at which they stopped.
 	missed, stoppedAt time.Duration
 }
 

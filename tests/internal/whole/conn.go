@@ -19,10 +19,12 @@ const (
 	never = int64(1) << 62
 )
 
-// ConnKind is what a connection carries.
+// ConnKind classifies a simulated connection by its traffic: Raft messages, requests between
+// members, or anything else.
 type ConnKind int
 
-// The kinds of connections. A relayed connection is one of OtherConns.
+// These are the kinds of connections. A connection that goes through a relay member counts as
+// OtherConns.
 const (
 	AllConns ConnKind = iota
 	RaftConns
@@ -44,7 +46,7 @@ func kindOf(hello []byte) ConnKind {
 	return OtherConns
 }
 
-// signal wakes all goroutines that wait for it.
+// signal is a broadcast notification: raise wakes all goroutines that are blocked in wait.
 type signal struct{ c chan struct{} }
 
 func (s *signal) raise() {
@@ -54,7 +56,7 @@ func (s *signal) raise() {
 	}
 }
 
-// wait returns at the signal, at a virtual time, or when done is closed.
+// wait blocks until the signal is raised, the virtual time until is reached, or done is closed.
 func (s *signal) wait(until int64, done <-chan struct{}) {
 	if s.c == nil {
 		s.c = make(chan struct{})
@@ -72,12 +74,13 @@ func (s *signal) wait(until int64, done <-chan struct{}) {
 	}
 }
 
-// alarm wakes the reader of a connection. Reads are the most frequent wait in a round, so unlike a
-// signal it allocates nothing, and data in flight wakes the reader only when the data arrives.
+// alarm wakes the goroutine that is reading a connection. Reads are the most frequent wait in a
+// simulation, so alarm is optimized: unlike signal, it allocates nothing, and it wakes the reader
+// only when data arrives, not when the data is sent.
 type alarm struct {
 	raised chan struct{}
 	timer  *time.Timer
-	// due is the virtual time at which the timer fires. It is 0 unless the reader waits.
+	// due is the virtual time at which the timer fires. It is 0 if no reader is waiting.
 	due int64
 }
 
@@ -88,7 +91,7 @@ func (a *alarm) raise() {
 	}
 }
 
-// raiseAt ends the current wait no later than at a virtual time.
+// raiseAt makes the current wait end no later than the virtual time due.
 func (a *alarm) raiseAt(due int64) {
 	if due < a.due {
 		a.due = due
@@ -96,7 +99,8 @@ func (a *alarm) raiseAt(due int64) {
 	}
 }
 
-// wait returns when the alarm is raised, or at a virtual time. Only one goroutine may wait.
+// wait blocks until the alarm is raised or the virtual time until is reached. Only one goroutine
+// may wait at a time.
 func (a *alarm) wait(until int64) {
 	if a.timer == nil {
 		a.raised, a.timer = make(chan struct{}, 1), time.NewTimer(time.Hour)
@@ -127,11 +131,12 @@ type conn struct {
 	p     *process
 	other *conn
 	local net.Addr
-	// kind is known from the first write on.
+	// kind is the connection's type of traffic, which is detected from the first write.
 	kind ConnKind
-	// reset is set by ResetEnds.
+	// reset is set when [Network.ResetEnds] has reset this end. Reads and writes then fail.
 	reset bool
-	// in is what the other end has sent, and unread its size in bytes.
+	// in holds the data that the other end has sent and this end has not read yet. unread is its
+	// size in bytes.
 	in     []segment
 	unread int
 	// closed is set when this end was closed, and broken when it has read the end of the stream.

@@ -16,11 +16,14 @@ import (
 // SharedDir is where World.Shared is mounted.
 const SharedDir = "/shared"
 
-// firstDescriptor is above all real descriptors, so that a call that bypasses the hook fails.
+// firstDescriptor is the start of the simulated file descriptor numbers. It is above all real
+// descriptors, so that a system call that bypasses the simulator fails instead of using a real
+// file.
 const firstDescriptor = 1 << 20
 
-// kernelFiles exist on every machine. Without statm a member would ask the Go runtime for its
-// memory use, and the answer would differ between runs.
+// kernelFiles maps the paths of special files that exist on every simulated machine to their
+// contents. Without /proc/self/statm, a member would ask the Go runtime for its memory use, which
+// differs between runs.
 var kernelFiles = map[string]string{"/dev/null": "", "/proc/self/statm": "50000 25000 0\n"}
 
 // descriptors are the open files of a process.
@@ -34,15 +37,18 @@ type file struct {
 	node    *disk.Node
 	appends bool
 	offset  int64
-	// unlisted has the names that getdents has yet to return. It is filled at offset 0.
+	// unlisted holds the directory entries that the getdents system call has not returned yet. It
+	// is filled when the directory is read at offset 0.
 	unlisted []string
 }
 
-// root is this process's name for the root of its disk. Each process has a different one, because
-// Pebble remembers locked files by path, including those of killed members.
+// root returns the path at which this process sees the root of its disk. Each process gets a
+// different path, because Pebble remembers locked files by path, including the files of killed
+// members.
 func (p *process) root() string { return fmt.Sprint("/run", p.id) }
 
-// resolve resolves a path relative to an open directory, or else to the root.
+// resolve looks up a path on the simulated disk. A relative path starts at the open directory
+// dirfd, or at the disk's root if dirfd is not an open directory.
 func (p *process) resolve(dirfd uintptr, path string, follow bool) (*disk.Disk, disk.Place, syscall.Errno) {
 	d := p.machine.Disk
 	from := d.Root
@@ -206,7 +212,8 @@ func (p *process) fileCall(trap uintptr, a arguments) (int, syscall.Errno) {
 	return 0, 0
 }
 
-// sync takes virtual time, during which the process may be killed.
+// sync simulates an fsync. It sleeps for a random virtual time, during which the process may be
+// killed, and then calls complete to make the data durable.
 func (p *process) sync(complete func()) {
 	m := p.machine
 	p.reach(Sync)

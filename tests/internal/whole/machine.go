@@ -40,7 +40,8 @@ type Machine struct {
 	trigger *trigger
 }
 
-// process is one run of a member.
+// process is one simulated operating system process: a member from its start to its exit, or a
+// tool.
 type process struct {
 	id      int
 	machine *Machine
@@ -50,7 +51,8 @@ type process struct {
 	files          descriptors
 }
 
-// gate blocks a goroutine of a killed process forever, before it can have an effect.
+// gate blocks the calling goroutine forever if its simulated process has been killed, so that the
+// goroutine can have no further effect.
 func (p *process) gate() {
 	if p.dead {
 		select {}
@@ -111,8 +113,9 @@ func (m *Machine) Start() {
 	}()
 }
 
-// Exec runs a tool in a process of its own on the machine, and waits for it. root is the tool's
-// name for the root of the disk, where the member's data directory is "data".
+// Exec runs a tool as a separate simulated process on the machine, and waits for it. The argument
+// root is the path at which the tool sees the machine's disk. The member's data directory is
+// root/data.
 func (m *Machine) Exec(tool func(root string) error) error {
 	p := &process{id: len(m.w.processes), machine: m}
 	m.w.processes = append(m.w.processes, p)
@@ -151,13 +154,15 @@ func (p *process) exit(err error) {
 func (w *World) logger() *zap.Logger {
 	encoding := zap.NewProductionEncoderConfig()
 	encoding.ConsoleSeparator, encoding.EncodeDuration = " ", zapcore.StringDurationEncoder
-	// Dragonboat has one logger for all members, so the name comes from the calling goroutine.
+	// Dragonboat has one global logger for all members, so derive the machine name in each log line
+	// from the calling goroutine.
 	encoding.EncodeTime = func(_ time.Time, to zapcore.PrimitiveArrayEncoder) { to.AppendString(w.prefix()) }
 	core := zapcore.NewCore(zapcore.NewConsoleEncoder(encoding), zapcore.AddSync(output{}), w.options.LogLevel)
 	return zap.New(zapcore.NewTee(core, electionCore{w}, warningCore{w}), zap.WithFatalHook(fatalHook{w}))
 }
 
-// fatalHook turns a fatal log entry into the exit of one member.
+// fatalHook makes a fatal log entry end only the simulated member that logged it, instead of the
+// whole test process.
 type fatalHook struct{ w *World }
 
 func (h fatalHook) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
@@ -174,7 +179,8 @@ func (h fatalHook) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) 
 // lock that all members share.
 func settle() { time.Sleep(time.Nanosecond) }
 
-// kill reports whether the process was still alive.
+// kill ends the simulated process, and reports whether the process was still alive. If power is
+// set, the machine has lost power, so its connections are not reset.
 func (p *process) kill(power bool) bool {
 	if settle(); p.dead {
 		return false
@@ -188,14 +194,16 @@ func (p *process) kill(power bool) bool {
 	return true
 }
 
-// Kill is SIGKILL: connections are reset, and unsynced writes stay in the page cache.
+// Kill simulates SIGKILL: the member's connections are reset, and its unsynced writes survive in
+// the page cache.
 func (m *Machine) Kill() {
 	if m.Running() {
 		m.process.kill(false)
 	}
 }
 
-// PowerOff loses some unsynced writes. Peers get no resets until the next Start.
+// PowerOff simulates a power loss: it kills the member and discards some unsynced writes. Peers
+// receive no connection resets until the next Start.
 func (m *Machine) PowerOff() {
 	if m.Running() {
 		m.process.kill(true)
@@ -204,7 +212,8 @@ func (m *Machine) PowerOff() {
 	m.Disk.LosePower(m.w.rng)
 }
 
-// Stop is SIGTERM. It returns when the member has exited.
+// Stop simulates SIGTERM: it shuts the member down gracefully, and returns when the member has
+// exited.
 func (m *Machine) Stop() {
 	p := m.process
 	if !m.Ready() || p.stopping {
@@ -227,7 +236,7 @@ func (m *Machine) Stop() {
 	p.kill(false)
 }
 
-// Pause is SIGSTOP.
+// Pause simulates SIGSTOP: it freezes the member until Resume is called.
 func (m *Machine) Pause() {
 	if settle(); m.Running() {
 		rt.stop(m.process.id, false)
@@ -253,7 +262,8 @@ func (m *Machine) Resume() {
 	rt.resume(m.process.id)
 }
 
-// SlowDown makes each wakeup of a goroutine cost the running member CPU time; 0 ends that.
+// SlowDown simulates an overloaded CPU: every wakeup of one of the running member's goroutines
+// takes cost of virtual CPU time. A cost of 0 restores normal speed.
 func (m *Machine) SlowDown(cost time.Duration) {
 	if m.Running() {
 		rt.slow(m.process.id, int64(cost))

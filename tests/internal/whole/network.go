@@ -11,9 +11,10 @@ import (
 
 // Link is the state of the path from one machine to another, in that direction only.
 type Link struct {
-	// Cut holds all bytes back. They arrive when the link is repaired, as TCP retransmits them.
+	// Cut blocks all traffic on the link. The data is delivered once the link is repaired, as TCP
+	// retransmission would do.
 	Cut bool
-	// Only limits Cut to one kind of connection. New connections can then still be opened.
+	// Only, if set, limits Cut to one kind of connection. New connections can then still be opened.
 	Only ConnKind
 	// Delay is added to the latency.
 	Delay time.Duration
@@ -25,13 +26,14 @@ func (l Link) cuts(kind ConnKind) bool { return l.Cut && (l.Only == AllConns || 
 // Network carries TCP connections between machines. Clients can reach every machine that has power.
 type Network struct {
 	w *World
-	// meanLatency is that of a healthy link.
+	// meanLatency is the mean of the random part of a healthy link's latency.
 	meanLatency time.Duration
 	links       map[[2]int]Link
 	listeners   []*listener
 	conns       []*conn
 	dials       int
-	// changed is raised when a dial that waits may be able to proceed.
+	// changed wakes the blocked dials when a link or a machine changes, so that they check again
+	// whether they can connect.
 	changed signal
 }
 
@@ -65,8 +67,8 @@ func (n *Network) Reset(a, b *Machine) {
 	}
 }
 
-// ResetEnds resets one machine's ends of its connections of a kind with a peer, as a firewall can.
-// The reset arrives even if the link is cut, and the peer is not told.
+// ResetEnds resets the connections of the given kind between m and peer, but only at m's end, as a
+// firewall can. m sees the reset even if the link is cut, and peer is not notified.
 func (n *Network) ResetEnds(m, peer *Machine, kind ConnKind) {
 	for _, c := range n.conns {
 		if c.p.machine == m && c.other.p.machine == peer && c.kind == kind {

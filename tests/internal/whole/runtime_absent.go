@@ -2,12 +2,14 @@
 
 package whole
 
-// Available reports whether this binary was built with the overlay.
+// Available reports whether this binary was built with the patched Go runtime (package overlay)
+// that the simulator needs.
 const Available = false
 
 var rt simRuntime
 
-// install has nothing to hook into. It names the hooks so that linters check them in this build.
+// install panics, because this build lacks the patched Go runtime. It refers to the simulator's
+// hooks so that linters also check them in this build.
 func (w *World) install(string) {
 	_, _, _ = w.Network.dial, w.syscall, pointerArguments
 	panic("the simulator needs its own build: run make simulate")

@@ -10,7 +10,8 @@ import (
 	_ "unsafe" // for linkname
 )
 
-// Available reports whether this binary was built with the overlay.
+// Available reports whether this binary was built with the patched Go runtime (package overlay)
+// that the simulator needs.
 const Available = true
 
 var rt = simRuntime{
@@ -20,18 +21,21 @@ var rt = simRuntime{
 	writeCoverage: coverReport,
 }
 
-// Dragonboat holds this package-level lock across a sync. A member that was killed at that point
-// would block the snapshots of all others.
+// finalizeLock is a package-level lock that Dragonboat holds across a sync. Each simulated process
+// gets its own copy, because a member that was killed while holding the lock would otherwise block
+// the snapshots of all other members.
 //
 //go:linkname finalizeLock github.com/lni/dragonboat/v4/internal/server.finalizeLock
 var finalizeLock sync.Mutex
 
-// Growing the small stacks of short-lived goroutines would take 7% of a round's CPU time.
+// startingStackSize is the runtime's initial goroutine stack size, which install raises. Growing
+// the small stacks of short-lived goroutines would take 7% of a simulation's CPU time.
 //
 //go:linkname startingStackSize runtime.startingStackSize
 var startingStackSize uint32
 
-// A run exits the program, so package testing does not get to write the coverage profile.
+// coverReport writes the coverage profile. The simulator must call it, because a simulation exits
+// the program before package testing would write the profile.
 //
 //go:linkname coverReport testing.coverReport
 func coverReport()

@@ -1,7 +1,8 @@
 package whole
 
-// Spawn starts a program on a machine that has no member, and does not wait for it. root is the
-// program's name for the root of the disk. World.OnExit receives the program's result.
+// Spawn starts a program on a machine that has no member, and does not wait for it. The argument
+// root is the path at which the program sees the machine's disk. World.OnExit receives the
+// program's result.
 func (m *Machine) Spawn(program func(root string) error) {
 	p := &process{id: len(m.w.processes), machine: m}
 	m.w.processes, m.process = append(m.w.processes, p), p

@@ -10,7 +10,8 @@ import (
 
 const arg0, arg1, arg2, arg3 = 1, 2, 4, 8
 
-// pointerArguments says which arguments of a system call are pointers.
+// pointerArguments maps each simulated system call to a bit mask of the arguments that are
+// pointers.
 var pointerArguments = map[uintptr]uint8{
 	unix.SYS_OPENAT: arg1, unix.SYS_MKDIRAT: arg1, unix.SYS_UNLINKAT: arg1, unix.SYS_NEWFSTATAT: arg1 | arg2,
 	unix.SYS_RENAMEAT: arg1 | arg3, unix.SYS_LINKAT: arg1 | arg3, unix.SYS_SYMLINKAT: arg0 | arg2, unix.SYS_READLINKAT: arg1 | arg2,
@@ -19,8 +20,8 @@ var pointerArguments = map[uintptr]uint8{
 	unix.SYS_CLOCK_GETTIME: arg1, unix.SYS_PRLIMIT64: arg3, unix.SYS_TRUNCATE: arg0,
 }
 
-// arguments are those of a system call. Its pointers may point into the caller's stack, so neither
-// they nor slices made from them may be stored.
+// arguments holds the arguments of a system call. Its pointers may point into the caller's stack,
+// so do not store them, or slices made from them, beyond the call.
 type arguments struct {
 	n [6]uintptr
 	p [4]unsafe.Pointer
@@ -29,7 +30,7 @@ type arguments struct {
 func (a arguments) text(i int) string   { return unix.BytePtrToString((*byte)(a.p[i])) }
 func (a arguments) buffer(i int) []byte { return unsafe.Slice((*byte)(a.p[i]), a.n[i+1]) }
 
-// syscall is the kernel of the simulated machines.
+// syscall handles every system call of a simulated process, in place of the real kernel.
 func (w *World) syscall(trap uintptr, numbers [6]uintptr, pointers [4]unsafe.Pointer) (uintptr, syscall.Errno) {
 	p, a := w.current(), arguments{numbers, pointers}
 	p.gate()
@@ -51,7 +52,8 @@ func (p *process) syscall(trap uintptr, a arguments) (int, syscall.Errno) {
 		}
 		return 0, 0
 
-	// These succeed without an effect. A machine has one process, so file locks are always free.
+	// These system calls succeed without doing anything. A machine runs only one member, so file
+	// locks are always free.
 	case unix.SYS_GETRUSAGE, unix.SYS_SCHED_YIELD, unix.SYS_SYNC_FILE_RANGE, unix.SYS_FADVISE64, unix.SYS_READAHEAD,
 		unix.SYS_FLOCK, unix.SYS_FCHMOD, unix.SYS_FCHMODAT, unix.SYS_UTIMENSAT:
 		return 0, 0

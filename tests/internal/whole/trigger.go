@@ -7,17 +7,20 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// Event is an action of a member that can trigger a fault.
+// Event is a kind of member action, such as a send or an fsync, at which a test can inject a fault;
+// see [Machine.Await].
 type Event string
 
 const (
 	// Send is a write to a connection to another member, before the bytes leave.
 	Send Event = "message"
-	// Request is a Send on a connection for requests, such as a step of a transaction.
+	// Request is a Send on a connection that carries requests between members, such as a step of a
+	// transaction.
 	Request Event = "request"
 	// Sync is a sync of a file or directory, before it takes effect.
 	Sync Event = "sync"
-	// Synced is the end of a sync, before the member learns of it.
+	// Synced is the moment when a sync has made data durable, but has not yet returned to the
+	// member.
 	Synced Event = "completed sync"
 	// Rename is a rename of a file or directory, after it is visible and before it is durable.
 	Rename Event = "rename"
@@ -29,8 +32,9 @@ type trigger struct {
 	fired chan struct{}
 }
 
-// Await blocks until the machine's n-th event of a kind from now, or until the timeout. The
-// goroutine that caused the event is held long enough for the caller to inject a fault first.
+// Await blocks until the given event has happened n more times on the machine, or until the
+// timeout. It briefly delays the goroutine that caused the last event, so that the caller can
+// inject a fault at exactly that point.
 func (m *Machine) Await(event Event, n int, timeout time.Duration) (happened bool) {
 	t := &trigger{event: event, left: n, fired: make(chan struct{})}
 	m.trigger = t
@@ -56,8 +60,9 @@ func (p *process) reach(event Event) {
 	}
 }
 
-// AwaitElection blocks until a member becomes the leader of any raft group, and returns its
-// machine, or nil after the timeout. The leader has then sent its first entry, but has no response.
+// AwaitElection blocks until a member becomes the leader of any Raft group, and returns that
+// member's machine, or nil after the timeout. When it returns, the new leader has sent its first
+// log entry but has received no response yet.
 func (w *World) AwaitElection(timeout time.Duration) *Machine {
 	w.elected = make(chan *Machine, 1)
 	select {

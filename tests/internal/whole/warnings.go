@@ -2,7 +2,8 @@ package whole
 
 import "go.uber.org/zap/zapcore"
 
-// warningCore passes warnings to World.OnWarning, without the fields of the logger.
+// warningCore is a zap core that passes warning-level log entries to World.OnWarning. It omits the
+// fields that were added with Logger.With.
 type warningCore struct{ w *World }
 
 // Enabled implements zapcore.Core.

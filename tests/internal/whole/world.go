@@ -20,7 +20,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/result"
 )
 
-// simRuntime has the functions that the overlay adds to the Go runtime, where they are documented.
+// simRuntime holds the functions that package overlay adds to the Go runtime for the simulator.
+// They are documented in overlay/runtime.txt.
 type simRuntime struct {
 	start   func(seed uint64, yieldOneIn uint32, cores int)
 	process func() int
@@ -37,10 +38,11 @@ type simRuntime struct {
 	writeCoverage func()
 }
 
-// Options describe a run.
+// Options configure one simulation.
 type Options struct {
 	Seed uint64
-	// Mistake names the known bug to switch on, in a binary that was built with its patch.
+	// Mistake is the name of a known bug to reintroduce, to check that the simulator finds it. The
+	// binary must have been built with that bug's patch.
 	Mistake string
 	// LogLevel is the members' log level.
 	LogLevel zapcore.Level
@@ -50,18 +52,20 @@ type Options struct {
 	Limit time.Duration
 }
 
-// World is one simulation.
+// World is one deterministic simulation: its machines, its network and its virtual time.
 type World struct {
 	Network *Network
 	// Machines are numbered from 1, so Machines[i] has the number i+1.
 	Machines []*Machine
-	// Shared is mounted at SharedDir on every machine and never loses power.
+	// Shared is a disk that is mounted at SharedDir on every machine. It is not affected by power
+	// losses.
 	Shared *disk.Disk
 	// SharedFails makes every path below SharedDir fail with an I/O error.
 	SharedFails bool
 	// OnExit is called when a member exits by itself or fails to start. The default fails the run.
 	OnExit func(*Machine, error)
-	// Counts are reported with the result.
+	// Counts holds named counters, such as the number of faults, which are reported in the
+	// simulation's result.
 	Counts map[string]int
 	// OnWarning, if set, is called with each warning that a member logs.
 	OnWarning func(zapcore.Entry, []zapcore.Field)
@@ -71,16 +75,19 @@ type World struct {
 	began   int64
 	// syncTime is the mean duration of a sync on a healthy disk.
 	syncTime time.Duration
-	// processes[0] is the test itself, with its clients.
+	// processes lists all simulated processes by ID. processes[0] is the test itself, including its
+	// clients.
 	processes []*process
 	// traffic is a hash of all bytes sent, with their senders and times.
 	traffic uint64
-	// elected is set while AwaitElection waits.
+	// elected receives the machine of the next new Raft leader. It is nil unless AwaitElection is
+	// waiting.
 	elected chan *Machine
 }
 
-// Run plays a story and then exits the program, because the goroutines of killed members never end.
-// It writes the log to standard output, and the [result.Result] as its last line.
+// Run runs the function story in a new simulation. It then exits the program, because the
+// goroutines of killed members never end. It writes the log to standard output, with the
+// [result.Result] as the last line.
 func Run(t *testing.T, options Options, story func(*World)) {
 	rng := rand.New(rand.NewPCG(options.Seed, 0))
 	w := &World{Shared: disk.New(), Counts: map[string]int{}, options: options, rng: rng}
@@ -113,7 +120,8 @@ func (w *World) noteLimits() {
 	}
 }
 
-// collectGarbage collects at times that follow from the seed, while all other goroutines wait.
+// collectGarbage runs the garbage collector at deterministic virtual times, while all other
+// goroutines are blocked, so that collections do not make runs of one seed differ.
 func collectGarbage() {
 	live := uint64(0)
 	for range time.Tick(200 * time.Millisecond) {
@@ -133,7 +141,8 @@ func (w *World) trace(from *process, sent []byte) {
 	w.traffic = (w.traffic ^ xxhash.Sum64(sent) ^ uint64(w.Now()) ^ uint64(from.id)<<56) * 0x100000001b3
 }
 
-// prefix begins a line of the log with the virtual time and the caller's machine.
+// prefix returns the beginning of a log line: the virtual time and the name of the calling
+// goroutine's machine.
 func (w *World) prefix() string {
 	return fmt.Sprintf("%11.6f %-3s", w.Now().Seconds(), w.current().machine.Name)
 }
@@ -143,7 +152,8 @@ func (w *World) Note(format string, args ...any) {
 	_, _ = output{}.Write(fmt.Appendf(nil, "%s %s\n", w.prefix(), fmt.Sprintf(format, args...)))
 }
 
-// output is the real standard output, for goroutines of any process.
+// output is a writer to the real standard output. Goroutines of any simulated process can use it,
+// because it bypasses the simulated system calls.
 type output struct{}
 
 func (output) Write(b []byte) (int, error) {

@@ -17,9 +17,10 @@ type Disk struct {
 	Root *Node
 
 	inodes uint64
-	// foreign is the space that Fill has taken.
+	// foreign is the number of bytes that Fill has taken to simulate another program's files.
 	foreign int64
-	// changes counts all directory changes, and journal has the unsynced ones in order.
+	// changes counts all directory changes so far. journal lists the changes that have not been
+	// synced yet, in order.
 	changes int
 	journal []change
 }
@@ -27,7 +28,8 @@ type Disk struct {
 // change is an atomic change of one or two directory entries.
 type change struct {
 	number int
-	// old has what the entries pointed to before.
+	// old holds the previous values of the changed entries, so that a power loss can undo the
+	// change.
 	old []entry
 }
 
@@ -95,7 +97,7 @@ func (d *Disk) Create(at Place, dir bool, target string) (*Node, syscall.Errno) 
 	return n, d.Link(at, n)
 }
 
-// Link gives a node another name.
+// Link creates a hard link to the node n at the given path.
 func (d *Disk) Link(at Place, n *Node) syscall.Errno {
 	switch {
 	case at.Node != nil:
@@ -109,7 +111,8 @@ func (d *Disk) Link(at Place, n *Node) syscall.Errno {
 	return 0
 }
 
-// Remove removes a name: that of an empty directory if dir is set, or else that of a file.
+// Remove removes a directory entry. If dir is set, the entry must be an empty directory, and
+// otherwise it must not be a directory.
 func (d *Disk) Remove(at Place, dir bool) syscall.Errno {
 	if at.Node == nil {
 		return syscall.ENOENT
@@ -193,8 +196,8 @@ func (d *Disk) Resize(n *Node, size int64) syscall.Errno {
 	return 0
 }
 
-// BeginSync starts a sync of a file or directory. The returned function completes it. Changes made
-// in between are not covered.
+// BeginSync starts a sync of a file or directory, and returns a function that completes the sync.
+// Changes made between the two calls do not become durable.
 func (d *Disk) BeginSync(n *Node) (complete func()) {
 	writes, changes := n.writes, d.changes
 	return func() {
@@ -202,7 +205,8 @@ func (d *Disk) BeginSync(n *Node) (complete func()) {
 		if !n.IsDir() {
 			return
 		}
-		// A rename between directories also makes the earlier changes of the other one durable.
+		// If this directory was part of a rename between two directories, the sync also makes the
+		// other directory's earlier changes durable.
 		dirs := []*Node{n}
 		for i := len(d.journal) - 1; i >= 0; i-- {
 			c := d.journal[i]
@@ -222,7 +226,8 @@ func (d *Disk) SyncAll() {
 	d.Root.walk(func(n *Node) { n.unsynced = nil })
 }
 
-// LosePower takes back some of what has not been synced.
+// LosePower simulates a power loss by undoing a random part of the unsynced writes and directory
+// changes.
 func (d *Disk) LosePower(rng *rand.Rand) {
 	for _, c := range slices.Backward(d.journal[rng.IntN(len(d.journal)+1):]) {
 		for _, e := range slices.Backward(c.old) {
@@ -247,7 +252,8 @@ func (d *Disk) Free() int64 {
 	return max(Capacity-d.foreign-d.Root.used(map[uint64]bool{}), 0)
 }
 
-// used returns the space of a node and all below it. It counts a file with several names once.
+// used returns the disk space, in bytes, of a node and everything below it. A file with several
+// hard links is counted once.
 func (n *Node) used(counted map[uint64]bool) int64 {
 	if n.Links > 1 {
 		if counted[n.Inode] {

@@ -28,7 +28,7 @@ func content(n *Node) []byte {
 	return b
 }
 
-func TestPowerLossKeepsSyncedDataAndTearsTheRest(t *testing.T) {
+func TestPowerLossKeepsSyncedDataAndMayTruncateUnsyncedWrite(t *testing.T) {
 	synced, unsynced := bytes.Repeat([]byte("s"), 5000), bytes.Repeat([]byte("u"), 3000)
 	sizes := map[int64]bool{}
 	for seed := range uint64(100) {
@@ -66,7 +66,7 @@ func TestRenameIsAtomicAndDurableOnlyAfterItsDirectoryIsSynced(t *testing.T) {
 	require.Equal(t, map[string]bool{"final": true}, outcomes("dir"))
 }
 
-func TestFullDiskAcceptsWritesAfterTheLastLinkIsRemoved(t *testing.T) {
+func TestFullDiskFreesSpaceOnlyWhenLastHardLinkIsRemoved(t *testing.T) {
 	d := New()
 	ballast, f := create(t, d, "ballast", false), create(t, d, "f", false)
 	require.Zero(t, d.Resize(ballast, 1<<20))

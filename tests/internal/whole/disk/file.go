@@ -23,7 +23,8 @@ type Node struct {
 
 	entries map[string]*Node // nil unless the node is a directory
 	pages   []*[PageSize]byte
-	// writes counts all writes to the file, and unsynced has those that a power loss may undo.
+	// writes counts all writes to the file so far. unsynced lists the writes that a power loss may
+	// still undo.
 	writes   int
 	unsynced []write
 }
@@ -93,7 +94,8 @@ func (n *Node) resize(size int64) {
 	n.Size = size
 }
 
-// loseWrites keeps a prefix of the unsynced writes, tears the next one, and undoes the others.
+// loseWrites applies a power loss to a file. It keeps a random number of the oldest unsynced
+// writes, keeps only part of the next one (a torn write), and undoes the rest.
 func (n *Node) loseWrites(rng *rand.Rand) {
 	if len(n.unsynced) == 0 {
 		return

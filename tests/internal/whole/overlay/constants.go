@@ -15,7 +15,8 @@ import (
 type Constant struct {
 	// Name is the constant as the package refers to it, such as "maxReply" or "other.MaxBytes".
 	Name string
-	// Type is the type of all its uses, apart from comparisons with variables.
+	// Type is the Go type that the constant has wherever it is used. In a comparison with a
+	// variable, the variable's type is used instead.
 	Type string
 	// Variable names the environment variable. The constant keeps its value if that is unset or 0.
 	Variable string
@@ -44,9 +45,10 @@ func simConstant[T ~int | ~int32 | ~int64 | ~uint32 | ~uint64 | ~float64](i int,
 }
 `
 
-// Override makes the package in dir read constants from the environment when the program starts.
-// Derived constants, such as 2*size or the length of an array, keep their values, and all lines
-// keep their numbers. It fails if the package does not use one of the constants.
+// Override rewrites the package in dir so that it reads the given constants from environment
+// variables when the program starts. Derived constants, such as 2*size or the length of an array,
+// keep their values, and line numbers do not change. Override fails if the package does not use one
+// of the constants.
 func (o *Overlay) Override(dir string, constants []Constant) error {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
@@ -72,7 +74,8 @@ func (o *Overlay) Override(dir string, constants []Constant) error {
 	return nil
 }
 
-// overrideIn wraps the uses of the constants in one file, and returns the name of its package.
+// overrideIn rewrites each use of the constants in one file into a call of simConstant, and returns
+// the file's package name.
 func (o *Overlay) overrideIn(path string, constants []Constant, used map[string]bool) (string, error) {
 	text, err := o.read(path)
 	if err != nil {

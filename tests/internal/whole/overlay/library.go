@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Release is the Go release that the edits are written for. Its patch releases usually fit too.
+// Release is the Go release for which the standard library edits are written. They usually also
+// apply to its patch releases.
 const Release = "go1.26"
 
 var (
@@ -40,7 +41,8 @@ var libraryEdits = []edit{
 	{"runtime/time.go", "\n\tf(arg, seq, delay)\n",
 		"\n\tsimWas := getg().simProc\n\tgetg().simProc = simProc\n\tf(arg, seq, delay)\n\tgetg().simProc = simWas\n"},
 
-	// A process sees its own goroutines only, and the same machine wherever the simulation runs.
+	// A simulated process sees only its own goroutines in stack traces, and sees the same CPU count
+	// and host name on every real machine.
 	{"runtime/traceback.go", "tracebacksomeothers(me, func(*g) bool { return true })",
 		"tracebacksomeothers(me, func(gp *g) bool { return me == nil || me.simProc == 0 || gp.simProc == me.simProc })"},
 	after("runtime/debug.go", "func GOMAXPROCS(n int) int {\n", "\tif n <= 0 && getg().simProc != 0 {\n\t\treturn sim.cores\n\t}\n"),
@@ -48,11 +50,12 @@ var libraryEdits = []edit{
 	{"runtime/proc.go", "sched.timeToRun.record(gp.runnableTime)", ""},
 	after("runtime/mgc.go", "\nfunc GC() {\n", "\tif getg().simProc != 0 {\n\t\treturn\n\t}\n"),
 	{"os/sys.go", "\treturn hostname()\n", "\treturn \"simulated\", nil\n"},
-	// Dragonboat seeds its election timeouts from the pid when the program starts.
+	// Derive the process ID from the simulation's seed, because Dragonboat seeds its election
+	// timeouts from the process ID when the program starts.
 	{"os/exec.go", "func Getpid() int { return syscall.Getpid() }",
 		"func Getpid() (pid int) {\n\tfor _, c := range Getenv(\"KVD_SIM_SEED\") {\n\t\tpid = (pid*10 + int(c)) % 4194301\n\t}\n\treturn pid\n}"},
 
-	// The seed decides the order of goroutines, and nothing preempts them.
+	// The seed determines the order in which goroutines run, and goroutines are never preempted.
 	after("runtime/proc.go", "func runqput(pp *p, gp *g, next bool) {\n", "\tif simPut(gp) {\n\t\treturn\n\t}\n"),
 	{"runtime/proc.go", "\tif preempted && sched.gcwaiting.Load() {\n", "\tif simPut(gp) {\n\t} else if preempted && sched.gcwaiting.Load() {\n"},
 	before("runtime/proc.go", "\t// Poll network.\n\t// This netpoll is only an optimization",
@@ -66,18 +69,20 @@ var libraryEdits = []edit{
 		"\tif m == SimGlobal {\n\t\tm = &simCopies[runtime.SimProcess()]\n\t}\n\truntime.SimPoint()\n"),
 	after("sync/mutex.go", "func (m *Mutex) Unlock() {\n", "\tif m == SimGlobal {\n\t\tm = &simCopies[runtime.SimProcess()]\n\t}\n"),
 
-	// Heap addresses order maps with pointer keys, so nothing may allocate at a time of its own:
-	// not a second thread at the start, the scavenger or finalizers.
+	// The iteration order of maps with pointer keys depends on heap addresses, so all allocations
+	// must happen at deterministic times. Disable the sources of other allocations: a second thread
+	// at startup, the scavenger and finalizers.
 	{"runtime/proc.go", "\tlockOSThread()\n\n\tif mp != &m0 {", "\tif mp != &m0 {"},
 	{"runtime/proc.go", "\tneedUnlock = false\n\tunlockOSThread()\n", "\tneedUnlock = false\n"},
 	{"runtime/mgcscavenge.go", "released, workTime := scavenger.run()", "released, workTime := uintptr(0), 0.0"},
 	after("runtime/mfinal.go", "func SetFinalizer(obj any, finalizer any) {\n", "\tif true {\n\t\treturn\n\t}\n"),
 	after("runtime/mcleanup.go", "func AddCleanup[T, S any](ptr *T, cleanup func(S), arg S) Cleanup {\n", "\tif true {\n\t\treturn Cleanup{}\n\t}\n"),
 
-	// Each seed touches hundreds of megabytes once. Huge pages save most of the page faults.
+	// Use huge pages. Each simulation touches hundreds of megabytes only once, so huge pages avoid
+	// most of its page faults.
 	before("runtime/mem_linux.go", "\tif debug.disablethp != 0 {\n", "\tsysHugePageOS(v, n)\n"),
 
-	// Randomness.
+	// Make the runtime's random numbers deterministic.
 	before("runtime/rand.go", "\tglobalRand.state.Init(*seed)\n", "\t*seed = [32]byte{1}\n"),
 	after("runtime/rand.go", "func rand() uint64 {\n",
 		"\tif gp := getg(); gp == gp.m.curg {\n\t\tif sim.on && gp.bubble != nil {\n\t\t\treturn simNext(&sim.inside)\n\t\t}\n"+
@@ -85,7 +90,8 @@ var libraryEdits = []edit{
 	{"runtime/select.go", "cheaprandn(uint32(norder + 1))", "simCheaprand() % uint32(norder+1)"},
 	{"runtime/time.go", "t.rand = cheaprand()", "t.rand = simCheaprand()"},
 
-	// Clocks. Times have a monotonic reading, so that a jump of the wall clock changes no duration.
+	// Use the simulated clocks. Time values keep a monotonic reading, so that a jump of the wall
+	// clock does not change measured durations.
 	after("runtime/time.go", "func time_runtimeNow() (sec int64, nsec int32, mono int64) {\n", "\tif true {\n\t\treturn simTime()\n\t}\n"),
 	{"time/time.go", "var startNano int64 = runtimeNano() - 1", "var startNano int64"},
 	after("runtime/sema.go", "func internal_sync_nanotime() int64 {\n", "\tif bubble := getg().bubble; bubble != nil {\n\t\treturn bubble.now\n\t}\n"),
@@ -103,7 +109,8 @@ var libraryEdits = []edit{
 		"// SimDial replaces every dial.\nvar SimDial func(ctx context.Context, network, address string) (Conn, error)\n\n"),
 }
 
-// Simulate adds the edits of the standard library in goroot, whose release is version.
+// Simulate adds the simulator's edits of the Go standard library to the overlay. goroot is the Go
+// installation to edit, and version is its release.
 func (o *Overlay) Simulate(goroot, version string) error {
 	if err := o.editLibrary(filepath.Join(goroot, "src"), version); err != nil {
 		return fmt.Errorf("the simulator does not fit %s: %w\nRun it with %s (for example, GOTOOLCHAIN=%[3]s.8), "+
@@ -123,6 +130,7 @@ func (o *Overlay) editLibrary(src, version string) error {
 	}
 	o.Add(filepath.Join(src, "runtime", "sim.go"), runtimeSource)
 	o.Add(filepath.Join(src, "syscall", "sim_linux.go"), syscallSource)
-	// The caches of type switches and type assertions allocate at random.
+	// The runtime updates its caches for type switches and type assertions at random, which
+	// allocates memory. Make that choice deterministic.
 	return o.replace(filepath.Join(src, "runtime", "iface.go"), "if cheaprand()&", "if uint32(simNext(&sim.outside))&", 4)
 }

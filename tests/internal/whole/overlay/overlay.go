@@ -19,7 +19,7 @@ func New() *Overlay { return &Overlay{files: map[string]string{}} }
 // Add adds a file, or replaces its whole content.
 func (o *Overlay) Add(path, content string) { o.files[path] = content }
 
-// read returns a file with the edits so far.
+// read returns a file's content, including the overlay's edits so far.
 func (o *Overlay) read(path string) (string, error) {
 	if text, edited := o.files[path]; edited {
 		return text, nil

@@ -35,7 +35,7 @@ func TestPatchAppliesCompletelyOrNotAtAll(t *testing.T) {
 	require.Equal(t, "top\none\n\n2\nsame\nadded\nsame again\n", o.files[path])
 }
 
-func TestOverrideRewritesUsesButNotDeclarations(t *testing.T) {
+func TestConstantOverrideRewritesUsesButNotDeclarations(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "p.go")
 	const kept = "package p\nconst size = 8\nconst twice = 2 * size\nvar a [size]int\nfunc (s S) size() int { return s.size() + "
