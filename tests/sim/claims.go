@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Claim is a requirement that a run must meet, with the measured value.
+// Claim is one pass/fail check of a simulation result. It holds the measured value, the bound, and
+// whether the value is within the bound.
 type Claim struct {
 	What       string
 	Got, Bound string
@@ -20,15 +21,15 @@ func atLeast(what string, got, bound float64, format string) Claim {
 	return Claim{What: what, Got: fmt.Sprintf(format, got), Bound: "at least " + fmt.Sprintf(format, bound), Holds: got >= bound}
 }
 
-// balanced returns the claim that every member is within 10% of the mean. The claim also holds if
-// the members differ by at most unit, the smallest amount that balancing can move.
+// balanced returns a check that every member's value is within 10% of the mean. The check also
+// passes if the members differ by at most unit, the smallest amount that balancing can move.
 func balanced(what string, s Spread, unit float64) Claim {
 	c := atMost(what+": largest deviation from the mean", 100*s.Off(), 10, "%.1f %%")
 	c.Holds = c.Holds || s.Max-s.Min <= unit
 	return c
 }
 
-// commonClaims returns the claims that apply to every run.
+// commonClaims returns the checks that apply to every scenario.
 func commonClaims(r Result) []Claim {
 	refused := 0
 	for _, n := range r.Rejections {
@@ -42,7 +43,8 @@ func commonClaims(r Result) []Claim {
 	}
 }
 
-// settled returns the claim that the run ends with at least the given time without a decision.
+// settled returns a check that the scheduler and the balancer made no decision for at least the
+// given time at the end of the run.
 func settled(r Result, long time.Duration) Claim {
 	return atLeast("minutes without a decision at the end", r.Quiet.Minutes(), long.Minutes(), "%.0f")
 }
@@ -70,9 +72,9 @@ func (r Result) WholeAt(t time.Duration) time.Duration {
 	return never
 }
 
-// EvenAt returns the time after t from which a quantity stays balanced until the end of the run:
-// every member is within 10% of the mean, or the members differ by at most 1. The function of
-// selects the quantity.
+// EvenAt returns the earliest time after t from which a per-member quantity stays balanced until
+// the end of the run. Balanced means that every member is within 10% of the mean, or that the
+// members differ by at most 1. The argument of selects the quantity from a sample.
 func (r Result) EvenAt(t time.Duration, of func(Sample) Spread) time.Duration {
 	at := never
 	for _, s := range r.Samples {

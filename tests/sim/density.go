@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// positions is the size of the simulated key space. Each position stands for one key, and is
-// exactly representable as a float64.
+// positions is the number of keys in the simulated key space. A key is identified by its position,
+// an integer that a float64 can represent exactly.
 const positions = 1 << 53
 
 // encodedKey returns the key at a position. The first and last positions map to the bounds of the
@@ -70,16 +70,17 @@ type Load struct {
 	Writes, Share, Centre, Width float64
 }
 
-// hot returns the share of the hot spot's writes below a position. The distribution is logistic, so
-// the hot spot has no sharp edge.
+// hot returns the fraction of the hot spot's writes that go to keys below a position. The
+// distribution is logistic, so the hot spot has no sharp edge.
 func (l Load) hot(position uint64) float64 {
 	at := func(x float64) float64 { return 1 / (1 + math.Exp(-(x-l.Centre)/l.Width*4)) }
 	low, high := at(0), at(1)
 	return (at(float64(position)/positions) - low) / (high - low)
 }
 
-// halve returns the median position between low and high of the cumulative distribution upTo. It
-// returns false if the median is one of the bounds, so that the range cannot be split.
+// halve returns the position that splits the range from low to high into two halves of equal
+// weight, according to the cumulative distribution upTo. It returns false if that position is low
+// or high, which means that the range cannot be split.
 func halve(low, high uint64, upTo func(uint64) float64) (uint64, bool) {
 	want := (upTo(low) + upTo(high)) / 2
 	from, to := low, high

@@ -1,7 +1,7 @@
 // Package sim runs kvd's decision logic in virtual time, with more members and shards than one
-// machine can run. It uses the same code as a real member (placement.Schedule, placement.GiveUps,
-// package placement/balance and the sequencer's core), and applies the decisions to a
-// placement.State.
+// machine can run. It uses the same code as a real member (scheduling.Schedule,
+// clusterstate.GiveUps, package placement/balance and the sequencer's core), and applies the
+// decisions to a clusterstate.State.
 //
 // # What is real and what is simulated
 //

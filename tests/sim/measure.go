@@ -14,8 +14,8 @@ import (
 // Spread is the minimum, mean and maximum of a quantity over the running members.
 type Spread struct{ Min, Mean, Max float64 }
 
-// spreadOf summarizes amounts, which has one entry per member. It includes only the members for
-// whose IDs counts returns true.
+// spreadOf returns the minimum, mean and maximum of amounts, which has one entry per member. It
+// includes only the members for which the function counts returns true.
 func (w *World) spreadOf(amounts []float64, counts func(uint64) bool) Spread {
 	s := Spread{Min: math.Inf(1)}
 	n := 0.0
@@ -46,8 +46,9 @@ func (s Spread) Off() float64 {
 type Sample struct {
 	At              time.Duration
 	Members, Shards int
-	// These fields are per member. Replicas and Bytes count all its replicas. Owners and Writes
-	// count the shards that it owns, and Work is Writes plus a fixed cost for each owned shard.
+	// These fields summarize a per-member value over all members. Replicas and Bytes are the number
+	// and size of a member's replicas. Owners is the number of shards that a member owns, and
+	// Writes is their write rate. Work is Writes plus a fixed cost for each owned shard.
 	Replicas, Owners, Bytes, Writes, Work Spread
 	// Under counts the shards with too few replicas on running members, and Headless the shards
 	// without an owner.
@@ -59,12 +60,14 @@ type Sample struct {
 	// SequencerCPU is the CPU utilization of the sequencer's member, and MaxCPU is the highest of
 	// any member. Both range from 0 to 1.
 	SequencerCPU, MaxCPU float64
-	// Strayed counts the shards that have a replica on the sequencer's member but another owner.
+	// Strayed counts the shards that have a replica on the sequencer's member, but are owned by
+	// another member.
 	Strayed int
 	Counts  Counts
 }
 
-// idleShard is the fixed cost of owning a shard, in writes per second, as in package balance.
+// idleShard is the fixed cost of owning a shard, expressed in writes per second. Package balance
+// uses the same value.
 const idleShard = 10
 
 // sample measures the cluster.
@@ -118,7 +121,8 @@ func (w *World) sample() {
 	w.samples = append(w.samples, s)
 }
 
-// Cost is a member's overhead for managing the cluster.
+// Cost is the overhead that cluster management puts on one member: placement log entries, cluster
+// state and load reports.
 type Cost struct {
 	// Entries and EntryBytes are the number and total size of the placement group's log entries.
 	// Every member receives all of them.
@@ -131,7 +135,7 @@ type Cost struct {
 	ReportBytes int
 }
 
-// Cost computes what the run has cost so far.
+// Cost returns the cluster management overhead of the simulation so far.
 func (w *World) Cost() Cost {
 	c := Cost{Entries: w.entries, EntryBytes: w.entryBytes, StateBytes: proto.Size(w.state.Proto())}
 	reports := make([]*kvdpb.LoadReport, len(w.members))
@@ -160,7 +164,8 @@ func (w *World) Cost() Cost {
 // shard.
 type Most struct{ Added, Split, Handed int }
 
-// Most returns the maximum counts over all shards.
+// Most returns the highest numbers of replica additions, splits and ownership transfers that any
+// one shard has had.
 func (w *World) Most() Most {
 	var m Most
 	for _, s := range w.shards {

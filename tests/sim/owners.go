@@ -183,7 +183,8 @@ func (w *World) rebalance() {
 	}
 }
 
-// beginSplit proposes a split. The child shard's seeds are ready after seedTime.
+// beginSplit proposes a shard split. Creating the child shard's initial data (its seed) on each
+// member takes seedTime.
 func (w *World) beginSplit(s *simShard, key []byte) {
 	res := w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
 		BeginSplit: &kvdpb.BeginSplit{Parent: s.id, Generation: w.descriptor(s).Generation, Key: key}}})
@@ -198,8 +199,9 @@ func (w *World) beginSplit(s *simShard, key []byte) {
 	s.split++
 }
 
-// advanceSplits lets the running members confirm their seeds. A child shard goes live once a
-// majority has confirmed, and the split is complete once all have.
+// advanceSplits lets each running member confirm that it has created the child shard's initial data
+// (its seed). A child shard goes live once a majority of its replicas has confirmed, and the split
+// is complete once all have.
 func (w *World) advanceSplits() {
 	w.splits = slices.DeleteFunc(w.splits, func(sp *split) bool {
 		if w.now < sp.ready {

@@ -29,7 +29,8 @@ func (w *World) schedule() {
 	w.updateLiveness()
 	v := w.currentView()
 	if w.settledAt.version == v.Map.Version() && w.settledAt.livenessVersion == w.livenessVersion {
-		// The scheduler is a pure function, and it decided nothing for the same input.
+		// Skip the scheduler. It is a pure function, and it decided nothing the last time it had
+		// this input.
 		return
 	}
 	after := clusterstate.RepairAfter(v.Settings)
@@ -43,8 +44,9 @@ func (w *World) schedule() {
 	}
 }
 
-// updateLiveness increments livenessVersion for each member whose downtime has crossed lostAfter or
-// the repair delay, or that has returned, since the last call.
+// updateLiveness increments livenessVersion whenever a member's state has changed for the scheduler
+// since the last call: the member has now been down for longer than lostAfter or than the repair
+// delay, or it has come back.
 func (w *World) updateLiveness() {
 	after := clusterstate.RepairAfter(w.view.Settings)
 	for i, long := range []time.Duration{lostAfter, after} {

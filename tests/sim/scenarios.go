@@ -17,12 +17,13 @@ type Scenario struct {
 	Name, Title, Story string
 	Config             Config
 	Until              time.Duration
-	// Prepare schedules the scenario's events. An event reports an error through failed, and Play
-	// returns the first one.
+	// Prepare schedules the scenario's events, such as member failures. An event reports an error
+	// by calling failed, and Play returns the first such error.
 	Prepare func(w *World, failed func(error))
 	// Marks are the events to label in the plots.
 	Marks []Mark
-	// Check returns the scenario's own claims, which are added to those of every run.
+	// Check returns the scenario's own pass/fail checks, which are added to the checks that apply
+	// to all scenarios.
 	Check func(Result) []Claim
 }
 
@@ -41,11 +42,11 @@ type Result struct {
 	Most       Most
 	Rejections map[string]int
 	Claims     []Claim
-	// Quiet is the time from the last decision to the end of the run.
+	// Quiet is the time from the last scheduler or balancer decision to the end of the run.
 	Quiet time.Duration
 }
 
-// Play runs a scenario and evaluates its claims.
+// Play runs a scenario and evaluates its pass/fail checks (claims).
 func Play(s Scenario) (Result, error) {
 	w, err := New(s.Config)
 	if err != nil {

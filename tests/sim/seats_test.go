@@ -25,8 +25,8 @@ type tenantCluster struct {
 	moves   int
 }
 
-// settle runs until no more changes are planned or in progress. It checks that every tenant keeps
-// its quorum meanwhile.
+// settle runs the tenant placement until no more membership changes are planned or in progress. It
+// checks that every tenant keeps its quorum meanwhile.
 func (s *tenantCluster) settle(t *testing.T) {
 	for round, busy := 0, true; busy; round++ {
 		require.Less(t, round, 2000, "it does not come to rest")

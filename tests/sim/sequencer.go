@@ -37,38 +37,44 @@ type StepResult struct {
 	// Messages is the message rate of one member, and Wishes is the mean number of requests that
 	// are batched in a message.
 	Messages, Wishes float64
-	// Windows is the rate of placement log entries that move the revision window. Renewals is the
-	// rate of ReadIndex calls that renew the sequencer's lease.
+	// Windows is the rate of placement log entries that change the sequencer's reserved range of
+	// revisions (its window). Renewals is the rate of ReadIndex calls that renew the sequencer's
+	// lease.
 	Windows, Renewals float64
 	// Parked is the share of the messages that had to wait at the sequencer.
 	Parked float64
 	// P50, P99 and Max are request latencies.
 	P50, P99, Max time.Duration
-	// Skipped is the most revisions that a crash of the sequencer would have skipped. SkippedTime
-	// is the same in seconds at the step's allocation rate.
+	// Skipped is the largest number of reserved but unused revisions, which a crash of the
+	// sequencer would have skipped. SkippedTime is how many seconds it takes to use that many
+	// revisions at this step's rate.
 	Skipped     int64
 	SkippedTime float64
 	// Bytes is the mean size of a message plus its response.
 	Bytes float64
 }
 
-// WindowSample is one measurement of the sequencer's revision window.
+// WindowSample is one measurement of the sequencer's revision window, the range of revisions that
+// it has reserved in advance.
 type WindowSample struct {
 	At   time.Duration
 	Rate float64
-	// Left is the number of unused revisions in the window, which a crash would skip.
+	// Left is the number of reserved revisions that are still unused. A crash of the sequencer
+	// would skip them.
 	Left int64
 }
 
 // requester is a member that sends requests to the sequencer, one message at a time.
 type requester struct {
 	number uint64
-	// inFlight is set while the message sent at time sent has no response. before is the round-trip
-	// time of the previous message, during which this message's requests were queued.
+	// inFlight is set while the member waits for the response to the message that it sent at time
+	// sent. before is the round-trip time of the previous message, during which the current
+	// message's requests were queued.
 	inFlight bool
 	sent     time.Duration
 	before   time.Duration
-	// generation invalidates the arrivals that were scheduled earlier, possibly for another rate.
+	// generation increases each time the member's next request is scheduled. Requests that were
+	// scheduled with an older generation, possibly at another rate, are ignored.
 	generation int
 	wants      int64
 }
@@ -263,7 +269,8 @@ func (s *Sequencer) step(step Step) StepResult {
 		for ; next <= s.eventQueue[0].at; next += 50 * time.Millisecond {
 			left := s.left()
 			s.Windows = append(s.Windows, WindowSample{At: next, Rate: step.Rate, Left: left})
-			// Skip the start of the step, when the window still has the previous step's size.
+			// Ignore the start of the load step, when the window of reserved revisions is still
+			// sized for the previous step's rate.
 			if next >= began+2*sequencer.WindowIdle {
 				r.Skipped = max(r.Skipped, left)
 			}
@@ -292,7 +299,8 @@ func (s *Sequencer) step(step Step) StepResult {
 	return r
 }
 
-// left returns the number of revisions that a crash would skip now.
+// left returns the number of reserved but unused revisions, which a crash of the sequencer would
+// skip now.
 func (s *Sequencer) left() int64 {
 	next, _ := s.core.Next()
 	return s.view.WindowEnd - next
@@ -370,7 +378,8 @@ func (s *Sequencer) lookLater() {
 	s.plan(sequencer.WindowIdle, sequencerEvent{kind: relook})
 }
 
-// drive starts the lease renewal or window extension that the core has requested.
+// drive starts the work that the sequencer core has requested: renewing its lease, or reserving
+// more revisions.
 func (s *Sequencer) drive() {
 	if s.wantsRenewal && !s.renewing {
 		s.wantsRenewal = false

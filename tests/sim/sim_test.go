@@ -11,8 +11,9 @@ import (
 
 const seed = 1
 
-// TestScenarios runs the short version of each scenario, and checks its claims.
-func TestScenarios(t *testing.T) {
+// TestSchedulerScenariosStayWithinTheirBounds runs the short version of each scheduler scenario,
+// and requires all its measurements to be within their bounds.
+func TestSchedulerScenariosStayWithinTheirBounds(t *testing.T) {
 	for _, s := range Scenarios(seed, false) {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
@@ -27,8 +28,8 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestSameSeedGivesTheSameRun compares every sample of two runs.
-func TestSameSeedGivesTheSameRun(t *testing.T) {
+// TestSchedulerSimulationIsDeterministicForOneSeed compares every sample of two runs.
+func TestSchedulerSimulationIsDeterministicForOneSeed(t *testing.T) {
 	play := func(seed uint64) Result {
 		r, err := Play(losing(seed, false))
 		require.NoError(t, err)
@@ -39,8 +40,10 @@ func TestSameSeedGivesTheSameRun(t *testing.T) {
 	require.NotEqual(t, first.Samples, play(seed+1).Samples)
 }
 
-// TestSequencer checks the sequencer's message rate, latency and window size with 50 members.
-func TestSequencer(t *testing.T) {
+// TestSequencerKeepsLatencyAndRevisionGapsBoundedUnderLoad simulates 50 members that query the
+// sequencer. The message rate, the latency and the number of revisions that a crash would skip must
+// stay within bounds.
+func TestSequencerKeepsLatencyAndRevisionGapsBoundedUnderLoad(t *testing.T) {
 	s, err := NewSequencer(seed, 50)
 	require.NoError(t, err)
 	steps := SequencerSteps(false)
@@ -48,10 +51,12 @@ func TestSequencer(t *testing.T) {
 	require.NoError(t, err)
 	for i, r := range results {
 		t.Logf("%+v", r)
-		// Half of the requests allocate a revision. An idle cluster may skip 128 revisions.
+		// A crash may skip at most one second's worth of revisions, or 128 in an idle cluster. Half
+		// of the requests allocate a revision.
 		require.LessOrEqual(t, float64(r.Skipped), max(128, steps[i].Rate/2), "a crash skips no more than a second uses")
 		if steps[i].Rate >= 20_000 {
-			// Members send one message at a time, which takes half a millisecond.
+			// Each member sends one message at a time, and a round trip takes half a millisecond,
+			// so a member sends fewer than 2,000 messages per second.
 			require.Less(t, r.Messages, 2000.0)
 			require.Less(t, r.P99, 10*time.Millisecond)
 			require.Less(t, r.Windows, 10.0)
@@ -87,7 +92,7 @@ func TestChecksDetectAnUnhealthyCluster(t *testing.T) {
 	require.Zero(t, w.samples[len(w.samples)-1].Headless)
 }
 
-func TestDensities(t *testing.T) {
+func TestSimulatedShardSizesAndWriteRatesSumToTotalLoad(t *testing.T) {
 	w, err := New(Config{Seed: seed, Members: 3, Shards: 7, Skew: 1, Sample: time.Second, Settings: &kvdpb.ClusterSettings{},
 		Load: func(time.Duration) Load { return Load{Bytes: 1000, Writes: 10, Share: 0.5, Centre: 0.3, Width: 0.1} }})
 	require.NoError(t, err)

@@ -20,8 +20,8 @@ const (
 	tick = 500 * time.Millisecond
 	// balanceInterval is how often the balancer runs, as in package server.
 	balanceInterval = 5 * time.Second
-	// lostAfter is how long a member must be down before the replica additions to it are canceled,
-	// as in package placement.
+	// lostAfter is how long a member must be down before pending replica additions on that member
+	// are canceled. Package placement uses the same value.
 	lostAfter = time.Minute
 	// electionTime is how long a shard has no owner after its owner fails.
 	electionTime = time.Second
@@ -42,7 +42,8 @@ type Config struct {
 	Settings *kvdpb.ClusterSettings
 	// Load returns the load at a given time.
 	Load func(at time.Duration) Load
-	// Skew is the skew of both the writes and the data over the key space; see newDensity.
+	// Skew is how unevenly the writes and the data are distributed over the key space. 0 means
+	// uniform; see newDensity.
 	Skew float64
 	// Bandwidth limits each member's sending and, separately, its receiving, in bytes per second.
 	Bandwidth float64
@@ -62,7 +63,8 @@ type member struct {
 	since time.Duration
 }
 
-// simShard holds the simulated state of a shard that is not in its descriptor.
+// simShard holds the simulated state of a shard, such as its owner, size and write rate, which the
+// shard's descriptor does not record.
 type simShard struct {
 	id    uint64
 	low   uint64

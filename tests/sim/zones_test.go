@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestZones starts with replicas that ignore zones, and checks that the scheduler spreads them. It
-// then stops a whole zone and starts it again.
-func TestZones(t *testing.T) {
+// TestSchedulerSpreadsReplicasOverZonesAndSurvivesZoneLoss starts with replicas that ignore zones,
+// and checks that the scheduler spreads them. It then stops a whole zone and starts it again.
+func TestSchedulerSpreadsReplicasOverZonesAndSurvivesZoneLoss(t *testing.T) {
 	w, err := New(Config{Seed: seed, Members: 12, Zones: 3, Shards: 200, Sample: time.Second, Bandwidth: 100 * mib,
 		Settings: &kvdpb.ClusterSettings{}, Load: func(time.Duration) Load { return Load{Bytes: 200 * mib} }})
 	require.NoError(t, err)
