@@ -19,8 +19,8 @@ import (
 // failoverTimeout is how long the remaining members may take to serve again during a single fault.
 const failoverTimeout = 20 * time.Second
 
-// serves checks that a member can write its share of the keys and read all keys. The members'
-// shares cover every key.
+// serves checks that a member accepts a write and a read of all keys. Each member writes a
+// different subset of the keys, and together the subsets cover every key.
 func (r *round) serves(ctx context.Context, m *member) error {
 	var keys []int
 	for k := m.Number - 1; k < traffic.Keys; k += r.founders {
@@ -36,12 +36,14 @@ func (r *round) serves(ctx context.Context, m *member) error {
 	return nil
 }
 
-// checkService checks that the healed cluster serves through every member.
+// checkService checks that every member serves reads and writes again after all faults have been
+// removed.
 func (r *round) checkService() {
 	r.awaitReady("after healing")
 	for _, m := range r.gateways() {
 		r.until(recoveryTimeout, "every key is writable after healing", func(ctx context.Context) error {
-			// A member whose disk was full may exit only now.
+			// Restart any member that is down. A member whose disk was full may exit only now,
+			// after the fault has ended.
 			for _, m := range r.members {
 				m.Start()
 			}
@@ -62,8 +64,9 @@ func (r *round) idle() error {
 	return err
 }
 
-// toleratesOneFault waits until all operations have finished, and reports whether every raft group
-// then keeps its quorum without any one member.
+// toleratesOneFault reports whether the cluster is large enough to keep quorum without any one
+// member. If it is, the function first waits until all administrative operations have finished and
+// the cluster is healthy.
 func (r *round) toleratesOneFault() bool {
 	if r.founders < 3 {
 		return false
@@ -152,7 +155,8 @@ func (r *round) finalChecks() {
 	r.Counts["requests"], r.Counts["watches"] = report.Operations, watches
 	r.until(completionTimeout, "all replicas are equal", r.replicasEqual)
 	r.until(completionTimeout, "the cluster becomes healthy", r.healthy)
-	// The member must have a replica of every shard.
+	// --force-new-cluster needs a member with a replica of every shard, which is guaranteed only
+	// with at most three members.
 	if r.has("force-new-cluster") && len(r.members) <= 3 {
 		r.forceNewCluster(log)
 	}

@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// burstTime is how long clients send requests as fast as they can around a fault. Requests cost
-// nearly all of a round's CPU time, so there are few between bursts.
+// burstTime is the length of a burst, in which clients send requests as fast as they can while a
+// fault is injected. Requests account for nearly all of a simulation's CPU time, so clients send
+// few of them between bursts.
 const burstTime = 60 * time.Millisecond
 
 func (r *round) startWorkloads() {
@@ -61,7 +62,8 @@ func (r *round) disturbance() {
 	if !operationFirst {
 		r.startOperation(between(r.rng, time.Millisecond, time.Second))
 	}
-	// The faults last from far less than an election timeout to longer than every peer timeout.
+	// Keep the faults active for a random time, from far less than an election timeout to more than
+	// every peer timeout.
 	end := r.Now() + between(r.rng, 200*time.Millisecond, 8*time.Second)
 	for pause := 50 * time.Millisecond; r.Now() < end; pause = pause * 3 / 2 {
 		time.Sleep(min(pause, end-r.Now()))
@@ -71,7 +73,8 @@ func (r *round) disturbance() {
 	}
 }
 
-// strike injects a fault into the member that has a random role, during a burst of requests.
+// strike picks a victim by a random role, such as shard owner or sequencer, and injects the fault
+// into that member during a burst of requests.
 func (r *round) strike(f fault) (victim *member) {
 	coordinator := pick(r.rng, r.gateways())
 	role := pick(r.rng, roles)
@@ -89,7 +92,8 @@ func (r *round) strike(f fault) (victim *member) {
 	event, n := pick(r.rng, []whole.Event{whole.Send, whole.Send, whole.Request, whole.Sync, whole.Synced}), 1+r.rng.IntN(12)
 	timeout := burstTime
 	if r.rng.IntN(8) == 0 {
-		// Renames are rare: they come with splits, snapshots and flushes.
+		// Occasionally inject the fault at a file rename. Wait longer for that, because files are
+		// renamed only by splits, snapshots and flushes.
 		event, n, timeout = whole.Rename, 1+r.rng.IntN(3), 500*time.Millisecond
 	}
 	if victim.Await(event, n, timeout) {
@@ -133,8 +137,9 @@ func (r *round) mixedRequests(m *member, duration time.Duration) {
 	r.working.Go(func() { c.Work(stop, time.Millisecond) })
 }
 
-// wideTransactions starts a client that sends cross-shard transactions. Most such clients wait
-// long enough for the coordinator to learn the outcome from a new owner; the others give up early.
+// wideTransactions starts a client that sends cross-shard transactions. Most such clients use a
+// timeout that is long enough for the coordinating member to learn the outcome from a new shard
+// owner after a failover. The others time out early.
 func (r *round) wideTransactions(m *member, keys func(*rand.Rand) []int) {
 	timeout := 15 * time.Second
 	if r.rng.IntN(4) == 0 {
@@ -165,7 +170,7 @@ func (r *round) transactions(m *member, keys func(*rand.Rand) []int, timeout tim
 
 func anyKeys(rng *rand.Rand) []int { return rng.Perm(traffic.Keys)[:2+rng.IntN(3)] }
 
-// putAll is a transaction that puts the keys with the given numbers.
+// putAll returns a transaction that puts the test keys with the given indexes.
 func putAll(c *traffic.Client, keys []int) history.Request {
 	txn := &pb.TxnRequest{}
 	for _, k := range keys {

@@ -12,13 +12,14 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// fault is one way to break a cluster. All faults last until heal.
+// fault is one way to break a cluster. Every fault stays active until round.heal is called.
 type fault struct {
 	name string
-	// inject breaks the victim. Faults of one link use the link to the peer.
+	// inject applies the fault to the victim. A fault that affects a single link uses the link
+	// between victim and peer.
 	inject func(r *round, victim, peer *member)
-	// spares reports whether a member is unaffected, and must keep serving while this is the only
-	// fault. It is nil if the fault gives no such guarantee.
+	// spares reports whether member m is unaffected by the fault, and so must keep serving while
+	// this is the only active fault. The field is nil if the fault gives no such guarantee.
 	spares func(m, victim *member) bool
 }
 
@@ -42,7 +43,8 @@ var faults = []fault{
 		}
 	}, nil},
 	{"pause", func(_ *round, m, _ *member) { m.Pause() }, allButVictim},
-	// Read leases are safe only if the clocks keep running, so only quorum reads survive this.
+	// Stop the machine's clocks only if the cluster uses quorum reads, because read leases are safe
+	// only while the clocks keep running.
 	{"suspend", func(r *round, m, _ *member) {
 		if m.Pause(); r.quorumReads {
 			m.Suspend()
@@ -50,7 +52,8 @@ var faults = []fault{
 	}, allButVictim},
 
 	{"isolate", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), cut, cut) }, allButVictim},
-	// All members are isolated, so a leader that steps down may be elected again.
+	// Isolate every member, so that no other leader can be elected and a leader that steps down may
+	// later be elected again.
 	{"isolate-all", func(r *round, _, _ *member) {
 		for _, m := range r.members {
 			r.setLinks(m, r.others(m), cut, cut)
@@ -58,15 +61,16 @@ var faults = []fault{
 	}, nil},
 	{"deaf", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), whole.Link{}, cut) }, allButVictim},
 	{"mute", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), cut, whole.Link{}) }, allButVictim},
-	// A third member relays around one broken link.
+	// Every member must keep serving, because a third member relays traffic around one broken link.
 	{"cut-link", func(r *round, m, peer *member) { r.setLinks(m, []*member{peer}, cut, cut) }, everyMember},
 	{"cut-one-way", func(r *round, m, peer *member) { r.Network.Set(m.Machine, peer.Machine, cut) }, everyMember},
-	// TCP connections can stall independently, so Raft and requests may disagree about which
-	// members are reachable.
+	// These faults stall only one kind of TCP connection, so that Raft and request forwarding
+	// disagree about which members are reachable.
 	{"stall-raft", stallRaft, nil},
 	{"stall-requests", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), whole.Link{}, stalled(whole.RequestConns)) }, nil},
-	// The other members consider the member dead and elect new leaders immediately, while the
-	// member notices nothing.
+	// Stall the victim's Raft connections, and reset them only at the other members' ends. The
+	// other members then consider the victim dead and elect new leaders immediately, while the
+	// victim notices nothing.
 	{"half-open", func(r *round, m, peer *member) {
 		stallRaft(r, m, peer)
 		for _, other := range r.others(m) {
@@ -92,7 +96,7 @@ var faults = []fault{
 		time.Sleep(between(r.rng, time.Millisecond, 200*time.Millisecond))
 		m.PowerOff()
 	}, allButVictim},
-	// A member that cannot write its raft log exits.
+	// Allow the member to exit, which it does when it cannot write its Raft log.
 	{"full-disk", func(_ *round, m, _ *member) { m.mayExit = true; m.Disk.Fill() }, nil},
 	{"slow-cpu", func(r *round, m, _ *member) { m.SlowDown(between(r.rng, 50*time.Microsecond, 2*time.Millisecond)) }, nil},
 	{"clock-jump", func(r *round, m, _ *member) {
@@ -134,8 +138,8 @@ func (r *round) heal() {
 	}
 }
 
-// role selects a fault's victim by its function in the cluster. find returns nil if no member
-// reports which member has the role.
+// role selects a fault's victim by its function in the cluster, such as shard owner or sequencer.
+// find returns nil if the member with that function cannot be determined.
 type role struct {
 	name string
 	find func(r *round, coordinator *member) *member
@@ -143,14 +147,16 @@ type role struct {
 
 var roles = []role{
 	{"owner", func(r *round, _ *member) *member { return r.owner(traffic.Key(r.rng.IntN(traffic.Keys))) }},
-	// The last shard of a transaction is its anchor.
+	// Pick the owner of the last shard. The last shard of a cross-shard transaction is its anchor,
+	// which records the commit decision.
 	{"anchor", func(r *round, _ *member) *member { return r.owner(traffic.Key(traffic.Keys - 1)) }},
 	{"coordinator", func(_ *round, coordinator *member) *member { return coordinator }},
 	{"sequencer", func(r *round, _ *member) *member { return r.sequencer() }},
 	{"any", func(r *round, _ *member) *member { return pick(r.rng, r.members) }},
 }
 
-// lookupTimeout is short, so that the search for a role does not outlast an earlier fault.
+// lookupTimeout limits a request that looks for the owner or the sequencer. It is short, so that an
+// earlier fault is still active when the next victim has been found.
 const lookupTimeout = 50 * time.Millisecond
 
 func (r *round) owner(key string) *member {

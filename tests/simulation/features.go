@@ -15,20 +15,22 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// feature is a part of kvd that some rounds use on top of the recorded requests and watches. All
-// its functions are optional.
+// feature is an optional part of kvd, such as leases or authentication, that some simulation rounds
+// exercise in addition to the basic requests and watches. Any of its function fields may be nil.
 type feature struct {
 	name string
 	// flags returns additional flags of a member.
 	flags func(m *member) []string
-	// setUp runs on the healthy cluster, in the order of the list.
+	// setUp runs on the healthy cluster before any fault. Features are set up in the order in which
+	// they are listed.
 	setUp func(r *round)
 	// work starts a workload. If the history does not record its requests, it must use only keys
 	// outside the range of package traffic, and check its own results.
 	work func(r *round)
 	// burst starts requests through a member just before a fault.
 	burst func(r *round, via *member)
-	// accompany runs during each operation, until ctx ends.
+	// accompany runs concurrently with each administrative operation, such as a split, until ctx
+	// ends.
 	accompany func(ctx context.Context, r *round)
 	// check runs after the workloads have ended.
 	check func(r *round)
@@ -47,7 +49,7 @@ var features = []feature{
 	{name: "zones", flags: func(m *member) []string { return []string{fmt.Sprint("--zone=z", m.Number%3)} }},
 	{name: "backup", setUp: startBackup, check: checkBackup},
 	{name: tenantFeature, flags: func(*member) []string { return []string{"--tenant-ports=23800-23809"} }, setUp: moveIntoTenant},
-	// The token TTL is longer than any clock jump.
+	// The token TTL is longer than any simulated clock jump, so that tokens never expire.
 	{name: "auth", flags: func(*member) []string { return []string{"--auth-token-ttl=1000000"} },
 		setUp: enableAuth, work: changePermissions},
 	{name: "leases", work: useLeases, check: checkLeasesExpire},
@@ -55,14 +57,14 @@ var features = []feature{
 	{name: "undo", work: undoChanges},
 	{name: "roles", burst: addRoles, check: checkRoles},
 	{name: "progress", work: followProgress},
-	// variedKV applies the next three features to the recorded requests.
+	// The next three features change the recorded clients' requests. variedKV implements them.
 	{name: "large-values", work: listWithoutValues},
 	{name: "read-options", work: listWithoutValues},
 	{name: "range-streams"},
 	{name: "hot-keys", burst: contendForHotKeys},
 	{name: "leased-txns", burst: putWithLease, check: checkLeasesExpire},
 	{name: "bulk-deletes", burst: deleteInBulk},
-	// With this feature, exceedQuota runs instead of one episode.
+	// With the quota feature, the round calls exceedQuota in place of one of its fault episodes.
 	{name: "quota", flags: func(*member) []string { return []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes)} }},
 	{name: "no-retention", setUp: func(r *round) { r.changeSetting("history-seconds", "0") }},
 	{name: "hashkv", accompany: hashDuringOperation},
@@ -73,7 +75,8 @@ var features = []feature{
 	{name: "damaged-stores", check: damageStores},
 	{name: "bad-starts", check: startBadly},
 	{name: "growth", check: growStore},
-	// A false corruption alarm stops all writes, which fails the round.
+	// Run the corruption check often. If it raised a false alarm, all writes would stop and the
+	// round would fail.
 	{name: "diagnostics", flags: func(*member) []string { return []string{"--corrupt-check-time=5s"} }, work: diagnose, check: checkDiagnoses},
 }
 
@@ -104,7 +107,8 @@ func checkLeasesExpire(r *round) {
 	r.until(recoveryTimeout, "all leases expire", func(ctx context.Context) error { return traffic.NoLeases(ctx, r.members[0].cli) })
 }
 
-// moveIntoTenant creates a tenant and makes it the store under test.
+// moveIntoTenant creates a tenant and reconnects all clients to it, so that the rest of the round
+// tests the tenant instead of the host cluster.
 func moveIntoTenant(r *round) {
 	var port int
 	r.until(recoveryTimeout, "creating a tenant", func(ctx context.Context) error {
@@ -166,7 +170,8 @@ func (r *round) setReplicas(n int) {
 	})
 }
 
-// mayRunOutOfSpace reports whether the cluster may discard history before the backup has it.
+// mayRunOutOfSpace reports whether this round can fill a disk or exceed the quota. The cluster may
+// then discard history before the continuous backup has stored it.
 func (r *round) mayRunOutOfSpace() bool { return r.has("full-disk") || r.has("quota") }
 
 // checkBackup checks that the host cluster's backup has stored every revision, and restores it.

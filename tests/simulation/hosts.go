@@ -13,9 +13,11 @@ import (
 )
 
 const (
-	// hostsScenario is the name that selects a hostRound instead of the ordinary mix.
+	// hostsScenario is the scenario name that runs a hostRound instead of the default round of
+	// random faults.
 	hostsScenario = "tenant-hosts"
-	// hostChanges is the number of changes in a round, and maxHosts bounds the running hosts.
+	// hostChanges is how often one round adds, removes or interrupts hosts. maxHosts is the maximum
+	// number of running hosts.
 	hostChanges = 3
 	maxHosts    = 6
 	// repairAfter is the cluster setting repair-after-seconds.
@@ -24,9 +26,9 @@ const (
 
 var zones = []string{"a", "b", "c"}
 
-// hostRound adds, removes and loses the hosts of tenants in three zones. It acts as a careful
-// operator: it takes a host away only after kvd has reported that this is safe. Its members are the
-// hosts that run or will be restarted.
+// hostRound is a simulation that adds, removes and permanently powers off the hosts of tenants in
+// three zones. Like a careful operator, it takes a host away only after kvd has reported that this
+// is safe. Its members field lists the hosts that are running or will be restarted.
 type hostRound struct {
 	*round
 	zone map[*member]string
@@ -54,12 +56,14 @@ func playHosts(w *whole.World, seed uint64) {
 	for range 2 + rng.IntN(2) {
 		r.createTenant()
 	}
-	// The other tenants have no clients, so they sleep.
+	// Write to the first tenant only. The other tenants have no clients, so they become idle and
+	// sleep.
 	r.keepWriting(r.tenants[0])
 
 	for range hostChanges {
 		r.changeHosts()
-		// Wait only sometimes, so that other changes begin while tenant members are still moving.
+		// Wait for the tenants to stabilize only sometimes, so that the next host change often
+		// begins while tenant members are still being moved.
 		if rng.IntN(3) == 0 && len(r.emptyZones()) == 0 {
 			r.checkTenantsStable()
 		}
@@ -93,7 +97,8 @@ func (r *hostRound) emptyZones() []string {
 	return slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return len(r.hostsIn(zone)) > 0 })
 }
 
-// changeHosts makes one change, and sometimes injects a short fault while the tenants react to it.
+// changeHosts adds, removes or loses one host, or interrupts a zone. Sometimes it also injects a
+// short fault while the tenant members are being moved.
 func (r *hostRound) changeHosts() {
 	victim, n := r.anyHost(), r.rng.IntN(7)
 	switch empty := r.emptyZones(); {
@@ -155,7 +160,8 @@ func (r *hostRound) removeHost(m *member) {
 	r.Counts["hosts removed"]++
 }
 
-// loseHost switches a host off forever. The operator sometimes removes it at once.
+// loseHost powers a host off permanently. Sometimes it also removes the host from the member list
+// at once.
 func (r *hostRound) loseHost(m *member) {
 	r.awaitSafeToLose(m)
 	r.Note("FAULT lose %s in zone %s", m.Name, r.zone[m])
@@ -200,7 +206,8 @@ func (r *hostRound) awaitSafeToLose(m *member) {
 	})
 }
 
-// interruptZone switches a zone off for so long that its tenant members move to other zones.
+// interruptZone powers off all hosts of a zone for long enough that their tenant members are moved
+// to other zones, and then restarts them.
 func (r *hostRound) interruptZone(zone string) {
 	r.Note("FAULT zone %s loses power", zone)
 	for _, m := range r.hostsIn(zone) {

@@ -13,14 +13,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// restTime is how long no tenant member may move before the placement counts as stable.
+// restTime is how long the tenant members must stay on the same hosts before their placement counts
+// as stable.
 const restTime = 3 * time.Second
 
-// tenant is a tenant of a hostRound.
+// tenant is the test's record of one tenant in a hostRound.
 type tenant struct {
 	name string
 	port int
-	// acknowledged has the keys that were written. The value of each is the tenant's name.
+	// acknowledged lists the keys whose writes were acknowledged. The value of each key is the
+	// tenant's name.
 	acknowledged []string
 }
 
@@ -50,7 +52,7 @@ func (r *hostRound) createTenant() {
 	}
 }
 
-// visit calls do with a client of the tenant's port on a host.
+// visit connects to the tenant's port on the given host, and calls do with that connection.
 func (r *hostRound) visit(t *tenant, host *member, do func(seat *member) error) error {
 	cli := r.connect(host.URL(t.port), "")
 	defer cli.Close()
@@ -96,8 +98,8 @@ func (r *hostRound) checkTenantsStable() {
 	r.Note("the tenants are at rest")
 }
 
-// seatedVersions returns the versions of the tenants' records, or an error unless each tenant has
-// exactly one serving member in each zone.
+// seatedVersions returns the version of each tenant's record, by tenant name. It returns an error
+// unless every tenant has exactly one serving member in each zone.
 func (r *hostRound) seatedVersions(ctx context.Context) (map[string]uint64, error) {
 	list, err := r.anyHost().tenantAdmin().List(ctx, &kvdpb.TenantListRequest{})
 	if err != nil {
@@ -124,7 +126,8 @@ func (r *hostRound) seatedVersions(ctx context.Context) (map[string]uint64, erro
 	return versions, nil
 }
 
-// hasThreeVoters checks the raft groups of a tenant, as the tenant itself reports them.
+// hasThreeVoters returns an error unless the tenant that m is connected to reports that it is
+// healthy, and that each of its Raft groups has exactly three running voters.
 func (m *member) hasThreeVoters(ctx context.Context) error {
 	status, err := m.admin().Status(ctx, &kvdpb.StatusRequest{})
 	switch {

@@ -10,11 +10,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// membershipTimeout bounds one step of a membership change, which may span many episodes.
+// membershipTimeout limits one step of a membership change. It is long, because the step may
+// overlap with many faults.
 const membershipTimeout = 10 * time.Minute
 
-// changeMembers takes the next step in the life of one additional member: it joins as a learner, is
-// promoted, and is removed. Each step is retried until the member list shows its result.
+// changeMembers performs the next membership change for one extra member: it adds the member as a
+// learner, promotes it, or removes it. Each change is retried until the member list shows its
+// result.
 func changeMembers(_ context.Context, o *operator) error {
 	r := o.round
 	if r.changingMembers || r.has(tenantFeature) {
@@ -32,7 +34,7 @@ func changeMembers(_ context.Context, o *operator) error {
 	return nil
 }
 
-// listed returns the entry of the member list with a peer URL, or nil.
+// listed returns the member list entry that has the given peer URL, or nil if there is none.
 func (m *member) listed(ctx context.Context, peerURL string) (*pb.Member, error) {
 	list, err := m.cli.MemberList(ctx)
 	if err != nil {
@@ -55,7 +57,8 @@ func (r *round) join(via *member) {
 	})
 	r.members = append(r.members, m)
 	m.Flags = append(m.Flags, r.initialCluster(), "--initial-cluster-state=existing")
-	// The member's first start fails if it cannot reach the cluster.
+	// Allow the new member to exit, because its first start fails if a fault keeps it from reaching
+	// the cluster.
 	m.mayExit = true
 	m.Start()
 }

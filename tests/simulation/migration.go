@@ -15,19 +15,21 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// migration moves the scenario's cluster, the source, to a second cluster. It plays an operator who
-// follows docs/migration.md, and whose commands are interrupted at random calls.
+// migration simulates a migration from the scenario's cluster (the source) to a second cluster (the
+// destination). It runs the kvctl commands of docs/migration.md, and interrupts them at random
+// RPCs.
 type migration struct {
 	*spread
 	dest *round
 	// avoided, if set, is a member that is not among the commands' endpoints.
 	avoided *member
-	// commands has every run of kvctl, oldest first.
+	// commands lists all kvctl commands that were started, oldest first.
 	commands []*migrateCommand
-	// aftermath waits for the faults and delayed requests that interruptions leave behind.
+	// aftermath tracks the member faults and delayed requests that are still in progress after a
+	// command was interrupted.
 	aftermath sync.WaitGroup
-	// began is set once the destination is a standby. switchedAt is when the operator learned of
-	// the cutover, or 0.
+	// began is set once the destination has become a standby. switchedAt is the time at which the
+	// operator learned that the cutover had succeeded, or 0 before that.
 	began      bool
 	switchedAt time.Duration
 	// compacted is the highest revision at which the source may have been compacted.
@@ -67,8 +69,9 @@ func migrateWithInterruptions(s *spread) {
 	x.moveClientsAndCheck()
 }
 
-// missCutover pauses a member of the source for the whole cutover. When it resumes, it finds a
-// write and a keep-alive before it has applied the fence, and must acknowledge neither.
+// missCutover pauses a member of the source cluster for the whole cutover. When the member resumes,
+// it receives writes and a keep-alive before it has applied the fence, the alarm that blocks writes
+// on the source. It must acknowledge none of them.
 func missCutover(s *spread) {
 	x := newMigration(s)
 	paused := s.members[2]
@@ -97,7 +100,8 @@ func missCutover(s *spread) {
 		}
 	})
 	time.Sleep(100 * time.Millisecond)
-	// The network delivers the requests before the Raft messages.
+	// Stall the member's incoming Raft messages, so that it receives the client requests before it
+	// learns of the cutover.
 	s.setLinks(paused, s.others(paused), whole.Link{}, stalled(whole.RaftConns))
 	paused.Resume()
 	time.Sleep(upTo(s.rng, 2*time.Second))
@@ -105,7 +109,8 @@ func missCutover(s *spread) {
 	x.moveClientsAndCheck()
 }
 
-// moveClientsAndCheck ends a scenario after the cutover.
+// moveClientsAndCheck ends a migration scenario after the cutover. It lets all clients move to the
+// destination, stops them, and checks both clusters.
 func (x *migration) moveClientsAndCheck() {
 	x.switchedAt = x.Now()
 	x.recoverClusters()
@@ -115,7 +120,8 @@ func (x *migration) moveClientsAndCheck() {
 	x.checkMigrated()
 }
 
-// replicate runs migrate start until the standby follows, and leaves the last command running.
+// replicate runs `kvctl migrate start` until the standby has finished its initial copy and follows
+// the source. It interrupts the given number of attempts, and leaves the last command running.
 func (x *migration) replicate(interruptions int) {
 	for ; ; interruptions-- {
 		x.changeSource()
@@ -164,9 +170,10 @@ func (x *migration) changeSource() {
 	}
 }
 
-// cutOver runs migrate switch once, and reports whether the command succeeded.
+// cutOver runs `kvctl migrate switch` once, and reports whether the command succeeded.
 func (x *migration) cutOver(interrupt bool) bool {
-	// The fence does not block changes to roles, and those after the cutover are not migrated.
+	// Change the source only if the cutover has not happened yet. The source still accepts role
+	// changes after the cutover, but they are not migrated.
 	if x.rng.IntN(2) == 0 && standby.Replaced(x.standbyStatus()) == nil {
 		x.changeSource()
 	}
@@ -194,7 +201,7 @@ func (x *migration) cutOver(interrupt bool) bool {
 	return c.err == nil
 }
 
-// abort runs migrate abort until it succeeds.
+// abort runs `kvctl migrate abort` until it succeeds. It interrupts the given number of attempts.
 func (x *migration) abort(interruptions int) {
 	for ; ; interruptions-- {
 		c := x.run("abort", x.newInterruption(interruptions > 0, "", 6), func(ctx context.Context, c *migrateCommand) error {
@@ -226,8 +233,9 @@ func (x *migration) recoverClusters() {
 	time.Sleep(100 * time.Millisecond)
 }
 
-// exited handles the end of a member or a command. A command may fail only if it was disturbed, or
-// if a later command has taken over. No disturbance makes the clusters differ.
+// exited handles the exit of a member or of a kvctl command. A command may fail only if it was
+// interrupted, ran during a member fault, or was superseded by a later command. A command must
+// never report that the two clusters have diverged.
 func (x *migration) exited(machine *whole.Machine, err error) {
 	x.spread.exited(machine, err)
 	x.dest.exited(machine, err)
@@ -252,7 +260,8 @@ func (x *migration) standbyStatus() (now *kvdpb.StandbyStatus) {
 	return now
 }
 
-// checkSourceReopened checks a command's report that the source accepts writes again.
+// checkSourceReopened verifies a command's report that the source accepts writes again. It also
+// checks that the destination is still a standby, so that only one cluster accepts writes.
 func (x *migration) checkSourceReopened(c *migrateCommand) {
 	if origin := standby.Replaced(x.standbyStatus()); origin != nil {
 		x.Fail("both clusters accept writes: migrate %s reopened the source, but the standby was opened at revision %d", c.name, origin.Revision)

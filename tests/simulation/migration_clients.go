@@ -25,7 +25,8 @@ const (
 	stragglerDelay = (migrationLockTTL + 2) * time.Second
 )
 
-// acknowledgedWrite is a change of one key. An empty value stands for a deletion.
+// acknowledgedWrite is a put or delete of one key that a cluster acknowledged. An empty value means
+// a delete.
 type acknowledgedWrite struct {
 	key, value string
 	revision   int64
@@ -37,10 +38,12 @@ type migratingClient struct {
 	*migration
 	name string
 	rng  *rand.Rand
-	// delay is that time. An eager client also tries the destination while it is a standby.
+	// delay is how long the client keeps using the source after the cutover. If eager is set, the
+	// client also tries the destination while that is still a standby.
 	delay time.Duration
 	eager bool
-	// heldUntil is the time until which the client relies on holding its lock.
+	// heldUntil is the time until which the client may assume that it holds its lock, based on its
+	// lease's TTL.
 	heldUntil time.Duration
 }
 
@@ -104,8 +107,9 @@ func (c *migratingClient) write() error {
 	return nil
 }
 
-// useLock waits for a lock with a new lease, and holds it until a write has succeeded. So a client
-// that holds the lock when the source is fenced keeps it for as long as it can renew the lease.
+// useLock acquires a lock with a new lease, and holds it until a write has succeeded. A client that
+// holds the lock when the source stops accepting writes therefore keeps the lock for as long as it
+// can renew the lease. The round fails if the rival client holds the lock at the same time.
 func (c *migratingClient) useLock(key string, rival *migratingClient) {
 	ttl, asked := 2+c.rng.Int64N(migrationLockTTL-1), c.Now()
 	lasts := time.Duration(ttl) * time.Second * 99 / 100 // the members' clocks drift
@@ -147,7 +151,8 @@ func (c *migratingClient) useLock(key string, rival *migratingClient) {
 	})
 }
 
-// tryLock reports whether the lock belongs to the lease, possibly from an attempt that timed out.
+// tryLock tries to acquire the lock with the given lease, and reports whether the lease now holds
+// it. An earlier attempt that timed out may already have acquired the lock.
 func (c *migratingClient) tryLock(key string, lease clientv3.LeaseID) (holds bool) {
 	_, _ = c.call(func(ctx context.Context, cli *clientv3.Client) error {
 		resp, err := cli.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
@@ -196,8 +201,9 @@ func (x *migration) checkMigrated() {
 	})
 }
 
-// checkWritesSurvive looks for each acknowledged write in the destination's history. The writes
-// that a compaction has removed are covered by the comparison of all keys.
+// checkWritesSurvive checks that the destination's event history contains each acknowledged write.
+// It skips the writes that a compaction has removed, which checkMigrated covers by comparing all
+// keys.
 func (x *migration) checkWritesSurvive(to *clientv3.Client, cutover int64) {
 	var last *clientv3.PutResponse
 	x.until(recoveryTimeout, "the destination accepts writes", func(ctx context.Context) (err error) {

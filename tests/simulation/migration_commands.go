@@ -19,23 +19,27 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// migrateCommand is one run of kvctl migrate, on a machine of its own.
+// migrateCommand is one execution of `kvctl migrate`, on its own simulated machine.
 type migrateCommand struct {
 	x       *migration
 	name    string
 	machine *whole.Machine
-	// from and to are its clients, and status is the destination's at its start.
+	// from and to are the command's clients of the source and the destination. status is the
+	// destination's standby status when the command started.
 	from, to *clientv3.Client
 	status   *kvdpb.StandbyStatus
 	dir      string
 	ctrlC    context.CancelFunc
 
-	// interruption may be nil. calls counts the calls of the current step by method.
+	// interruption describes how the command will be interrupted, or is nil. calls counts the RPCs
+	// of the command's current step, by method.
 	interruption *callInterruption
 	calls        map[string]int
-	// killIn is the number of calls until the command is killed while it cleans up, or 0.
+	// killIn is the number of RPCs after which the command is killed while it cleans up after
+	// Ctrl-C. 0 means that it is not killed.
 	killIn int
-	// outside runs a function that outlives the command.
+	// outside receives a function to run outside the command's simulated process, so that the
+	// function keeps running after the command has exited.
 	outside chan func()
 
 	// disturbed is set if the command was interrupted, or ran during a member's fault.
@@ -44,7 +48,8 @@ type migrateCommand struct {
 	done             chan struct{}
 }
 
-// callEffect is what becomes of the call at which a command is interrupted.
+// callEffect is what happens to the RPC at which a command is interrupted: it is not sent, its
+// reply is lost, or it arrives late.
 type callEffect string
 
 const (
@@ -53,7 +58,8 @@ const (
 	callDelayed   callEffect = "during the call, which arrives late"
 )
 
-// interruptionCause is what happens to the command.
+// interruptionCause is the reason why a command is interrupted, such as a kill or a connection
+// error.
 type interruptionCause string
 
 const (
@@ -63,23 +69,25 @@ const (
 	causeMemberFault interruptionCause = "member fault"
 )
 
-// callInterruption strikes at a call that is counted from the start of a step.
+// callInterruption describes how a kvctl command is interrupted, and at which RPC. RPCs are counted
+// from the start of the given migration step.
 type callInterruption struct {
 	step standby.Step
-	// left is the number of calls until it strikes, or 0 afterward.
+	// left is the number of RPCs until the interruption, or 0 once it has happened.
 	left     int
 	counting bool
 	cause    interruptionCause
 	effect   callEffect
 }
 
-// maxCountedCalls is how many calls of one method count in a step. Otherwise nearly all
-// interruptions would hit polls and reads of keys.
+// maxCountedCalls is how many RPCs of one method count toward an interruption within one migration
+// step. Without this limit, nearly all interruptions would hit status polls and key reads.
 const maxCountedCalls = 4
 
 var errCommandKilled = errors.New("killed")
 
-// newInterruption returns an interruption at one of the next calls from a step on, if it is wanted.
+// newInterruption returns a random interruption at one of the first calls RPCs from the start of
+// the given step. It returns nil if wanted is false.
 func (x *migration) newInterruption(wanted bool, step standby.Step, calls int) *callInterruption {
 	if !wanted {
 		return nil
@@ -162,7 +170,8 @@ func (c *migrateCommand) connect(cluster *round) *clientv3.Client {
 	return client
 }
 
-// migrateStream treats each message as a call.
+// migrateStream wraps a gRPC stream so that each sent or received message counts as an RPC at which
+// the command can be interrupted.
 type migrateStream struct {
 	grpc.ClientStream
 	c      *migrateCommand
@@ -187,8 +196,9 @@ func (s *migrateStream) pass(direction string, transfer func(any) error, m any) 
 
 var errConnectionLost = status.Error(codes.Unavailable, "the connection was lost")
 
-// intercept makes a call, unless the command's interruption is due. delay makes it take effect
-// without waiting for the reply.
+// intercept makes an RPC by running call, unless the command is to be interrupted at this RPC. The
+// function delay sends the request without waiting for the reply, for an interruption whose request
+// arrives late.
 func (c *migrateCommand) intercept(method string, call func() error, delay func()) error {
 	x, at := c.x, c.interruption
 	if c.killIn > 0 {
@@ -224,8 +234,8 @@ func (c *migrateCommand) intercept(method string, call func() error, delay func(
 	return errConnectionLost
 }
 
-// due counts a call, and reports whether the interruption strikes at it. Only the newest command is
-// interrupted, and a cutover at its last call at the latest.
+// due counts an RPC, and reports whether the command must be interrupted at it. Only the newest
+// command is interrupted. A cutover is interrupted no later than at its final RPC, Open.
 func (c *migrateCommand) due(method string) bool {
 	at := c.interruption
 	if at == nil || !at.counting || at.left == 0 || c != c.x.commands[len(c.x.commands)-1] {
@@ -247,8 +257,9 @@ func (c *migrateCommand) runOutside(do func()) {
 	}
 }
 
-// deliverLate sends a copy of a request over another connection. It stands for a request that the
-// network delays, and whose cancellation does not arrive in time.
+// deliverLate sends a copy of a request over another connection after a short delay. This simulates
+// a request that the network delays, and that the server executes although the client has canceled
+// it.
 func (c *migrateCommand) deliverLate(cluster *round, method string, req, reply any) {
 	req, reply = proto.Clone(req.(proto.Message)), proto.Clone(reply.(proto.Message))
 	c.runOutside(func() {
@@ -260,8 +271,8 @@ func (c *migrateCommand) deliverLate(cluster *round, method string, req, reply a
 	})
 }
 
-// failMember injects a fault into one member of either cluster. The fault often outlasts a cutover,
-// so that the member misses it.
+// failMember injects a fault into one member of the source or the destination, and later heals it.
+// The fault often lasts until the cutover has finished, so that the member misses the cutover.
 func (x *migration) failMember(during *migrateCommand) {
 	cluster := pick(x.rng, []*round{x.round, x.round, x.dest})
 	m := pick(x.rng, cluster.members)

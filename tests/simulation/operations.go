@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// maxShards bounds the shards with user keys. Each costs CPU time at every restart.
+// maxShards is the maximum number of shards with user keys in a simulation. It is low, because each
+// shard costs CPU time at every member restart.
 const maxShards = 6
 
 // operation is an administrative action, such as a split or a compaction. It may fail, because it
@@ -57,14 +58,15 @@ var operations = []operation{
 	{"membership", changeMembers},
 }
 
-// startOperation starts one of the plan's operations after a delay.
+// startOperation starts a random one of the round's administrative operations after a delay.
 func (r *round) startOperation(delay time.Duration) {
 	if len(r.operations) > 0 {
 		r.operate(pick(r.rng, r.operations), delay, nil)
 	}
 }
 
-// operate starts an operation after a delay, through any member but the one to avoid.
+// operate starts an administrative operation after a delay. It sends the operation to a random
+// member other than avoid.
 func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 	o := &operator{round: r, rng: r.newRand()}
 	r.operating.Go(func() {
@@ -96,8 +98,8 @@ func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 // compact compacts once or twice in a row, and sometimes defragments.
 func compact(ctx context.Context, o *operator) (err error) {
 	for range 1 + o.rng.IntN(2) {
-		// Do not compact beyond the watches that build the history's log, because they must be able
-		// to resume.
+		// Compact no further than the revision that the watches of all keys have reached. They
+		// record the event log for the history check, so they must be able to resume.
 		revision := max(1, min(o.traffic.Seen(), o.watchers.Position())-o.rng.Int64N(10))
 		request := &pb.CompactionRequest{Revision: revision, Physical: o.rng.IntN(3) > 0}
 		_, err = o.newClient(o.via).Do(ctx, history.Request{Compact: request})
@@ -148,7 +150,8 @@ func move(ctx context.Context, o *operator) error {
 	return err
 }
 
-// placeOwners spreads the owners, which otherwise all run on the sequencer's member.
+// placeOwners transfers each shard to a random replica if the plan asks for that. By default, the
+// sequencer's member owns all shards.
 func (r *round) placeOwners() {
 	if !r.spreadOwners || r.founders == 1 {
 		return

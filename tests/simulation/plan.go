@@ -11,18 +11,21 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// plan holds the choices that are derived from the seed before the round starts.
+// plan describes one simulation round: the cluster layout and the features, operations and faults
+// to use. It is derived from the seed before the round starts.
 type plan struct {
 	seed uint64
 	// founders is the number of initial members. Clients connect to these.
 	founders int
-	// threeReplicas overrides the default, which is five replicas on five members.
+	// threeReplicas sets the replica count to three. By default, a five-member cluster has five
+	// replicas per shard.
 	threeReplicas bool
 	// splitKeys divide the keys into the initial shards.
 	splitKeys []string
 	// quorumReads selects --read-mode=quorum.
 	quorumReads bool
-	// spreadOwners gives shards owners other than the sequencer's member.
+	// spreadOwners spreads shard ownership over the members, instead of leaving all shards on the
+	// sequencer's member.
 	spreadOwners bool
 
 	features   []feature
@@ -31,11 +34,13 @@ type plan struct {
 	aims       []aim
 }
 
-// named is a feature, an operation, a fault or an aim.
+// named is anything that a plan selects by name: a feature, an operation, a fault or a targeted
+// episode (aim).
 type named interface{ String() string }
 
-// newPlan returns the plan for a seed. If the list only contains names of features, operations or
-// faults, the plan has exactly those of that kind. A name with a leading minus is excluded.
+// newPlan returns the plan for a seed. The argument only restricts the plan: if it names any
+// features, operations or faults, the plan has exactly the named ones of that kind. A name with a
+// leading minus is excluded from the plan.
 func newPlan(seed uint64, only []string) (*plan, error) {
 	for _, name := range only {
 		if !slices.Contains(allNames(), strings.TrimPrefix(name, "-")) {
@@ -52,19 +57,20 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		p.faults = []fault{faults[0]}
 	}
 	if p.has(tenantFeature) {
-		// Every host has a member of the tenant.
+		// Keep the default replica count, so that every host runs a member of the tenant.
 		p.founders, p.threeReplicas = pick(rng, []int{3, 3, 5}), false
-		// The flag sets the quota of the host cluster only.
+		// Drop the quota feature, because its flag sets the quota of the host cluster, not that of
+		// the tenant.
 		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
 	}
-	// A single voter has no peer with a copy of its unsynced writes, and its learner receives only
-	// the cluster state. To test that case, these rounds always write the cluster state and lose
-	// power.
+	// A single voter has no peer with a copy of its unsynced writes, and its learner replicates
+	// only the cluster state. To test that case, a single-member round always adds roles, which are
+	// part of the cluster state, and always includes a power loss.
 	if p.founders == 1 && len(only) == 0 {
 		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
 	}
-	// Each aim injects its own faults, so a plan that is limited to named faults includes only
-	// named aims.
+	// Each targeted episode (aim) injects its own faults. If the plan is restricted to named
+	// faults, it therefore includes only the targeted episodes that are also named.
 	p.aims = slices.DeleteFunc(subset(rng, aims, 2, only), func(a aim) bool {
 		named := func(f fault) bool { return slices.Contains(only, f.name) }
 		return p.founders < 3 || slices.ContainsFunc(faults, named) && !slices.Contains(only, a.name)
@@ -94,8 +100,8 @@ func namesOf[T named](all []T) (names []string) {
 	return names
 }
 
-// subset returns the elements whose names are in the list only. If there are none, it selects each
-// element with a probability of 1/oneIn.
+// subset returns the elements of all whose names are listed in the argument only. If no element is
+// listed, it selects each element with a probability of 1/oneIn.
 func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	random := slices.DeleteFunc(slices.Clone(all), func(one T) bool {
 		return rng.IntN(oneIn) != 0 || slices.Contains(only, "-"+one.String())
@@ -106,7 +112,8 @@ func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	return random
 }
 
-// including returns the chosen elements and the named one, in the order of all.
+// including returns chosen plus the element of all with the given name. The result keeps the order
+// of all.
 func including[T named](chosen, all []T, name string) []T {
 	names := append(namesOf(chosen), name)
 	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !slices.Contains(names, one.String()) })
@@ -114,7 +121,8 @@ func including[T named](chosen, all []T, name string) []T {
 
 func pick[T any](rng *rand.Rand, all []T) T { return all[rng.IntN(len(all))] }
 
-// between returns a duration in a range. Each order of magnitude is equally likely.
+// between returns a random duration from least to most. The distribution is log-uniform, so each
+// order of magnitude is equally likely.
 func between(rng *rand.Rand, least, most time.Duration) time.Duration {
 	return time.Duration(float64(least) * math.Pow(float64(most)/float64(least), rng.Float64()))
 }

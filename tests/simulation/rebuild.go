@@ -11,53 +11,61 @@ import (
 )
 
 const (
-	// rebuildSteps is the number of steps between the start of the backup and the disaster.
+	// rebuildSteps is the number of random actions between the start of the backup and the loss of
+	// the cluster.
 	rebuildSteps = 40
 	rebuildPorts = "--tenant-ports=23800-23839"
-	// backupLag is the documented lag of a healthy backup. storageBackoff is the longest pause
-	// between a writer's attempts to reach the storage.
+	// backupLag is the documented maximum lag of a healthy continuous backup. storageBackoff is the
+	// longest pause between the backup writer's attempts to reach the backup storage.
 	backupLag      = 10 * time.Second
 	storageBackoff = 30 * time.Second
-	// observerDelay is how long a new writer may take to list the leases for the first time.
+	// observerDelay is how long a newly started backup writer may take to list the leases for the
+	// first time.
 	observerDelay = 7 * time.Second
 )
 
-// rebuildRound changes a cluster and its tenants under a continuous backup, loses the cluster, and
-// rebuilds it on other machines. It makes one change at a time, so that a model can follow.
+// rebuildRound tests disaster recovery. It changes a cluster and its tenants under a continuous
+// backup, destroys the cluster, and rebuilds it from the backup on other machines. It makes one
+// change at a time, so that a model (storeModel) can track the expected state.
 type rebuildRound struct {
 	*round
 	operator *whole.Machine
-	// identities are the files of all private keys.
+	// identities lists the files of all private keys that can decrypt the backup.
 	identities []string
-	// warned is set if the last procedure has printed a warning.
+	// warned is set if the last simulated kvctl command printed a warning.
 	warned bool
 
 	host *storeModel
-	// tenants are in service, and deleted can be undeleted. byID also has the purged ones.
+	// tenants lists the active tenants, and deleted lists the deleted tenants that can still be
+	// undeleted. byID holds all tenants by cluster ID, including purged ones.
 	tenants, deleted []*storeModel
 	byID             map[uint64]*storeModel
-	// serial makes names and values unique.
+	// serial is a counter that is used to generate unique names and values.
 	serial int
 	saved  *tenantSnapshot
 
-	// crashedAt is set while members are down, and stoppedAt while the backup is stopped.
+	// crashedAt is nonzero while members are down, and stoppedAt is nonzero while the backup is
+	// stopped. Each is the time from which changes may be missing from the backup.
 	crashedAt, stoppedAt time.Time
 	storageDown          bool
-	// outage is the last storage outage.
+	// outage is the period of the most recent outage of the backup storage.
 	outage period
-	// unobserved has the periods in which changes without a revision may lose their time, because
-	// the backup was stopped, or because a writer ended before it had stored them.
+	// unobserved lists the periods in which the backup may not have recorded when changes without a
+	// revision happened, such as changes of leases, users and settings. In these periods, the
+	// backup was stopped, or its writer ended before it had stored the changes.
 	unobserved []period
 	// paused is set once the backup of the cluster or of a tenant has resumed after a pause.
 	paused, compacted bool
 
-	// lostAt is the time of the disaster. The other fields are from the catalog after it.
+	// lostAt is the time at which the cluster was lost. backupEnd, backupID and restorable are read
+	// from the backup's catalog afterward.
 	lostAt, backupEnd time.Time
 	backupID          uint64
 	restorable        []recovery.Period
 }
 
-// rebuildStep is something that happens to the cluster. weight is its relative frequency.
+// rebuildStep is one random action of a rebuildRound, such as a write or a crash. weight is its
+// relative frequency.
 type rebuildStep struct {
 	weight int
 	run    func(*rebuildRound)
@@ -112,7 +120,8 @@ func (r *rebuildRound) must(what string, err error) {
 	}
 }
 
-// fleet connects through a running member.
+// fleet returns a client for the host cluster and its tenants, connected through a random running
+// member.
 func (r *rebuildRound) fleet() provision.Fleet {
 	via := r.members[0]
 	if running := slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return !m.Running() }); len(running) > 0 {
@@ -123,10 +132,12 @@ func (r *rebuildRound) fleet() provision.Fleet {
 
 func (r *rebuildRound) stores() []*storeModel { return append([]*storeModel{r.host}, r.tenants...) }
 
-// mayHaveGaps reports whether history may have been discarded while no backup needed it.
+// mayHaveGaps reports whether the backup may lack some revisions, because a compaction may have
+// discarded them while a backup was paused.
 func (r *rebuildRound) mayHaveGaps() bool { return r.paused && r.compacted }
 
-// idle sometimes lasts longer than the minute after which an idle cluster stores a file.
+// idle does nothing for a random time. Sometimes it waits for more than a minute, the interval at
+// which the backup of an idle cluster stores a file.
 func (r *rebuildRound) idle() {
 	d := between(r.rng, 2*time.Second, 12*time.Second)
 	if r.rng.IntN(12) == 0 {
@@ -144,7 +155,8 @@ func (r *rebuildRound) controlBackup() {
 	}
 }
 
-// toggleStorage begins or ends an outage, in which the storage is full or fails every access.
+// toggleStorage begins or ends an outage of the backup storage. During an outage, the storage is
+// full or fails every access.
 func (r *rebuildRound) toggleStorage() {
 	if r.storageDown {
 		r.repairStorage()
@@ -166,7 +178,8 @@ func (r *rebuildRound) repairStorage() {
 	}
 }
 
-// writerMayFail reports whether the storage is down, or a writer may not have stored a file since.
+// writerMayFail reports whether a backup writer may be failing at the given time: the backup
+// storage is down, or has recovered so recently that the writer may not have stored a file yet.
 func (r *rebuildRound) writerMayFail(now time.Time) bool {
 	return r.storageDown || now.Before(r.outage.to.Add(storageBackoff+backupLag))
 }
@@ -185,7 +198,9 @@ func (r *rebuildRound) unstoredSince(now time.Time) time.Time {
 	return since
 }
 
-// toggleCrash crashes one member or all, or restarts them. A minority stays down for some steps.
+// toggleCrash restarts the crashed members if there are any, and otherwise crashes one member or
+// all members. If the cluster keeps its quorum, the crashed member stays down during the following
+// actions.
 func (r *rebuildRound) toggleCrash() {
 	if !r.crashedAt.IsZero() {
 		r.revive()
@@ -215,8 +230,8 @@ func (r *rebuildRound) revive() {
 	r.crashedAt = time.Time{}
 }
 
-// loseCluster switches all members off for good. It reports whether the backup must have every
-// change, because kvd has said so.
+// loseCluster powers off all members permanently. It reports whether kvd had confirmed that the
+// backup contains every change.
 func (r *rebuildRound) loseCluster() (complete bool) {
 	switch n := r.rng.IntN(4); {
 	case !r.stoppedAt.IsZero():

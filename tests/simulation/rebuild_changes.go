@@ -23,13 +23,15 @@ import (
 
 const (
 	maxTenants = 3
-	// ownTarget is where tenants have backups of their own.
+	// ownTarget is the backup URL for tenants that have their own backup, separate from the host
+	// cluster's.
 	ownTarget = "file://" + whole.SharedDir + "/own"
 )
 
 var tenantNames = []string{"a", "b", "c", "d"}
 
-// alreadyDone has the errors of a repeated request whose first attempt took effect.
+// alreadyDone lists the errors that a retried request returns if its first attempt has taken
+// effect.
 var alreadyDone = []error{
 	rpctypes.ErrLeaseExist, rpctypes.ErrLeaseNotFound, rpctypes.ErrUserAlreadyExist, rpctypes.ErrUserNotFound, rpctypes.ErrRoleAlreadyExist,
 }
@@ -157,7 +159,8 @@ func (r *rebuildRound) changeConfig() {
 	})
 }
 
-// compactStore may fail: a physical compaction is rejected while the backup lacks the history.
+// compactStore compacts the host cluster or a random tenant. It ignores errors, because a physical
+// compaction is rejected until the backup has stored the history that it would discard.
 func (r *rebuildRound) compactStore() {
 	s, physical := pick(r.rng, r.stores()), r.rng.IntN(2) == 0
 	err := r.fleet().In(context.Background(), s.name, func(ctx context.Context, conn provision.Conn) error {
@@ -185,14 +188,15 @@ func tenantsServe(ctx context.Context, via *member) error {
 	return errors.Join(err, errorOf(via.cli.Get(ctx, "a")))
 }
 
-// freeName returns a name that no tenant in service has. Former tenants may have had it.
+// freeName returns a name that no active tenant has. A deleted tenant may have had that name.
 func (r *rebuildRound) freeName() string {
 	return pick(r.rng, slices.DeleteFunc(slices.Clone(tenantNames), func(name string) bool {
 		return slices.ContainsFunc(r.tenants, func(t *storeModel) bool { return t.name == name })
 	}))
 }
 
-// administer restarts crashed members and sends one request. It returns the time of the request.
+// administer restarts any crashed members, and sends one tenant administration request, which must
+// succeed. It returns the time at which the request was sent.
 func (r *rebuildRound) administer(what string, request func(context.Context, kvdpb.TenantAdminClient) error) time.Time {
 	r.revive()
 	r.Note("OPERATION %s", what)
@@ -223,7 +227,7 @@ func (r *rebuildRound) createTenant() {
 	r.Counts["tenants created"]++
 }
 
-// changeTenant changes a limit, and sometimes the name.
+// changeTenant changes a random tenant's watch limit, and sometimes renames the tenant.
 func (r *rebuildRound) changeTenant() {
 	t := pick(r.rng, r.tenants)
 	req := &kvdpb.TenantChangeRequest{Name: t.name, NewName: t.name, Settings: &kvdpb.TenantSettings{Watches: new(uint64(1000 + r.next()))}}
@@ -233,7 +237,8 @@ func (r *rebuildRound) changeTenant() {
 	began := r.administer(fmt.Sprintf("change %s, to be named %s", t, req.NewName), func(ctx context.Context, admin kvdpb.TenantAdminClient) error {
 		return errorOf(admin.Change(ctx, req))
 	})
-	// A new name restarts the tenant's writer, which forgets its unstored lease changes.
+	// Renaming a tenant restarts its backup writer, which then loses the lease changes that it has
+	// not stored yet.
 	if req.NewName != t.name && r.writerMayFail(began) {
 		r.unobserved = append(r.unobserved, period{r.unstoredSince(began), time.Now().Add(observerDelay)})
 	}
@@ -243,7 +248,8 @@ func (r *rebuildRound) changeTenant() {
 	r.host.set(began, effect)
 }
 
-// deleteTenant deletes a tenant other than the last one, and often purges it.
+// deleteTenant deletes a random tenant, unless only one is left. Half of the time, it also purges
+// that tenant.
 func (r *rebuildRound) deleteTenant() {
 	if len(r.tenants) == 1 {
 		return
@@ -281,7 +287,8 @@ func (r *rebuildRound) undeleteTenant() {
 	}))
 }
 
-// tenantSnapshot is a snapshot file with its keys, leases and users.
+// tenantSnapshot is a tenant's snapshot file, together with the keys, leases and users that the
+// file must contain.
 type tenantSnapshot struct {
 	file []byte
 	data state

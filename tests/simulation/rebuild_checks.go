@@ -19,29 +19,33 @@ import (
 )
 
 const (
-	// timeAccuracy is the manual's "about one second".
+	// timeAccuracy is the allowed error of a point-in-time restore. The documentation promises
+	// "about one second".
 	timeAccuracy = 1500 * time.Millisecond
-	// substituteTTL is the TTL of a restored lease that ended before it could be recorded.
+	// substituteTTL is the TTL, in seconds, that a restore gives to a lease that ended before the
+	// backup could record its real TTL.
 	substituteTTL = 5
 	hostFile      = whole.SharedDir + "/host.db"
 )
 
-// claim is what kvd says about the restore of the host cluster or of one tenant.
+// claim is what kvd reports about the restored state of the host cluster or of one tenant. The test
+// checks the restored data against it.
 type claim struct {
-	// period has the times whose state the restore may have.
+	// period is the time span from which the restored state may come.
 	period
 	// id is the cluster ID of the tenant in the backup.
 	id uint64
 	// uncertain is set if kvd warns that users, leases or the configuration may be older.
 	uncertain bool
-	// expiring has the leases with substituteTTL. They and their keys may be gone at any time.
+	// expiring lists the restored leases whose TTL is substituteTTL. These leases and their keys
+	// may expire at any time during the check.
 	expiring []int64
-	// skip has the entries that are not compared.
+	// skip lists the state entries that are left out of the comparison with the model.
 	skip []string
 }
 
-// rebuildCluster restores the backup on new machines, and compares the result with the model.
-// complete says that the backup must have every change.
+// rebuildCluster restores the backup on new machines, and compares the result with the model. If
+// complete is set, the backup must contain every change.
 func (r *rebuildRound) rebuildCluster(complete bool) {
 	r.lostAt = time.Now()
 	r.readCatalog()
@@ -73,7 +77,7 @@ func (r *rebuildRound) rebuildCluster(complete bool) {
 	}
 }
 
-// readCatalog is "kvctl backup list".
+// readCatalog reads the backup's ID, end time and restorable periods, as "kvctl backup list" does.
 func (r *rebuildRound) readCatalog() {
 	r.must("backup list", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
 		b, err := v.open(ctx, recovery.Selection{})
@@ -94,7 +98,8 @@ func (r *rebuildRound) readCatalog() {
 	}))
 }
 
-// replaceOneTenant takes one tenant of the rebuilt cluster to another time.
+// replaceOneTenant restores one tenant of the rebuilt cluster to another point in time, and
+// compares that tenant with the model.
 func (r *rebuildRound) replaceOneTenant() {
 	at := r.chooseTime()
 	claims := r.restoreFiles(at)
@@ -119,7 +124,8 @@ func (r *rebuildRound) replaceOneTenant() {
 	r.compareStore("the replaced tenant "+name, model, got, c)
 }
 
-// chooseTime returns a time that the catalog calls restorable, often the edge of a period.
+// chooseTime returns a random time that the backup's catalog lists as restorable. It is often the
+// first or last instant of a restorable period.
 func (r *rebuildRound) chooseTime() time.Time {
 	var times []time.Time
 	for _, p := range r.restorable {
@@ -133,11 +139,13 @@ func (r *rebuildRound) chooseTime() time.Time {
 	return at
 }
 
-// seconds converts a time to the format of the log.
+// seconds converts a time to virtual seconds since the start of the simulation, as the log prints
+// times.
 func (r *rebuildRound) seconds(t time.Time) float64 { return (r.Now() - time.Since(t)).Seconds() }
 
-// restoreFiles is "kvctl backup restore" for the host cluster and each tenant. Only the host
-// cluster's file is kept. The zero time selects the newest state, which must have every change.
+// restoreFiles restores the host cluster and each tenant to snapshot files, as "kvctl backup
+// restore" does, and keeps only the host cluster's file. A zero time selects the newest state,
+// which must contain every change.
 func (r *rebuildRound) restoreFiles(at time.Time) (claims map[string]*claim) {
 	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
 		b, err := v.open(ctx, recovery.Selection{Cluster: r.backupID})
@@ -276,9 +284,10 @@ func (r *rebuildRound) compareStore(what string, model *storeModel, got state, c
 	}
 }
 
-// compareEntry fails unless an entry had a value at the claimed time. Keys always must. Other
-// entries may be older if the change was not observed, but then kvd must warn, unless the change
-// was reversed before kvd could notice.
+// compareEntry fails the round unless the model's entry had the restored value got at some time in
+// the claimed period. That is always required for keys. Other entries, such as users and leases,
+// may have an older value if the backup could not observe their change. kvd must then have warned,
+// unless the change was reverted before kvd could notice it.
 func (r *rebuildRound) compareEntry(what string, model *storeModel, entry, got string, c *claim) {
 	had := func(p period) bool {
 		return slices.ContainsFunc(model.during(entry, p), func(value string) bool { return c.lasting(value) == c.lasting(got) })
@@ -297,7 +306,7 @@ func (r *rebuildRound) compareEntry(what string, model *storeModel, entry, got s
 		what, entry, got, r.seconds(c.from), r.seconds(c.to), model.during(entry, c.period), c.uncertain)
 }
 
-// lasting leaves out the keys of expiring leases.
+// lasting returns a list of keys without the keys that are attached to the leases in c.expiring.
 func (c *claim) lasting(value string) string {
 	for _, id := range c.expiring {
 		value = editList(value, describeLease(id))
@@ -305,7 +314,8 @@ func (c *claim) lasting(value string) string {
 	return value
 }
 
-// checkResumedBackup checks that the backup continues, and with its newest keys.
+// checkResumedBackup checks that the rebuilt cluster resumes the continuous backup, with the most
+// recent encryption keys.
 func (r *rebuildRound) checkResumedBackup(host *claim) {
 	s, newest := r.backupState(), period{r.backupEnd.Add(-timeAccuracy), r.lostAt}
 	if s.Target == "" {
@@ -318,7 +328,8 @@ func (r *rebuildRound) checkResumedBackup(host *claim) {
 	r.compareEntry("the host cluster", r.host, encryptionEntry, describeEncryption(s.Settings), &claim{period: newest})
 }
 
-// checkRetiredPorts checks that a new tenant does not get the port of a former one.
+// checkRetiredPorts checks that a new tenant in the rebuilt cluster does not get the port of a
+// former tenant.
 func (r *rebuildRound) checkRetiredPorts(host *claim) {
 	var port uint32
 	r.administer("create a tenant in the second cluster", func(ctx context.Context, admin kvdpb.TenantAdminClient) error {

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 )
 
-// timing says when an interruption strikes, relative to its call.
+// timing says whether an RPC is interrupted before, during or after its execution.
 type timing string
 
 const (
@@ -28,18 +28,22 @@ const (
 
 var errInterrupted = status.Error(codes.Unavailable, "the simulator has interrupted the call")
 
-// interruption fails one call of a procedure. The zero value fails none.
+// interruption makes one RPC or storage read of a simulated kvctl command fail. The zero value
+// makes nothing fail.
 type interruption struct {
-	// calls and reads count down to the request or the read of the storage that fails.
+	// calls is the number of RPCs, and reads the number of backup storage reads, until the one that
+	// fails.
 	calls, reads int
 	timing       timing
 	// delay is how long a call runs before it is interrupted, for duringCall.
 	delay time.Duration
-	// strike is called at the interruption. It may cancel the procedure, as Ctrl-C does.
+	// strike is called at the moment of the interruption. It may cancel the whole command, as
+	// Ctrl-C does.
 	strike func(what string)
 }
 
-// fleet returns a fleet whose calls, to the host cluster or to a tenant, can be interrupted.
+// fleet wraps a provision.Fleet so that its RPCs to the host cluster and to tenants can be
+// interrupted.
 func (i *interruption) fleet(f provision.Fleet) provision.Fleet {
 	enter := f.Enter
 	f.Host = interruptedConn{f.Host, i}
@@ -55,7 +59,8 @@ func (i *interruption) due() bool {
 	return i.calls == 0
 }
 
-// interrupt runs none, a part or all of a call, and fails it.
+// interrupt skips an RPC, cancels it midway or runs it completely, depending on i.timing. It then
+// always returns errInterrupted.
 func (i *interruption) interrupt(method string, cancel func(), call func()) error {
 	defer cancel()
 	if i.timing == duringCall {
@@ -82,7 +87,8 @@ func (c interruptedConn) Invoke(ctx context.Context, method string, req, reply a
 	return c.interrupt(method, cancel, func() { _ = c.Conn.Invoke(ctx, method, req, reply, options...) })
 }
 
-// NewStream implements grpc.ClientConnInterface. The only stream of a procedure is an upload.
+// NewStream implements grpc.ClientConnInterface. It treats every stream as a snapshot upload, the
+// only stream that these kvctl commands open.
 func (c interruptedConn) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {

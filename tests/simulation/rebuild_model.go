@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The entries of a state. All keys are one entry, and so are all users and roles, because a backup
-// must restore each of these sets as it was at one time. The prefixes are followed by a name.
+// These constants name the entries of a state map. All keys together form one entry, and so do all
+// users and roles, because a backup must restore each of these sets as it was at a single point in
+// time. For the prefixes, the entry's name is the prefix followed by the name or ID of the item.
 const (
 	keysEntry       = "keys"
 	usersEntry      = "users"
@@ -31,7 +32,8 @@ func isConfig(entry string) bool {
 	return strings.HasPrefix(entry, settingPrefix) || strings.HasPrefix(entry, limitPrefix)
 }
 
-// state describes a cluster or a tenant as text. A missing entry is the same as an empty one.
+// state describes the contents of a cluster or a tenant, as a map from entry names to text. A
+// missing entry is the same as an empty one.
 type state map[string]string
 
 // period is a span of time that includes both ends.
@@ -39,7 +41,8 @@ type period struct{ from, to time.Time }
 
 func (p period) contains(t time.Time) bool { return !t.Before(p.from) && !t.After(p.to) }
 
-// change is a value of an entry. It took effect at some time during the period.
+// change is a new value of a state entry. The value took effect at an unknown time within the
+// period.
 type change struct {
 	period
 	value string
@@ -111,8 +114,8 @@ func (s state) named(prefix string) (names []string) {
 	return names
 }
 
-// editList changes a sorted, comma-separated list. It removes the items that contain a text, unless
-// that is empty, and then adds items.
+// editList edits a sorted, comma-separated list. It removes the items that contain the text remove,
+// unless remove is empty, and then adds the items in add.
 func editList(list, remove string, add ...string) string {
 	items := slices.DeleteFunc(strings.Split(list, ","), func(item string) bool {
 		return item == "" || remove != "" && strings.Contains(item, remove)
@@ -126,7 +129,7 @@ func describeKey(key, value string, lease int64) string {
 
 func describeLease(id int64) string { return fmt.Sprintf(" (lease %d)", id) }
 
-// readData adds the keys and leases of a running cluster or tenant.
+// readData reads the keys and leases of a running cluster or tenant into s.
 func (s state) readData(ctx context.Context, conn provision.Conn) error {
 	keys, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {
@@ -146,7 +149,7 @@ func (s state) readData(ctx context.Context, conn provision.Conn) error {
 	return err
 }
 
-// readUsers adds the users and roles, and whether authentication is enabled.
+// readUsers reads the users, the roles and whether authentication is enabled into s.
 func (s state) readUsers(ctx context.Context, conn provision.Conn) error {
 	auth := pb.NewAuthClient(conn)
 	add := func(item string) { s[usersEntry] = editList(s[usersEntry], "", item) }
@@ -181,7 +184,8 @@ func (s state) readUsers(ctx context.Context, conn provision.Conn) error {
 	return err
 }
 
-// readConfig adds the rate limits and the settings, except those of the host cluster's backup.
+// readConfig reads the rate limits and the settings into s. It omits the settings of the host
+// cluster's backup.
 func (s state) readConfig(ctx context.Context, conn provision.Conn) error {
 	admin := kvdpb.NewShardAdminClient(conn)
 	settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})

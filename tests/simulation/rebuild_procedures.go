@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// invocation is one run of a procedure on the operator's machine. It stands in for kvctl.
+// invocation is one execution of a simulated kvctl command on the operator's machine.
 type invocation struct {
 	*rebuildRound
 	fault   *interruption
@@ -52,10 +52,10 @@ func (v invocation) open(ctx context.Context, s recovery.Selection) (*recovery.B
 	return b, err
 }
 
-// procedure is the work of one kvctl command.
+// procedure is a function that does the work of one kvctl command.
 type procedure func(context.Context, invocation) error
 
-// invoke runs a procedure once.
+// invoke runs a simulated kvctl command once, with the given interruption.
 func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
 	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
@@ -70,8 +70,9 @@ func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
 	return r.operator.Exec(func(root string) error { return p(ctx, invocation{r, fault, fleet, root}) })
 }
 
-// persist repeats a procedure until it reports success or has run without an interruption. calls
-// and reads are about how many requests it sends and how many files it reads.
+// persist runs a simulated kvctl command with random interruptions, and retries it until it
+// succeeds or has run without an interruption. calls and reads are the approximate numbers of RPCs
+// that the command sends and files that it reads.
 func (r *rebuildRound) persist(name string, calls, reads int, p procedure) error {
 	r.Counts[name]++
 	r.warned = false
@@ -95,7 +96,8 @@ func (r *rebuildRound) persist(name string, calls, reads int, p procedure) error
 	}
 }
 
-// newKey returns a public key. The operator keeps all private keys.
+// newKey generates a key pair for backup encryption and returns the public key. It saves the
+// private key on the operator's machine, next to all earlier ones.
 func (r *rebuildRound) newKey() string {
 	public, private, err := ed25519.GenerateKey(nil)
 	r.must("generating a key", err)
@@ -123,8 +125,8 @@ func describeEncryption(s recovery.Settings) string {
 	return fmt.Sprintf("%d days, tenants %t, keys %q", s.Days, s.Tenants, s.Keys)
 }
 
-// start starts the backup, or changes its keys and retention period. Every attempt must leave the
-// old settings or all the new ones.
+// start starts the backup, or changes its encryption keys and retention period. Even an interrupted
+// attempt must leave either all the old settings or all the new ones.
 func (r *rebuildRound) start() {
 	r.revive()
 	wanted := recovery.Settings{Target: backupTarget, Days: 1 + r.rng.IntN(100), Tenants: true}
@@ -147,7 +149,8 @@ func (r *rebuildRound) start() {
 		r.must("backup start", err)
 	}
 	r.host.set(began, state{targetEntry: wanted.Target, encryptionEntry: describeEncryption(wanted)})
-	// New keys restart the writer, which forgets the lease changes that it has not stored.
+	// Changing the encryption keys restarts the backup writer, which then loses the lease changes
+	// that it has not stored yet.
 	if since := cmp.Or(r.stoppedAt, r.unstoredSince(began)); old.Target != "" || !r.stoppedAt.IsZero() {
 		r.unobserved = append(r.unobserved, period{since, time.Now().Add(observerDelay)})
 	}
@@ -221,7 +224,8 @@ func (r *rebuildRound) verifyFiles() {
 	}))
 }
 
-// rebuildWith returns a rebuild with options. id selects the backup, unless it is 0.
+// rebuildWith returns a simulated "kvctl backup rebuild" command with the given options. If id is
+// not 0, it selects the backup by its cluster ID.
 func rebuildWith(options recovery.Rebuild, id uint64) procedure {
 	return func(ctx context.Context, v invocation) error {
 		rebuild := options

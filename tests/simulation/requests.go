@@ -15,15 +15,17 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// variedKV adds the plan's features to the requests of a recorded client. It changes a request in
-// place, so the history holds what was sent and checks the response against that.
+// variedKV is a KV client that varies requests according to the round's features, for example with
+// large values or more read options. It changes each request in place, so that the recorded history
+// holds the request that was really sent.
 type variedKV struct {
 	pb.KVClient
 	r   *round
 	rng *rand.Rand
 }
 
-// maxPadding bounds the bytes of all large values of a round, and with them its CPU time.
+// maxPadding limits the total bytes that one round adds to values to make them large. This also
+// limits the round's CPU time.
 const maxPadding = 1 << 20
 
 // Put implements pb.KVClient.
@@ -79,8 +81,9 @@ func (v variedKV) varyTxn(req *pb.TxnRequest) {
 	}
 }
 
-// varyPut makes some values 1 to 8 KiB long, around the threshold for blob files, and a few long
-// enough for a command file. Only half of them can be compressed.
+// varyPut pads some values to 1 to 8 KiB, which is around the size at which Pebble stores values in
+// blob files. It makes a few values so large that the Raft log stores them in a separate file. Only
+// half of the padded values are compressible.
 func (v variedKV) varyPut(req *pb.PutRequest) {
 	if v.rng.IntN(6) != 0 || v.r.padding >= maxPadding || !v.r.has("large-values") {
 		return
@@ -103,7 +106,8 @@ func randomText(rng *rand.Rand, size int, alphabet uint) []byte {
 	return text
 }
 
-// varyRange adds the options that package traffic does not use.
+// varyRange randomly adds range options, such as sort orders and revision filters, that the clients
+// of package traffic do not use.
 func (v variedKV) varyRange(req *pb.RangeRequest) {
 	if !v.r.has("read-options") || req.SortOrder != pb.RangeRequest_NONE {
 		return
@@ -133,7 +137,7 @@ func (r *round) recentRevision(rng *rand.Rand) int64 {
 	return max(1, r.traffic.Seen()-rng.Int64N(1<<rng.IntN(10)))
 }
 
-// allKeys reads all recorded keys.
+// allKeys returns a request that reads all keys of the recorded clients.
 func allKeys() *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(traffic.Begin), RangeEnd: []byte(traffic.End)}
 }

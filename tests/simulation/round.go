@@ -23,29 +23,30 @@ import (
 )
 
 const (
-	// episodes is the number of episodes in a round.
+	// episodes is the number of times that one simulation round injects faults and heals them.
 	episodes = 8
 	// recoveryTimeout is how long the cluster may take to serve again after all faults are healed.
 	recoveryTimeout = 30 * time.Second
 	// completionTimeout is how long an operation may take to finish on a healthy cluster.
 	completionTimeout = 2 * time.Minute
-	// callTimeout bounds one attempt of a call that is not part of the history.
+	// callTimeout limits one attempt of an RPC that is not recorded in the checked history.
 	callTimeout = 10 * time.Second
 )
 
-// round is the state of a running plan.
+// round is the state of one simulation run, which executes a plan of faults and operations against
+// a cluster.
 type round struct {
 	*plan
 	*whole.World
 	rng *rand.Rand
-	// members has every member that is or may be in the cluster. The founders come first.
+	// members lists every member that is or may be in the cluster. The initial members come first.
 	members []*member
 
 	traffic  *traffic.Traffic
 	watchers *traffic.Watchers
 	clients  int
-	// stop ends the workloads. working tracks the workloads and bursts, and operating tracks the
-	// operations.
+	// stop is closed to end the workloads. working tracks the goroutines of workloads and request
+	// bursts, and operating tracks those of administrative operations.
 	stop               chan struct{}
 	working, operating sync.WaitGroup
 	// changingMembers is set while a member joins or leaves.
@@ -152,7 +153,7 @@ func (r *round) initialCluster() string {
 	return "--initial-cluster=" + strings.Join(all, ",")
 }
 
-// gateways returns the members that clients connect to.
+// gateways returns the members that clients connect to, which are the initial members.
 func (r *round) gateways() []*member { return r.members[:r.founders] }
 
 // member returns the member with a name, or nil.
@@ -163,7 +164,7 @@ func (r *round) member(name string) *member {
 	return nil
 }
 
-// exited fails the round unless the member had a reason to exit.
+// exited handles the exit of a member. It fails the round unless the exit was expected.
 func (r *round) exited(machine *whole.Machine, err error) {
 	if m := r.member(machine.Name); m != nil && !m.mayExit {
 		r.Fail("member %s exited: %v", m.Name, err)
@@ -172,8 +173,9 @@ func (r *round) exited(machine *whole.Machine, err error) {
 	}
 }
 
-// connect opens a stock client that reconnects quickly. It gets a token instead of a password,
-// because a client with a password gives up its watches if it cannot log in again.
+// connect opens a stock client that reconnects quickly. The client authenticates with a token
+// instead of a password, because a client with a password closes its watches if it cannot log in
+// again.
 func (r *round) connect(url, token string) *clientv3.Client {
 	quick := grpc.ConnectParams{
 		MinConnectTimeout: 2 * time.Second,
@@ -234,8 +236,8 @@ func within(timeout time.Duration, do func(context.Context) error) error {
 	return do(ctx)
 }
 
-// until is like retry, but fails the round on timeout. It also reports any violation in the history
-// so far, because that is often the cause.
+// until is like retry, but fails the round on timeout. The failure also reports any violation in
+// the recorded history so far, because such a violation is often the cause of the timeout.
 func (r *round) until(timeout time.Duration, what string, try func(context.Context) error) {
 	err := retry(timeout, try)
 	if err == nil {
@@ -262,7 +264,7 @@ func (r *round) noteShards() {
 	}
 }
 
-// awaitReady waits until all members have started, and restarts those that may exit.
+// awaitReady waits until all members are ready. Meanwhile it restarts any member that is down.
 func (r *round) awaitReady(when string) {
 	r.until(recoveryTimeout, "all members are ready "+when, func(context.Context) (err error) {
 		for _, m := range r.members {

@@ -19,17 +19,18 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// scenario is a fixed sequence of faults with checks of its own. The seed decides only latencies
-// and the order of goroutines, so a scenario must pass with every seed.
+// scenario is a simulation with a fixed sequence of faults and its own checks. The seed determines
+// only latencies and the order of goroutines, so a scenario must pass with every seed.
 type scenario struct {
 	name string
 	// members and shards give the cluster's size. flags are passed to every member.
 	members, shards int
 	flags           []string
 	peerTLS         bool
-	// together leaves all owners on the sequencer's member.
+	// together leaves all shards owned by the sequencer's member, instead of spreading them over
+	// the members.
 	together bool
-	// manual leaves a scenario out of the gate.
+	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
 	story  func(*spread)
 }
@@ -80,13 +81,14 @@ var scenarios = []scenario{
 	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
 }
 
-// spread is a scenario's cluster. Unless the scenario keeps the owners together, every member owns
-// shards at the start, and the first member is the sequencer.
+// spread is the cluster that a scenario runs on. Unless scenario.together is set, every member owns
+// shards at the start, and the first member runs the sequencer.
 type spread struct {
 	*round
-	// ids are indexed like members.
+	// ids holds the member IDs, in the same order as the members slice.
 	ids []uint64
-	// keys has one key per shard, and owned the number of shards that prefer each member.
+	// keys holds one key from each shard. owned maps each member's name to the number of shards
+	// whose preferred owner it is.
 	keys  []string
 	owned map[string]uint32
 }
@@ -161,8 +163,8 @@ func (s *spread) status(ctx context.Context, m *member) (*kvdpb.StatusResponse, 
 	return m.admin().Status(ctx, &kvdpb.StatusRequest{})
 }
 
-// awaitSpread waits until there is no problem, the first member is the sequencer, and all shards
-// are at their preferred owners.
+// awaitSpread waits until the status reports no problem, the first member runs the sequencer, and
+// every shard is owned by its preferred owner.
 func (s *spread) awaitSpread() {
 	s.eventually("the cluster is healthy and the owners are spread", func(ctx context.Context) error {
 		status, err := s.status(ctx, s.members[0])
@@ -185,7 +187,8 @@ func (s *spread) awaitSpread() {
 	})
 }
 
-// awaitService waits until serveAll succeeds, and returns its revision.
+// awaitService waits until all the given members serve reads and writes on every shard (see
+// serveAll). It returns the newest revision that it wrote.
 func (s *spread) awaitService(members []*member) (revision int64) {
 	s.eventually(fmt.Sprint(len(members), " members serve"), func(ctx context.Context) (err error) {
 		revision, err = s.serveAll(ctx, members)

@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// setClocksBack stops a member while the other members' clocks are a day ahead, and restarts it
-// after they have been corrected.
+// setClocksBack stops a member while the other members' wall clocks are a day ahead. It then
+// corrects the clocks and restarts the member, and the whole cluster must serve again.
 func setClocksBack(s *spread) {
 	s.awaitService(s.members)
 	stopped := s.members[1]
@@ -25,8 +25,9 @@ func setClocksBack(s *spread) {
 	s.awaitService(s.members)
 }
 
-// failSnapshotThenSetClocksBack makes the snapshots for a lagging member fail while the senders'
-// clocks are a day ahead. The member must catch up after they have been corrected.
+// failSnapshotThenSetClocksBack makes the Raft snapshot transfers to a lagging member fail while
+// the senders' wall clocks are a day ahead. The member must catch up after the clocks have been
+// corrected.
 func failSnapshotThenSetClocksBack(s *spread) {
 	lagging := s.members[2]
 	others := s.others(lagging)

@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// The scenarios in this file count the round trips of requests from concurrent clients. Their
-// delays are far above the random ones of the simulated network and disks.
+// The scenarios in this file measure the latency of concurrent clients' requests in network round
+// trips. They add link and disk delays that are far larger than the simulator's random delays, so
+// that the added delays dominate.
 
 // concurrentLoad is an operation that 20 clients repeat through one member.
 type concurrentLoad struct {
@@ -27,7 +28,7 @@ type concurrentLoad struct {
 
 func timedPut(key string) preparation { return timedOp(clientv3.OpPut(key, "v")) }
 
-// checkMedian fails if the median latency is above limit times unit.
+// checkMedian runs the load and fails the scenario if the median latency is above limit times unit.
 func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64) {
 	var took []time.Duration
 	var clients sync.WaitGroup
@@ -43,7 +44,8 @@ func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64
 					}
 					time.Sleep(time.Duration(rng.Int64N(int64(unit))))
 					began := s.Now()
-					// The first requests let the owner measure its round trips.
+					// Ignore each client's first 8 requests, during which the shard owner is still
+					// measuring its round-trip times.
 					if err = timed(); n >= 8 {
 						took = append(took, s.Now()-began)
 					}
@@ -73,7 +75,8 @@ func countConcurrentPuts(s *spread) {
 	s.checkMedian(concurrentLoad{"puts with slow syncs", leader, s.keys, timedPut}, roundTrip+syncTime, 1.4)
 }
 
-// countConcurrentRevocations checks that a revocation does not wait for those of other clients.
+// countConcurrentRevocations checks that a lease revocation does not wait for the revocations of
+// other clients.
 func countConcurrentRevocations(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
@@ -81,9 +84,10 @@ func countConcurrentRevocations(s *spread) {
 	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 2.6)
 }
 
-// countAtRemoteOwner checks an owner that is far from the sequencer. Reads wait for no other
-// request, and still cover the writes of other owners. A put waits for earlier requests for
-// revisions, but not for reads.
+// countAtRemoteOwner checks the latency at a shard owner that has a slow link to the sequencer. A
+// read must not wait for any other request, and must still reflect the writes that other owners
+// have acknowledged. A put may wait for the owner's earlier requests for new revisions, but must
+// not wait for reads.
 func countAtRemoteOwner(s *spread) {
 	s.awaitService(s.members)
 	near, remote := s.members[0], s.members[1]

@@ -12,12 +12,14 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// plannedOperations are the operations that must not skip a revision.
+// plannedOperations lists the administrative operations that must not cause a gap in the sequence
+// of revisions.
 var plannedOperations = []string{"split", "merge", "transfer", "move", "move-leader"}
 
-// operateWithoutFaults runs planned operations while clients write through all members. No write
-// may fail, no revision may be skipped, and every member's watch must deliver all of them in order.
-// The ordinary mix cannot check this, because its faults may skip revisions.
+// operateWithoutFaults runs splits, merges, transfers and moves while clients write through all
+// members. No write may fail, no revision may be skipped, and a watch on each member must deliver
+// all revisions in order. The rounds with random faults cannot check this, because a fault may skip
+// revisions.
 func operateWithoutFaults(s *spread) {
 	first := s.awaitService(s.members) + 1
 	var watches []clientv3.WatchChan

@@ -18,8 +18,9 @@ func (s *spread) must(what string, call func(context.Context) error) {
 	}
 }
 
-// killLeaseOwner kills the owner of the leases twice. A lease's remaining TTL must be neither reset
-// nor lost, and a lease that expires during the failover must be deleted.
+// killLeaseOwner twice kills the member that owns the shard with the client leases. A lease's
+// remaining TTL must be neither reset nor lost, and a lease that expires during the failover must
+// be deleted.
 func killLeaseOwner(s *spread) {
 	via := s.members[0]
 	leases := map[string]clientv3.LeaseID{}
@@ -34,8 +35,8 @@ func killLeaseOwner(s *spread) {
 		})
 	}
 	granted := s.Now()
-	// A checkpoint is logged after each eighth of the TTL, so the one at 35 s is in the log by
-	// then.
+	// A lease's remaining TTL is checkpointed after each eighth of its TTL. After this sleep, the
+	// Raft log has the checkpoint that leaves 35 s of the 40 s lease.
 	time.Sleep(9 * time.Second)
 	for range 2 {
 		var owner *member
@@ -71,8 +72,9 @@ func killLeaseOwner(s *spread) {
 	})
 }
 
-// killDuringMerge kills an owner at three points soon after a merge has begun. The merge may finish
-// or be given up, but every key must stay writable and no write may be lost.
+// killDuringMerge runs three shard merges, and kills a shard owner at a slightly different time
+// soon after each has begun. A merge may finish or be aborted, but every key must stay writable and
+// no write may be lost.
 func killDuringMerge(s *spread) {
 	const keys = 200
 	key := func(i int) string { return fmt.Sprintf("kill/%03d", i) }

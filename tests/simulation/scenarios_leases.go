@@ -19,9 +19,10 @@ type session struct {
 	revoked bool
 }
 
-// revokeUnderFaults revokes leases in one round of Raft while their owner changes. Whatever the
-// outcome of a revocation, the lease and its key must both exist or both be gone. The ordinary mix
-// rarely takes this path, because its leases have keys in several shards.
+// revokeUnderFaults tests the fast path that revokes a lease in a single Raft round, while the
+// shard's owner changes. Whatever the outcome of a revocation, the lease and its key must both
+// exist or both be gone. The rounds with random faults rarely take this path, because their leases
+// have keys in several shards.
 func revokeUnderFaults(s *spread) {
 	s.awaitService(s.members)
 	var sessions []session
@@ -84,7 +85,8 @@ func (s *spread) openAndRevoke(via *member, key string) (x session, ok bool) {
 }
 
 func (x session) check(ctx context.Context, cli *clientv3.Client) error {
-	// A keep-alive waits until a revocation that has begun is complete.
+	// Use a keep-alive to test whether the lease exists, because a keep-alive waits for a
+	// revocation that is in progress.
 	_, err := cli.KeepAliveOnce(ctx, x.id)
 	alive := err == nil
 	if !alive && !errors.Is(err, rpctypes.ErrLeaseNotFound) {

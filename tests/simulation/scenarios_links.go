@@ -16,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// linkCut names a link by the indexes of its members.
+// linkCut identifies a network link to cut, by the indexes of the two members. If both is set, both
+// directions are cut.
 type linkCut struct {
 	from, to int
 	both     bool
@@ -31,8 +32,8 @@ func (s *spread) cutLink(c linkCut) {
 	}
 }
 
-// cutEachKindOfLink cuts one or both directions of a link, both to the sequencer and between two
-// other members. The other links are equivalent to these.
+// cutEachKindOfLink cuts one or both directions of a link, first between the sequencer and another
+// member, and then between two other members. By symmetry, these cases cover all links.
 func cutEachKindOfLink(s *spread) {
 	last := len(s.members) - 1
 	s.checkSingleCuts([]linkCut{{0, 1, true}, {0, 2, false}, {1, 0, false}, {1, last, true}, {last, 1, false}})
@@ -48,8 +49,9 @@ func cutEveryLink(s *spread) {
 	s.checkSingleCuts(all)
 }
 
-// checkSingleCuts checks that with one broken link, every member serves every shard and delivers
-// every event. After the repair the shards return to their owners.
+// checkSingleCuts cuts each of the links in turn. With one broken link, every member must still
+// serve every shard and deliver every watch event. After the link is repaired, the shards must
+// return to their preferred owners.
 func (s *spread) checkSingleCuts(cuts []linkCut) {
 	var watches []clientv3.WatchChan
 	for _, m := range s.members {
@@ -67,8 +69,8 @@ func (s *spread) checkSingleCuts(cuts []linkCut) {
 	}
 }
 
-// awaitReported waits until the status shows the broken link, all shards serve, and a member that
-// is cut from the sequencer has given up its shards.
+// awaitReported waits until the status shows the broken link and all shards are serving. If the
+// link connects a member to the sequencer, it also waits until that member owns no shards.
 func (s *spread) awaitReported(c linkCut) {
 	ends := []uint64{s.ids[c.from], s.ids[c.to]}
 	s.eventually("the status reports the broken link", func(ctx context.Context) error {
@@ -89,8 +91,9 @@ func (s *spread) awaitReported(c linkCut) {
 	})
 }
 
-// cutWithoutRelay lets the last member reach only the second, which cannot reach the sequencer, so
-// no relay connects the last member to the sequencer. It must give up its shards and its clients.
+// cutWithoutRelay cuts links so that the last member can reach only the second member, which cannot
+// reach the sequencer. No member can then relay between the last member and the sequencer. The last
+// member must give up its shards, end its clients' watches and report that it is unhealthy.
 func cutWithoutRelay(s *spread) {
 	last := s.members[4]
 	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
@@ -148,8 +151,8 @@ func delayAllLinks(s *spread) {
 	})
 }
 
-// cutLinkOfTenant checks that the relay also serves a tenant's members, which use the connections
-// of their hosts.
+// cutLinkOfTenant cuts the link between two hosts of a tenant. The tenant must keep serving,
+// because its members use their hosts' connections, which a third host relays.
 func cutLinkOfTenant(s *spread) {
 	s.splitKeys = nil
 	moveIntoTenant(s.round)

@@ -17,7 +17,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// slowSync is below the election timeout, so raft alone does not replace a member with such a disk.
+// slowSync is the fsync duration of a slow disk. It is below the election timeout, so Raft alone
+// would not replace a leader with such a disk.
 const slowSync = 600 * time.Millisecond
 
 // slowDownSequencerDisk checks that a member with a slow disk gives up the sequencer and its
@@ -43,7 +44,8 @@ func slowDownSequencerDisk(s *spread) {
 	})
 	s.awaitService(s.others(slow))
 
-	// Even without requests, the status must report the disk for exactly as long as it is slow.
+	// Even in an idle cluster, the status must keep reporting the slow disk, and must stop
+	// reporting it once the disk has recovered.
 	time.Sleep(recoveryTimeout)
 	s.must("the idle disk is still reported", func(ctx context.Context) error { return s.reportsSlowDisk(ctx, via) })
 	slow.MinSyncTime = 0
@@ -67,7 +69,7 @@ func slowDownOnlyDisk(s *spread) {
 	})
 }
 
-// reportsSlowDisk returns an error unless the status reports the first member's disk.
+// reportsSlowDisk returns an error unless the status reports that the first member's disk is slow.
 func (s *spread) reportsSlowDisk(ctx context.Context, via *member) error {
 	got, err := s.status(ctx, via)
 	if err == nil && !hasProblem(got, kvdpb.Problem_DISK_SLOW, s.ids[0]) {
@@ -111,8 +113,9 @@ func (s *spread) writeKeys(via *member, value string, timeout time.Duration) {
 	})
 }
 
-// pauseSequencer checks that the others take over from a paused sequencer and owner, and that the
-// reads which wait at that member do not return old values when it resumes.
+// pauseSequencer pauses the member that runs the sequencer and owns shards, and checks that the
+// other members take over. Reads that were sent to the paused member must not return stale values
+// when it resumes.
 func pauseSequencer(s *spread) {
 	paused := s.members[0]
 	s.awaitService(s.members)
@@ -164,7 +167,8 @@ func loseQuorum(s *spread) {
 	defer cancel()
 	var requests sync.WaitGroup
 	requests.Go(func() {
-		// An owner may respond until its read lease expires.
+		// Linearizable reads may succeed at first, because a shard owner can serve them until its
+		// read lease expires.
 		for ; ; time.Sleep(20 * time.Millisecond) {
 			late := s.Now()-killed > 2*time.Second
 			if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k1")}); err != nil {

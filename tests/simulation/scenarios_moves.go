@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// blackoutAfterMove moves a replica of an idle shard, cuts the power of all members, and leaves one
-// of the shard's members off. The other two have a quorum only if they remember the move.
+// blackoutAfterMove moves a replica of an idle shard, cuts the power of all members, and restarts
+// all but one of the members that hold the shard. The other two replicas can form a quorum only if
+// the move was durable on their disks.
 func blackoutAfterMove(s *spread) {
 	first := s.members[0]
 	o := &operator{round: s.round, rng: rand.New(rand.NewPCG(s.seed, 3)), via: first}

@@ -9,7 +9,8 @@ import (
 )
 
 // stopDuringPromotion promotes a learner while one of three voters is down. The cluster then needs
-// the new voter for quorum, even before raft has applied the promotion.
+// the new voter for quorum, so no member may report it as safe to stop, even before Raft has
+// applied the promotion.
 func stopDuringPromotion(s *spread) {
 	via := s.sequencer()
 	s.join(via)
@@ -20,7 +21,8 @@ func stopDuringPromotion(s *spread) {
 	s.Note("FAULT power-loss: %s", down.Name)
 	down.PowerOff()
 	time.Sleep(failoverTimeout / 2)
-	// Slow syncs widen the gap between the response and raft's membership change.
+	// Slow down the disks, to lengthen the time between the response to the promotion and the Raft
+	// membership change.
 	for _, m := range s.members {
 		m.SyncDelay = between(s.rng, time.Millisecond, 100*time.Millisecond)
 	}

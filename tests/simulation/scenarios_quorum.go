@@ -48,7 +48,8 @@ func loseShardQuorum(s *spread) {
 	}
 	time.Sleep(time.Second)
 
-	// The owner notices at once that a process has exited.
+	// First kill the two members. The shard's owner notices at once that their processes have
+	// exited.
 	for _, m := range lost {
 		m.Kill()
 	}
@@ -59,7 +60,8 @@ func loseShardQuorum(s *spread) {
 	}
 	s.awaitService(s.members)
 
-	// A paused process keeps its connections for a while, so the transaction logs its parts.
+	// Now pause the two members instead. Their connections stay open for a while, so the
+	// transaction starts, writes its parts to the other shards' Raft logs, and blocks those shards.
 	for _, txn := range []func(context.Context) error{parallelCommit, rangeDelete} {
 		s.awaitSpread()
 		time.Sleep(time.Second)
@@ -82,8 +84,8 @@ func (s *spread) checkFails(txn func(context.Context) error) {
 	}
 }
 
-// checkOtherShardsWrite checks that puts to all keys but the last succeed while the transactions
-// fail.
+// checkOtherShardsWrite runs transactions that must fail, because the shard of the last key has no
+// quorum. Meanwhile, puts to the keys of the other shards must succeed.
 func (s *spread) checkOtherShardsWrite(txns ...func(context.Context) error) {
 	var running sync.WaitGroup
 	for _, txn := range txns {
@@ -152,7 +154,9 @@ func (s *spread) placeReplicas(places [][]int) (ids []uint64) {
 	return ids
 }
 
-// moveToward moves one replica of a shard. It returns nil if no move was needed.
+// moveToward moves one replica of a shard to a member in place, a list of member indexes, and
+// returns an error so that the caller retries. Once all replicas are on those members, it transfers
+// the shard to the first member and returns that result.
 func (s *spread) moveToward(ctx context.Context, shard *kvdpb.ShardInfo, place []int) error {
 	if len(shard.Replicas) != len(place) {
 		return fmt.Errorf("shard %d has %d replicas", shard.Id, len(shard.Replicas))

@@ -17,7 +17,7 @@ import (
 )
 
 // The scenarios in this file slow down the links, so that a request reliably arrives while an
-// earlier one is being committed. The ordinary mix rarely hits these windows.
+// earlier one is being committed. The rounds with random faults rarely produce this timing.
 
 // stagger starts the calls one after the other with a gap between them, and waits for all.
 func stagger(gap time.Duration, calls ...func()) {
@@ -37,7 +37,7 @@ type racedLease struct {
 }
 
 func (s *spread) grantRaced(via *member) racedLease {
-	// Let the entries of the previous race finish.
+	// Wait until the Raft entries of the previous test case have been committed.
 	time.Sleep(2 * roundTrip)
 	l := racedLease{spread: s, via: via}
 	s.must("a grant", func(ctx context.Context) error {
@@ -50,7 +50,8 @@ func (s *spread) grantRaced(via *member) racedLease {
 	return l
 }
 
-// attach returns a put that may find the lease revoked.
+// attach returns a function that puts a key with the lease. The function accepts the error that the
+// lease was not found, because the lease may have been revoked.
 func (l racedLease) attach(key string) func() {
 	return func() {
 		l.must("a put with a lease", func(ctx context.Context) error {
@@ -80,8 +81,8 @@ func (l racedLease) checkNoKeys(revision int64) {
 	}
 }
 
-// raceWithRevocations overlaps revocations with other requests, for keys in the shard of the lease
-// records and in another shard.
+// raceWithRevocations runs lease revocations concurrently with other requests. It does so for keys
+// in the shard that stores the lease records, and for keys in another shard.
 func raceWithRevocations(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
@@ -118,8 +119,9 @@ func (l racedLease) revokeAndGrantAgain(key string) {
 	})
 }
 
-// checkChains sends requests that all wait for one put, and therefore share the next commit. Each
-// must have read the key as it was at the revision in its response.
+// checkChains sends several requests for one key while a put of that key is being committed, so
+// that they all share the next Raft commit. Each request must have read the key as it was at the
+// revision in its response.
 func checkChains(s *spread) {
 	const key = "k00/hot"
 	owner := s.delayLinks()
@@ -161,7 +163,9 @@ func checkChains(s *spread) {
 	}
 }
 
-// checkEarlyEvents checks a follower between the events of a parallel commit and its decision.
+// checkEarlyEvents checks a follower that delivers the watch events of a cross-shard transaction (a
+// parallel commit) before the commit decision has reached it. A serializable read and a new watch
+// on that follower must already see the transaction.
 func checkEarlyEvents(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
@@ -173,7 +177,8 @@ func checkEarlyEvents(s *spread) {
 	time.Sleep(3 * roundTrip)
 	live := via.cli.Watch(ctx, firstShardKey, clientv3.WithCreatedNotify())
 	<-live
-	// An idle shard lags behind the revision at which a watch starts, until its owner is asked.
+	// Send one put first, to bring the watch up to date. An idle shard lags behind a new watch's
+	// start revision until the member asks the shard's owner for its progress.
 	s.do(via, clientv3.OpPut(firstShardKey, "v"))
 	s.expectEvents(live, first+1, first+1)
 	for revision := first + 2; revision < first+5; revision++ {
@@ -188,7 +193,8 @@ func checkEarlyEvents(s *spread) {
 	}
 }
 
-// expectEvents fails unless the next events of a watch have exactly the revisions next to last.
+// expectEvents fails the scenario unless the watch's next events have exactly the consecutive
+// revisions from next to last.
 func (s *spread) expectEvents(w clientv3.WatchChan, next, last int64) {
 	for expired := time.After(recoveryTimeout); next <= last; {
 		select {
@@ -229,7 +235,8 @@ func bypassAuthAtOutdatedGateway(s *spread) {
 	root := s.connect(owner.ClientURL(), s.logIn(owner, "root"))
 	asRoot := func(what string, call func(context.Context) error) func() { return func() { s.must(what, call) } }
 	write := asRoot("a put", func(ctx context.Context) error { _, err := root.Put(ctx, key, "root"); return err })
-	// These requests must fail. What counts is that they have no effect.
+	// The anonymous requests are expected to fail. Ignore their errors, and check below that they
+	// had no effect.
 	anonymous := func(call func(context.Context) error) func() { return func() { _ = within(time.Second, call) } }
 	stagger(roundTrip/10, write, write,
 		anonymous(func(ctx context.Context) error { _, err := outdated.cli.Put(ctx, key, "anonymous"); return err }),

@@ -15,8 +15,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// restoreWhileAnotherLags starts a restored member together with an intact one that has missed the
-// lost writes. The two meet first, and only the restored one may exit.
+// restoreWhileAnotherLags restores one member from an old disk snapshot, and starts it together
+// with an intact member that was down and so also lacks the newer writes. These two members connect
+// to each other first. Only the restored member may exit.
 func restoreWhileAnotherLags(s *spread) {
 	v, current, lagging, restored := newVolumes(s), s.members[0], s.members[1], s.members[2]
 	v.write()
@@ -30,8 +31,9 @@ func restoreWhileAnotherLags(s *spread) {
 	v.expectValue(newest.value, []*member{current, lagging})
 }
 
-// forceFromLaggingImage forces a new cluster from a member that lags in one shard, and follows the
-// advice in its log.
+// forceFromLaggingImage runs --force-new-cluster on the disk snapshot of a member that lags in one
+// shard, and so has only part of a transaction. It then runs the undo that the member's log
+// recommends, which must restore a consistent state.
 func forceFromLaggingImage(s *spread) {
 	v, survivor := newVolumes(s), s.members[2]
 	complete := v.writeAndSnapshot()
@@ -61,7 +63,8 @@ func forceFromLaggingImage(s *spread) {
 	v.expectValue(complete.value, []*member{survivor})
 }
 
-// salvageVolumes follows the manual's procedure for mismatched images of which none has all shards.
+// salvageVolumes follows the procedure in docs/recovery.md for disk snapshots that were taken at
+// different times, when no single member has a replica of every shard.
 func salvageVolumes(s *spread) {
 	v := newVolumes(s)
 	complete := v.writeAndSnapshot()
@@ -108,7 +111,8 @@ func salvageVolumes(s *spread) {
 	v.expectValue(complete.value, []*member{m})
 }
 
-// expectPartial checks that the scenario has produced the state that needs a remedy.
+// expectPartial checks that the member has only part of a cross-shard transaction, which is the
+// state that the scenario needs in order to test the repair.
 func (v *volumes) expectPartial(m *member) {
 	v.eventually(m.Name+" serves", func(ctx context.Context) error {
 		got, err := m.cli.Get(ctx, "k", clientv3.WithPrefix())

@@ -16,16 +16,19 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/disk"
 )
 
-// volumes restores members from snapshots of their disks. Each transaction writes the same value to
-// all shards, so different values show half a transaction.
+// volumes is the fixture for scenarios that restore members from snapshots of their disks. Each of
+// its transactions writes the same value to all shards, so different values reveal a partly applied
+// transaction.
 type volumes struct {
 	*spread
 	written int
-	// rejected has the members that have exited since the last restore.
+	// rejected holds the names of the members that have exited because of outdated data since their
+	// last restore.
 	rejected map[string]bool
 }
 
-// volumeSet is a snapshot of all disks at one instant. value is empty if writes were in flight.
+// volumeSet holds snapshots of all members' disks, taken at one instant. value is the value that
+// all keys had then, or empty if writes were in flight.
 type volumeSet struct {
 	disks map[*member]*disk.Disk
 	value string
@@ -36,7 +39,8 @@ func restoreTenantVolumes(s *spread) {
 	restoreVolumes(s)
 }
 
-// restoreFiveVolumes first gives every member all shards, which forcing a new cluster requires.
+// restoreFiveVolumes runs restoreVolumes on five members. It first gives every member a replica of
+// every shard, because --force-new-cluster requires that.
 func restoreFiveVolumes(s *spread) {
 	s.eventually("every shard has five replicas", func(ctx context.Context) error {
 		if _, err := s.members[0].admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "replicas", Value: "5"}); err != nil {
@@ -108,13 +112,15 @@ func restoreVolumes(s *spread) {
 	s.checkProbeFails(survivor, "/health")
 	v.forceNewCluster(survivor, newest.value)
 	if len(s.owned) == 0 {
-		// The leader owned all shards, so its logs had no half transaction at any instant.
+		// The leader owned all shards, so a snapshot of its disk never has a partly applied
+		// transaction, even if it was taken under load.
 		v.restore(busy[1], leader)
 		v.forceNewCluster(leader, "")
 	}
 }
 
-// forceNewCluster checks the documented remedy, and kills the member afterward.
+// forceNewCluster restarts a member with --force-new-cluster, checks that all its keys have the
+// given value, and kills the member again.
 func (v *volumes) forceNewCluster(m *member, value string) {
 	m.Kill()
 	m.Flags = append(m.Flags, "--force-new-cluster")
@@ -150,7 +156,8 @@ func (v *volumes) writeAndSnapshot() volumeSet {
 	return v.snapshot(value)
 }
 
-// snapshotsUnderLoad takes one set of snapshots per member, a few transactions apart.
+// snapshotsUnderLoad snapshots all disks while transactions are running. It does so once per member
+// in the cluster, with 20 transactions in between.
 func (v *volumes) snapshotsUnderLoad() (sets []volumeSet) {
 	v.write()
 	v.working.Go(func() {
@@ -168,7 +175,7 @@ func (v *volumes) snapshotsUnderLoad() (sets []volumeSet) {
 	return sets
 }
 
-// restore kills members and replaces their disks.
+// restore kills the given members and replaces their disks with the snapshots in from.
 func (v *volumes) restore(from volumeSet, members ...*member) {
 	for _, m := range members {
 		m.Kill()
@@ -193,8 +200,8 @@ func (v *volumes) expectRejected(members []*member) {
 	}
 }
 
-// expectValue starts members, which must all return one value for all shards. An empty value stands
-// for any.
+// expectValue starts the members, and checks that each returns the given value for the keys of all
+// shards. If value is empty, any value is accepted as long as it is the same everywhere.
 func (v *volumes) expectValue(value string, members []*member) {
 	for _, m := range members {
 		m.Start()

@@ -11,7 +11,9 @@ import (
 )
 
 const (
-	// roundTrip is long enough that all other costs of an operation add up to less.
+	// roundTrip is the round-trip time between members in these scenarios. It is longer than all
+	// other costs of a request together, so latency divided by roundTrip gives the number of round
+	// trips.
 	roundTrip = 100 * time.Millisecond
 	// roundTripTries is how often an operation runs. The fastest try counts, because the first may
 	// also open a connection or renew a read lease.
@@ -21,9 +23,10 @@ const (
 // timedOperation is a request whose round trips between members are counted.
 type timedOperation struct {
 	name string
-	// atOwner is the count at the member that owns all shards. A follower adds one.
+	// atOwner is the expected number of round trips if the client is connected to the member that
+	// owns all shards. Through any other member, the request takes one more.
 	atOwner int
-	// prepare is not timed, and returns the part that is.
+	// prepare does the untimed setup, and returns the function whose latency is measured.
 	prepare func(ctx context.Context, cli *clientv3.Client) (timed func() error, _ error)
 }
 
@@ -60,7 +63,9 @@ func timedEvent(op clientv3.Op, options ...clientv3.OpOption) preparation {
 	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		watch := cli.Watch(ctx, firstShardKey, append([]clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithCreatedNotify()}, options...)...)
 		created := <-watch
-		// An idle shard lags behind the revision at which a watch starts, until its owner is asked.
+		// Run the operation once without timing it, to bring the watch up to date. An idle shard
+		// lags behind a new watch's start revision until the member asks the shard's owner for its
+		// progress.
 		_, err := cli.Do(ctx, op)
 		first := <-watch
 		time.Sleep(3 * roundTrip)
@@ -100,7 +105,8 @@ func (s *spread) delayLinks() (owner *member) {
 	for _, m := range s.members {
 		s.setLinks(m, s.others(m), far, far)
 	}
-	// An idle sequencer lets its lease expire, and its next request then takes another round trip.
+	// Keep the sequencer busy with reads. An idle sequencer lets its lease expire, and its next
+	// request then takes an extra round trip.
 	s.working.Go(func() {
 		for !s.stopped() {
 			s.get(owner, "k00/other")
@@ -154,7 +160,8 @@ func (s *spread) timeFastest(o timedOperation, via *member) time.Duration {
 			fastest = min(fastest, s.Now()-began)
 			return err
 		})
-		// Let entries that follow the response finish.
+		// Wait until the Raft entries that are proposed after the response have been committed, so
+		// that they do not delay the next try.
 		time.Sleep(roundTrip + roundTrip/2)
 	}
 	return fastest

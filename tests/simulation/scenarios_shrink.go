@@ -8,8 +8,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// powerOffWhileShrinking removes one of two members, and the other loses power meanwhile. A group
-// whose second voter has left must not need that voter again.
+// powerOffWhileShrinking removes one of two members, while the remaining member loses power. After
+// the restart, a Raft group whose second voter has already left must not need that voter for
+// quorum.
 func powerOffWhileShrinking(s *spread) {
 	stays, leaves := s.members[0], s.members[1]
 	var removal sync.WaitGroup
@@ -25,8 +26,8 @@ func powerOffWhileShrinking(s *spread) {
 	s.awaitService(s.members)
 }
 
-// growAfterShrinking removes one of two members during quorum reads. It then adds a learner, which
-// loses the first messages of its leader.
+// growAfterShrinking removes one of two members while quorum reads are in flight. It then adds a
+// learner and stalls the leader's first Raft messages to it. The learner must still become ready.
 func growAfterShrinking(s *spread) {
 	stays, leaves := s.members[0], s.members[1]
 	reading, stop := context.WithCancel(context.Background())

@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// restartWithSlowDisks restarts all members with a minimum sync time, so that they have never seen
-// a faster sync. It returns the sequencer once that owns all shards.
+// restartWithSlowDisks restarts all members with a minimum fsync duration, so that their new
+// processes never observe a faster fsync. It returns the sequencer's member once that member owns
+// all shards.
 func (s *spread) restartWithSlowDisks(sync time.Duration) *member {
 	for _, m := range s.members {
 		m.Kill()
@@ -27,7 +28,7 @@ func (s *spread) restartWithSlowDisks(sync time.Duration) *member {
 	return s.awaitSoleOwner()
 }
 
-// awaitSoleOwner returns the sequencer once it owns all shards.
+// awaitSoleOwner waits until the sequencer's member owns all shards, and returns that member.
 func (s *spread) awaitSoleOwner() (leader *member) {
 	s.eventually("the sequencer owns all shards", func(context.Context) error {
 		leader = s.sequencer()
@@ -44,15 +45,16 @@ func (s *spread) awaitSoleOwner() (leader *member) {
 func powerOffAfterBackgroundSync(s *spread) {
 	s.powerOffAfterPut("leader", "yes", true)
 	s.powerOffAfterPut("follower", "yes", false)
-	// The leader writes a large value to its spool first, so the follower's acknowledgement arrives
-	// before the leader has written the entry.
+	// The leader writes a large value to a separate spool file first, so the follower's
+	// acknowledgment arrives before the leader has written the entry to its own log.
 	large := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
 	s.powerOffAfterPut("large", string(large), true)
 }
 
-// powerOffAfterPut lets only the leader and one follower get a write. One of them has a slow disk,
-// and the other is lost in a blackout.
+// powerOffAfterPut checks that an acknowledged put survives a power loss of all members. Only the
+// leader and one follower receive the put. One of these two has a slow disk, and the other stays
+// off after the power loss, so the put must be on the slow disk.
 func (s *spread) powerOffAfterPut(key, value string, leaderIsSlow bool) {
 	leader := s.restartWithSlowDisks(2 * time.Millisecond)
 	slow, lost, far := leader, s.others(leader)[0], s.others(leader)[1]
@@ -82,8 +84,9 @@ func (s *spread) powerOffAfterPut(key, value string, leaderIsSlow bool) {
 	s.awaitService(s.members)
 }
 
-// powerOffSoleVoter checks that a sole voter with a learner syncs an entry before it acknowledges
-// the entry. It writes roles, because the learner has a replica of the placement group.
+// powerOffSoleVoter checks that the only voter of a cluster with a learner syncs a log entry before
+// it acknowledges the write. It writes roles instead of keys, because roles are stored in the
+// placement group, of which the learner has a replica.
 func powerOffSoleVoter(s *spread) {
 	voter := s.restartWithSlowDisks(2 * time.Millisecond)
 	s.join(voter)

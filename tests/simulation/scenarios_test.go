@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestScenarioNames also prints the names of the scenarios that CI runs, for tests/simulation/run.
-func TestScenarioNames(t *testing.T) {
+// TestScenarioNamesAreUnique checks that every scenario's name is unique. It also prints the names
+// of the scenarios that CI runs, which tests/simulation/run reads.
+func TestScenarioNamesAreUnique(t *testing.T) {
 	taken := append(allNames(), hostsScenario)
 	for _, c := range scenarios {
 		require.NotContains(t, taken, c.name, "ONLY= must select one thing")

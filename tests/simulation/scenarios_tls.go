@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// enablePeerTLS makes members that have not started use mutual TLS. They share one self-signed
-// certificate, which is also their CA.
+// enablePeerTLS configures mutual TLS between the members, which must not have been started yet.
+// They share one self-signed certificate, which is also their CA.
 func (r *round) enablePeerTLS() {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),

@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// TestRound runs one seed. tests/simulation/run selects it through environment variables.
+// TestRound runs one simulation. The program in tests/simulation/run passes the seed and the
+// scenario in environment variables.
 func TestRound(t *testing.T) {
 	if !whole.Available {
 		t.Skip("the simulator needs its own build: run make simulate")
@@ -37,7 +38,7 @@ func TestRound(t *testing.T) {
 	}, story)
 }
 
-func TestPlansCoverAllFeaturesOperationsAndFaults(t *testing.T) {
+func TestRandomPlansCoverAllFeaturesOperationsAndFaults(t *testing.T) {
 	unused := map[string]bool{}
 	for _, name := range allNames() {
 		unused[name] = true
@@ -52,7 +53,7 @@ func TestPlansCoverAllFeaturesOperationsAndFaults(t *testing.T) {
 	require.Empty(t, unused)
 }
 
-func TestPlanCanBeNarrowed(t *testing.T) {
+func TestSimulationPlanCanBeRestrictedToNamedFaultsAndFeatures(t *testing.T) {
 	p, err := newPlan(1, []string{"pause", "merge", "tenant"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"tenant", "merge", "pause"}, p.names())

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// aim is a targeted episode. It combines a victim's role, a fault and requests in a way that random
-// choice would rarely produce. It needs a cluster of at least three members.
+// aim is a targeted fault episode: a handwritten combination of a victim, a fault and requests that
+// random choice would rarely produce. It needs a cluster of at least three members.
 type aim struct {
 	name string
 	play func(r *round)
@@ -39,10 +39,12 @@ func keysOf(s *kvdpb.ShardInfo) (keys []int) {
 	return keys
 }
 
-// loseCoordinator stops a coordinator between two steps of a transaction. The shards must then
-// finish the transaction without it, during an operation such as a merge.
+// loseCoordinator kills or cuts off the member that coordinates a cross-shard transaction, between
+// two steps of that transaction. The shards must then finish the transaction without the
+// coordinator, while an operation such as a merge is running.
 func loseCoordinator(r *round) {
-	// Prefer a coordinator with no other role, so that the shards keep working when it stops.
+	// Prefer a coordinator that is neither the sequencer nor a shard owner, so that the shards keep
+	// working when it fails.
 	busy := []*member{r.sequencer()}
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) == 0 {
@@ -79,8 +81,9 @@ func loseCoordinator(r *round) {
 		o.shards = shards
 		return op.run(ctx, o)
 	}}, between(r.rng, time.Millisecond, 20*time.Millisecond), victim)
-	// Vary the delay around two timeouts: an anchor forgets a finished transaction after 2 seconds,
-	// and a connection times out after 3 seconds.
+	// Keep the fault active for a time around two timeouts. The shard that records a transaction's
+	// commit decision (its anchor) forgets a finished transaction after 2 seconds, and a connection
+	// times out after 3 seconds.
 	time.Sleep(between(r.rng, time.Second, 6*time.Second))
 }
 
@@ -91,7 +94,8 @@ func deposeOwner(r *round) {
 	if len(shards) == 0 {
 		return
 	}
-	// Prefer an owner that is not the sequencer, because it can still get the current revision.
+	// Prefer an owner that is not the sequencer. Such an owner can still get the current revision
+	// from the sequencer after it has been replaced.
 	shard, sequencer := pick(r.rng, shards), r.sequencer()
 	for tries := 0; tries < 4 && r.member(shard.OwnerMemberName) == sequencer; tries++ {
 		shard = pick(r.rng, shards)
@@ -121,27 +125,32 @@ func deposeOwner(r *round) {
 	f.inject(r, victim, other)
 	end := r.Now() + between(r.rng, time.Second, 3*time.Second)
 	for pause := 40 * time.Millisecond; r.Now() < end; pause = pause * 5 / 4 {
-		// A write that has reached the old owner blocks all reads of that key on the old owner.
+		// Pick a key at random each time, because a write that has reached the old owner blocks all
+		// reads of that key there.
 		key = traffic.Key(pick(r.rng, keys))
 		send(other, write)
 		time.Sleep(pause)
 		send(victim, read)
 	}
-	// The suspended owner must resume before it learns of its successor.
+	// Stall Raft before resuming the old owner, so that it handles the waiting reads before it
+	// learns of the new owner.
 	stallRaft(r, victim, other)
 	victim.Resume()
 	time.Sleep(100 * time.Millisecond)
 }
 
-// loseSuccessor drops the outgoing messages of an anchor's owner with a commit in flight, and kills
-// its successor just after the election. The commit is then gone from the Raft log, but no other
-// member has claimed the shard. If the old owner is elected again, it proposes the commit again.
+// loseSuccessor targets the owner of an anchor shard, which records the commit decision of a
+// cross-shard transaction. It stalls that owner's outgoing Raft messages while a commit is in
+// flight, and kills the next Raft leader just after its election. The commit is then gone from the
+// Raft log, but no other member has taken ownership of the shard. If the old owner is elected
+// again, it proposes the commit again.
 func loseSuccessor(r *round) {
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) < 2 {
 		return
 	}
-	// A participant with another owner can still prepare its part.
+	// Prefer two neighboring shards with different owners, so that the other shard can still
+	// prepare its part of the transaction.
 	i := r.rng.IntN(len(shards) - 1)
 	for tries := 0; tries < 4 && shards[i].OwnerMemberName == shards[i+1].OwnerMemberName; tries++ {
 		i = r.rng.IntN(len(shards) - 1)

@@ -10,8 +10,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// badStarts are operator mistakes with a file or directory of the Raft log. edit changes the file.
-// If it is nil, the path is missing. The member must exit with an error that contains want.
+// badStarts lists ways in which an operator can damage a file or directory of the Raft log. edit
+// returns the file's new content. If edit is nil, the path is removed instead. The member must then
+// fail to start, with an error that contains want.
 var badStarts = []struct {
 	pattern string
 	edit    func(string) string
@@ -28,8 +29,8 @@ var badStarts = []struct {
 	{"/data/raft/raft.json", strings.NewReplacer(`"format": `, `"format": 9`).Replace, "newer version"},
 }
 
-// startBadly checks that a member rejects a Raft log that is incomplete or not its own, and that it
-// serves again once the mistake is corrected.
+// startBadly checks that a member refuses to start with a Raft log that is incomplete or belongs to
+// another member, and that it serves again once the files are put back.
 func startBadly(r *round) {
 	r.checkOperationsFinish()
 	m := pick(r.rng, r.gateways())

@@ -16,13 +16,15 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// accident is a way to corrupt the files of one store whose names match a pattern.
+// accident is a way to corrupt a replica's store. It applies the function do to each of the store's
+// files that match pattern.
 type accident struct {
 	pattern string
 	do      func(path string) error
 	// running is set if the files are corrupted while the member runs.
 	running bool
-	// latent is set if the damaged bytes may never be read.
+	// latent is set if the corruption may go undetected, because the member may never read the
+	// damaged bytes.
 	latent bool
 }
 
@@ -40,7 +42,8 @@ var accidents = []accident{
 	{pattern: "", do: moveAway, running: true},
 }
 
-// flipBytes corrupts every 64th byte in the first part of a file.
+// flipBytes returns a function that corrupts every 64th byte in the given leading fraction of a
+// file.
 func flipBytes(part float64) func(string) error {
 	return rewrite(func(b []byte) []byte {
 		for i := 16; i < len(b) && i <= 16+int(part*float64(len(b))); i += 64 {
@@ -58,7 +61,8 @@ func moveAway(path string) error {
 	return os.Rename(path, root+"/moved-"+filepath.Base(path))
 }
 
-// rewrite replaces a file, because other stores may have hard links to it.
+// rewrite returns a function that replaces a file with an edited copy. It does not edit the file in
+// place, because other stores may have hard links to it.
 func rewrite(edit func([]byte) []byte) func(string) error {
 	return func(path string) error {
 		b, err := os.ReadFile(path)
@@ -117,7 +121,8 @@ func (r *round) damageStore(m *member, shard *kvdpb.ShardInfo) {
 	}
 	m.Start()
 	rebuilt := func(ctx context.Context) error {
-		// These requests may fail. The history checks the responses.
+		// Send requests that make the member read the damaged store. They may fail, and the history
+		// check verifies any responses.
 		c, list := r.newClient(m), allKeys()
 		list.Serializable = true
 		_, _ = c.Do(ctx, history.Request{Range: list})
@@ -130,7 +135,8 @@ func (r *round) damageStore(m *member, shard *kvdpb.ShardInfo) {
 		return fmt.Errorf("%s has the stores %v", m.Name, now)
 	}
 	if other := r.member(pick(r.rng, shard.Replicas).MemberName); other != m {
-		// With three replicas, the damaged one has to keep voting until the other member is back.
+		// Briefly kill another replica's member. With three replicas, the shard then keeps its
+		// quorum only if the damaged replica keeps voting.
 		other.Kill()
 		_ = retry(4*time.Second, rebuilt)
 		other.Start()
@@ -161,8 +167,8 @@ func (r *round) movedAway(before *kvdpb.ShardInfo, m *member) bool {
 	return false
 }
 
-// requestRebuild does what an operator does after finding a disk error. For a tenant, that operator
-// is an administrator of the host cluster.
+// requestRebuild requests a rebuild of the member's replica, as an operator would after finding a
+// disk error. For a tenant's shard, it sends the request as an administrator of the host cluster.
 func (r *round) requestRebuild(m *member, shard uint64) {
 	host, tenant := r.members[0].cli, ""
 	if r.has(tenantFeature) {
@@ -174,7 +180,8 @@ func (r *round) requestRebuild(m *member, shard uint64) {
 	for _, s := range shards {
 		for _, replica := range s.Replicas {
 			if s.Id == shard && replica.MemberName == m.Name {
-				// This fails if the member has just begun the rebuild itself.
+				// Only log the result. The request fails if the member has just begun the rebuild
+				// itself.
 				r.Note("OPERATION rebuild returned %v", fleet.In(context.Background(), tenant, func(ctx context.Context, conn provision.Conn) error {
 					_, err := kvdpb.NewShardAdminClient(conn).Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: shard, MemberId: replica.MemberId})
 					return err

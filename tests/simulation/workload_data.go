@@ -12,10 +12,12 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// The requests in this file are recorded, so the history checks every response and every event.
+// The workloads in this file use recorded clients, so package history checks every response and
+// every watch event.
 
-// listWithoutValues reads keys and counts, now and in the past. For a value in a blob file, such a
-// read uses the header record instead.
+// listWithoutValues sends keys-only and count-only reads, at the current and at past revisions. If
+// a value is stored in a blob file, such a read uses the key's separate header record instead of
+// loading the value.
 func listWithoutValues(r *round) {
 	r.repeat("lists without values", func(ctx context.Context, rng *rand.Rand, _ int) error {
 		c, list := r.newClient(pick(rng, r.gateways())), allKeys()
@@ -47,8 +49,8 @@ func contendForHotKeys(r *round, via *member) {
 	}
 }
 
-// hotUpdate returns a put, a delete, or a transaction that writes the keys unless one has changed
-// after a revision.
+// hotUpdate returns a random put, delete or transaction on the given keys. The transaction writes
+// all the keys, unless one of them was modified after the given revision.
 func hotUpdate(c *traffic.Client, keys []int, revision int64) history.Request {
 	switch key := []byte(traffic.Key(pick(c.Rand, keys))); c.Rand.IntN(6) {
 	case 0, 1:
@@ -95,7 +97,8 @@ func putWithLease(r *round, via *member) {
 	})
 }
 
-// deleteInBulk creates many keys between the usual ones, and deletes them with one request.
+// deleteInBulk creates many extra keys between the regular test keys, and deletes the range with
+// one request.
 func deleteInBulk(r *round, via *member) {
 	c, from := r.newClient(via), r.rng.IntN(traffic.Keys)
 	to := from + 1 + r.rng.IntN(traffic.Keys-from)
@@ -108,7 +111,8 @@ func deleteInBulk(r *round, via *member) {
 		Key: []byte(traffic.Key(from)), RangeEnd: []byte(traffic.Key(to)), PrevKv: r.rng.IntN(4) == 0,
 	}}
 	if r.rng.IntN(2) == 0 {
-		// The read must see the deletion.
+		// Put the delete in a transaction with a read of all keys, which must see the effect of the
+		// delete.
 		remove = history.Request{Txn: &pb.TxnRequest{Success: []*pb.RequestOp{
 			history.Part(remove), history.Part(history.Request{Put: c.Put([]byte(traffic.Key(to)))}), history.Part(history.Request{Range: allKeys()}),
 		}}}

@@ -45,7 +45,8 @@ var diagnoses = []func(ctx context.Context, r *round, m *member) error{
 	inspectLease,
 }
 
-// diagnose makes the calls during faults, where they may fail but must not harm the member.
+// diagnose calls random diagnostic APIs during faults. The calls may fail, but must not harm the
+// member.
 func diagnose(r *round) {
 	r.repeat("diagnoses", func(ctx context.Context, rng *rand.Rand, _ int) error {
 		return pick(rng, diagnoses)(ctx, r, pick(rng, r.gateways()))

@@ -22,12 +22,12 @@ const (
 type grownStore struct {
 	*round
 	m *member
-	// keys is the number of keys in each directory.
+	// keys holds the number of keys under each prefix g/N/, which this file calls a directory.
 	keys [growthDirectories]int64
 }
 
-// growStore fills a store until it splits by size, and checks the reports that estimate large
-// stores. The member runs with --unsafe-no-fsync.
+// growStore fills a store until its shard is split by size, and checks the key count and disk usage
+// reports, which use estimates for large stores. The member runs with --unsafe-no-fsync.
 func growStore(r *round) {
 	g := &grownStore{round: r, m: &member{Machine: r.AddMachine()}}
 	m := g.m
@@ -36,7 +36,8 @@ func growStore(r *round) {
 	m.cli = r.connect(m.ClientURL(), "")
 	defer m.Kill()
 	defer m.cli.Close()
-	// Size estimates of a few tables can be three times too low, so exceed the split size widely.
+	// Write far more than the split size, because the size estimate for a store with few SSTables
+	// can be three times too low.
 	for i := range 20 {
 		g.fill(i % growthDirectories)
 	}
@@ -48,8 +49,8 @@ func growStore(r *round) {
 	m.Stop() // stopping flushes the store
 	m.Start()
 	g.until(recoveryTimeout, "the reports of a large store are right", g.checkReports)
-	// Compact first: history does not count toward the split size, and its estimate is too coarse
-	// with reduced limits.
+	// Compact first. Old key versions do not count toward the split size, and the estimate of their
+	// size is too coarse when the simulator has reduced kvd's limits.
 	g.compact()
 	g.until(recoveryTimeout, "lowering the split size", func(ctx context.Context) error {
 		_, err := m.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "split-bytes", Value: "1048576"})
@@ -68,8 +69,9 @@ func growStore(r *round) {
 	r.Counts["grown stores"]++
 }
 
-// loseLogTail kills the member and puts back a slightly older Raft log. Without fsync, that is a
-// crash, and the member must continue from its stores. With fsync, it must refuse to start.
+// loseLogTail kills the member and replaces its Raft log with a slightly older copy. With
+// --unsafe-no-fsync, a crash can cause that state, so the member must continue from its stores.
+// Without that flag, the member must refuse to start.
 func (g *grownStore) loseLogTail() {
 	m, log := g.m, []string{"/data/raft/log"}
 	g.changeFiles(m, log, func(path string) error { return os.CopyFS(path+".old", os.DirFS(path)) })
@@ -101,7 +103,8 @@ func (g *grownStore) compact() {
 	})
 }
 
-// fill adds keys with incompressible values to a directory. A fifth of the values are large.
+// fill adds keys with incompressible values under the prefix g/N/, where N is directory. A fifth of
+// the values are large.
 func (g *grownStore) fill(directory int) {
 	var puts []clientv3.Op
 	for i := range growthTxnKeys {
@@ -116,7 +119,8 @@ func (g *grownStore) fill(directory int) {
 	})
 }
 
-// checkReports compares the counts, the tree and the space report with the keys that were written.
+// checkReports checks that count-only reads, the key tree listing and the disk usage report agree
+// with the number of keys that were written.
 func (g *grownStore) checkReports(ctx context.Context) error {
 	tree, err := g.m.admin().Tree(ctx, &kvdpb.TreeRequest{Prefix: []byte("g/"), Separator: []byte("/"), Limit: 100})
 	if err != nil {

@@ -19,7 +19,8 @@ func hashDuringOperation(ctx context.Context, r *round) {
 	}
 }
 
-// checkHash fails the round if any member has ever returned another hash for the revision.
+// checkHash requests a member's hash of a revision, and fails the round if any member has returned
+// a different hash for that revision before.
 func (r *round) checkHash(ctx context.Context, m *member, revision int64) error {
 	h, err := m.maintenance().HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// expect registers a check of a response that the history does not record. It runs at the end, when
-// the log of all events is complete.
+// expect registers a deferred check for a response that package history does not record. The check
+// runs at the end of the round, when the log of all watch events is complete.
 func (r *round) expect(check func(*history.Log)) { r.expectations = append(r.expectations, check) }
 
 func keysAt(log *history.Log, revision int64) []*mvccpb.KeyValue {
@@ -24,7 +24,8 @@ func keysAt(log *history.Log, revision int64) []*mvccpb.KeyValue {
 	return response.Range.Kvs
 }
 
-// expectKeys expects that got holds exactly the recorded keys at a revision.
+// expectKeys registers a deferred check that got holds exactly the test keys that existed at the
+// given revision.
 func (r *round) expectKeys(what string, revision int64, got []*mvccpb.KeyValue) {
 	r.expect(func(log *history.Log) { r.compareKeys(log, what, revision, got) })
 }
@@ -41,7 +42,8 @@ func (r *round) compareKeys(log *history.Log, what string, revision int64, got [
 	}
 }
 
-// readHistory uses kvd's own calls for reading keys, which also reach below a compaction.
+// readHistory reads past keys, key versions and the key tree through kvd's own APIs, which can also
+// read revisions below the compaction revision.
 func readHistory(r *round) {
 	reads := []func(context.Context, *member, *rand.Rand) error{r.readPastKeys, r.readVersions, r.readTree}
 	r.repeat("history reads", func(ctx context.Context, rng *rand.Rand, _ int) error {
@@ -75,7 +77,8 @@ func (r *round) readPastKeys(ctx context.Context, m *member, rng *rand.Rand) err
 	return err
 }
 
-// readVersions expects that a key's versions are its newest events, without an omission.
+// readVersions reads a random key's most recent versions, and registers a check that they match the
+// key's newest events with none missing.
 func (r *round) readVersions(ctx context.Context, m *member, rng *rand.Rand) error {
 	key, seen := traffic.Key(rng.IntN(traffic.Keys)), r.traffic.Seen()
 	request := &kvdpb.HistoryVersionsRequest{Key: []byte(key), Limit: 1 + rng.Uint32N(20), Values: true}
@@ -106,7 +109,8 @@ func (r *round) readVersions(ctx context.Context, m *member, rng *rand.Rand) err
 	return nil
 }
 
-// readTree expects that the pages of a tree count every key once.
+// readTree reads all pages of a key tree listing, and registers a check that they count every key
+// exactly once.
 func (r *round) readTree(ctx context.Context, m *member, rng *rand.Rand) error {
 	request := &kvdpb.TreeRequest{
 		Prefix: []byte(traffic.Begin), Separator: []byte(pick(rng, []string{"/", "1"})), Revision: r.recentRevision(rng), Limit: 10 + rng.Uint32N(50),

@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// followProgress keeps a stream of idle watches open on each member. The recorded watches share
-// their streams with busy ones, whose events hide most mistakes in progress notifications.
+// followProgress keeps a stream with only idle watches open on each member, to check progress
+// notifications. The recorded watches are not enough for that: they share their streams with busy
+// watches, whose events hide most bugs in progress notifications.
 func followProgress(r *round) {
 	for _, m := range r.gateways() {
 		rng := r.newRand()
@@ -34,7 +35,7 @@ func (r *round) watchIdleKeys(m *member, rng *rand.Rand) {
 		return
 	}
 	go func() {
-		// A failed send also ends Recv.
+		// Ignore send errors, because a failed send also makes Recv fail.
 		for _, k := range []int{0, rng.IntN(traffic.Keys), traffic.Keys - 1} {
 			create := &pb.WatchCreateRequest{Key: []byte(traffic.Key(k) + "/idle"), ProgressNotify: true}
 			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})

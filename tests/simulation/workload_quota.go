@@ -15,17 +15,18 @@ import (
 )
 
 const (
-	// quotaBytes leaves enough space for all other workloads.
+	// quotaBytes is the storage quota in rounds that test it. It leaves enough space for all other
+	// workloads.
 	quotaBytes  = 3 * maxPadding
 	fillerBytes = 256 << 10
 	fillerKeys  = "q/"
-	// markerKey is a recorded key that no other client writes. Its deletion moves the watches past
-	// the revision to compact, so that they can still resume.
+	// markerKey is a key in the watched range that no other client writes. Deleting it moves the
+	// watches past the revision that will be compacted, so that they can still resume afterward.
 	markerKey = "k99"
 )
 
-// exceedQuota fills the store until the alarm is raised, injects faults while it is active, and
-// then deletes, compacts and disarms.
+// exceedQuota fills the store until the NOSPACE alarm is raised, and injects faults while the alarm
+// is active. It then deletes the filler keys, compacts, and disarms the alarm.
 func exceedQuota(r *round) {
 	r.checkOperationsFinish()
 	r.fillQuota()
@@ -59,8 +60,8 @@ func (r *round) fillQuota() {
 	})
 	written, filler := 0, make([]byte, fillerBytes)
 	r.until(recoveryTimeout, "the quota raises the alarm", func(ctx context.Context) error {
-		// A member measures its store once per second, and does not count writes sent through other
-		// members.
+		// Write slowly and up to twice the quota. A member measures its store's size only once per
+		// second, and in between does not count writes that are sent through other members.
 		for ; written < 2*quotaBytes; written += fillerBytes {
 			_, _ = rand.Read(filler) // crypto/rand is deterministic in the simulator
 			if _, err := r.anyClient(r.rng).Put(ctx, fmt.Sprint(fillerKeys, written), string(filler)); err != nil {
@@ -92,7 +93,8 @@ func (r *round) freeQuota() {
 		}
 		return err
 	})
-	// etcd's procedure defragments every member, and kvd's does not.
+	// Test both recovery procedures: etcd's defragments every member, and kvd's needs no
+	// defragmentation.
 	defragmented := pick(r.rng, [][]*member{nil, r.gateways()})
 	r.until(recoveryTimeout, "the cluster recovers from an exceeded quota", func(ctx context.Context) error {
 		compact := history.Request{Compact: &pb.CompactionRequest{Revision: deleted, Physical: true}}

@@ -25,7 +25,8 @@ type snapshot struct {
 	acknowledged int64
 }
 
-// saveSnapshot sometimes saves a snapshot during a burst, so that a fault can interrupt it.
+// saveSnapshot sometimes saves a snapshot during a burst of requests, so that the fault that
+// follows can interrupt the save.
 func saveSnapshot(r *round, via *member) {
 	if r.rng.IntN(3) != 0 {
 		return
@@ -48,7 +49,8 @@ func (r *round) save(ctx context.Context, via *member) error {
 	if err != nil {
 		return err
 	}
-	// Such a snapshot has whatever one member had, which need not be the state at any revision.
+	// Discard a snapshot that was saved without quorum. It holds one member's local data, which
+	// need not be the cluster's state at any revision.
 	if strings.Contains(version, "without-majority") {
 		return fmt.Errorf("%s has no quorum", via.Name)
 	}
@@ -56,7 +58,8 @@ func (r *round) save(ctx context.Context, via *member) error {
 	return nil
 }
 
-// restoreSnapshot checks one of the saved snapshots.
+// restoreSnapshot restores a random one of the saved snapshots to a new cluster, and checks its
+// contents.
 func restoreSnapshot(r *round) {
 	if len(r.snapshots) == 0 {
 		r.until(recoveryTimeout, "saving a snapshot", func(ctx context.Context) error { return r.save(ctx, r.members[0]) })
@@ -65,7 +68,8 @@ func restoreSnapshot(r *round) {
 	r.checkRestore("snapshot", saved.acknowledged, func(file string) error { return os.WriteFile(file, saved.content, 0o600) })
 }
 
-// restoreBackup checks the continuous backup at a revision that it has stored.
+// restoreBackup restores the continuous backup at the given revision to a new cluster, and checks
+// its contents.
 func (r *round) restoreBackup(revision int64) {
 	r.checkRestore("backup", revision, func(file string) error {
 		ctx := context.Background()
@@ -89,8 +93,9 @@ func (r *round) restoreBackup(revision int64) {
 	})
 }
 
-// checkRestore starts a new cluster from the snapshot file that write creates. The cluster must
-// have at least the given revision, and the same keys as the original, also at earlier revisions.
+// checkRestore starts a new cluster from the snapshot file that the function write creates. The new
+// cluster's revision must be at least least, and it must have the same keys as the original
+// cluster, also at earlier revisions.
 func (r *round) checkRestore(what string, least int64, write func(file string) error) {
 	m := &member{Machine: r.AddMachine()}
 	var restored *backup.Restored
@@ -124,7 +129,9 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 			got, err := pb.NewKVClient(m.cli.ActiveConnection()).Range(ctx, list)
 			if err == nil {
 				r.expectKeys("a restored "+what, revision, got.Kvs)
-				// The hash covers unrecorded keys too. The original may be compacted by now.
+				// Also compare hashes, which cover the keys that the history does not record.
+				// Ignore an error from the original cluster, which may have compacted this revision
+				// by now.
 				_ = r.checkHash(ctx, r.members[0], revision)
 				err = r.checkHash(ctx, m, revision)
 			}
@@ -134,8 +141,9 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 	r.Counts["restored "+what+"s"]++
 }
 
-// forceNewCluster ends a round: all members lose power, and one restarts with --force-new-cluster.
-// Its replicas have caught up, so it must have all keys and take writes.
+// forceNewCluster is the last step of a round: all members lose power, and one restarts with
+// --force-new-cluster. That member's replicas had caught up, so it must have all keys and accept
+// writes.
 func (r *round) forceNewCluster(log *history.Log) {
 	survivor := pick(r.rng, r.gateways())
 	r.watchers.Close()

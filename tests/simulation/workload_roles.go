@@ -10,8 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// addRoles writes to the cluster state during a burst. Each role has a new name, so a write that is
-// lost, repeated or applied by only some members stays visible.
+// addRoles creates roles during a burst of requests, to exercise writes to the cluster state. Each
+// role has a new name, so a write that is lost, repeated or applied by only some members can be
+// detected later.
 func addRoles(r *round, via *member) {
 	rng, end := r.newRand(), r.Now()+4*burstTime
 	r.working.Go(func() {
@@ -58,8 +59,9 @@ func checkRoles(r *round) {
 	})
 }
 
-// loseUnsyncedRole cuts the first member's power while it syncs a new role, which its learner must
-// not have applied. It is a round's last fault, so that no later snapshot hides a difference.
+// loseUnsyncedRole cuts the first member's power while it syncs the log entry for a new role. Its
+// learner must not have applied that entry. This is the last fault of a round, so that no later
+// Raft snapshot can hide a difference between the two members.
 func (r *round) loseUnsyncedRole() {
 	voter := r.members[0]
 	voter.SyncDelay = time.Second

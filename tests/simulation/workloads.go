@@ -81,8 +81,9 @@ func (s resumedWatch) RecvMsg(m any) error {
 	return err
 }
 
-// changePermissions checks that a grant or revocation is in force on every member once it has
-// returned. Each step uses a new key, so that a late change of an earlier step does not matter.
+// changePermissions checks that granting or revoking a permission takes effect on every member
+// before the call returns. Each iteration uses a new key, so that a delayed change from an earlier
+// iteration cannot affect the result.
 func changePermissions(r *round) {
 	var guests []*clientv3.Client
 	token := r.logIn(r.members[0], "guest")
@@ -116,7 +117,8 @@ func changePermissions(r *round) {
 }
 
 // contendForLock has two clients overwrite a key under etcd's mutex. The lock and the key are in
-// different shards. A holder that still owns the lock must find the key as it has just read it.
+// different shards. A client that still holds the lock must find the key unchanged since it read
+// it.
 func contendForLock(r *round) {
 	const guarded = "z/guarded"
 	for range 2 {

@@ -29,7 +29,8 @@ func findToolchain() (toolchain, error) {
 	case t.GOOS != "linux":
 		return t, fmt.Errorf("the simulator runs on Linux only, not on %s", t.GOOS)
 	case strings.HasPrefix(t.GOROOT, t.GOMODCACHE+"/"):
-		// Go refuses overlays in the module cache, where it keeps a downloaded toolchain.
+		// Copy a downloaded toolchain out of the module cache, because Go does not allow an overlay
+		// to replace files there.
 		t.GOROOT, err = copyOnce(t.GOROOT, filepath.Join(workDir, t.GOVERSION))
 	}
 	return t, err

@@ -16,17 +16,19 @@ import (
 
 const (
 	module = "github.com/kvd-io/kvd/"
-	// profileName is the file to which a seed writes its coverage, and the total in workDir.
+	// profileName is the name of the coverage profile that each simulation writes, and of the
+	// merged profile in workDir.
 	profileName = "coverage.out"
 )
 
 // measured are the packages whose coverage is measured, each with the packages below it.
 var measured = []string{"shard", "router", "mvcc", "watch", "lease", "multiraft"}
 
-// coverage adds up the coverage profiles of seeds.
+// coverage merges the coverage profiles of all simulation runs.
 type coverage struct {
 	mu sync.Mutex
-	// runs has the number of runs that reached each block. A key is "FILE:POSITION STATEMENTS".
+	// runs counts the simulation runs that reached each code block. Its keys have the form
+	// "FILE:POSITION STATEMENTS".
 	runs map[string]int
 }
 
@@ -62,7 +64,7 @@ func copySource() (string, error) {
 // notSource are large directories that the build does not need.
 var notSource = []string{"bin", "node_modules", "testdata"}
 
-// add adds the profile that a seed has written into dir.
+// add merges the coverage profile that one simulation run has written into dir.
 func (c *coverage) add(dir string) error {
 	profile, err := os.ReadFile(filepath.Join(dir, profileName))
 	c.mu.Lock()

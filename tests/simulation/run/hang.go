@@ -9,14 +9,18 @@ import (
 	"time"
 )
 
-// A seed hangs if its virtual time has stopped. Both limits depend on the seed's CPU time, so a
-// seed that is only slow, because the machine is busy, does not count as hanging.
+// These limits detect a simulation that hangs, which means that its virtual time has stopped. The
+// time limits are based on the process's CPU time, so a simulation that is only slow because the
+// machine is busy does not count as hanging.
 const (
-	// maxSeedCPU ends an endless loop. A seed normally takes about one second.
+	// maxSeedCPU is the CPU time after which a simulation is assumed to be in an endless loop. One
+	// seed normally takes about one second.
 	maxSeedCPU = 3 * time.Minute
-	// stallTimeout ends a seed that is blocked, and so uses no CPU time at all.
+	// stallTimeout is how long a simulation may use no CPU time at all before it is assumed to be
+	// blocked.
 	stallTimeout = 10 * time.Minute
-	// maxSeedBytes ends a loop that allocates: garbage is collected only as virtual time passes.
+	// maxSeedBytes limits a simulation's memory. It stops an endless loop that allocates, because
+	// garbage is collected only as virtual time passes.
 	maxSeedBytes = 4 << 30
 
 	hangCheckInterval = time.Second

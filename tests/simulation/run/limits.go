@@ -12,13 +12,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/result"
 )
 
-// limit is a size threshold or queue limit in kvd that some seeds reduce, so that small tests reach
-// the code paths for large data. kvd must be correct with every value from least to most.
+// limit is a size threshold or queue limit in kvd that some simulations reduce, so that little data
+// reaches the code paths meant for large data. kvd must be correct with every value from least to
+// most.
 type limit struct {
-	// dir is the package. The constants in names, separated by spaces, get the same value.
+	// dir is the package's directory. names lists the constants, separated by spaces, which all get
+	// the same value.
 	dir, names string
-	// kind is the Go type of every use of the constants. A name of the form "name:type" overrides
-	// it.
+	// kind is the Go type that the constants have where they are used. An entry of the form
+	// "name:type" in names gives that constant a different type.
 	kind        string
 	least, most float64
 }
@@ -119,12 +121,13 @@ func overrideLimits(root string, o *overlay.Overlay) error {
 	return nil
 }
 
-// smallLimits is the name in the -only flag that enables reduced limits. By default, -only disables
-// them.
+// smallLimits is the value for the -only flag that reduces kvd's built-in limits. Without it, a run
+// with -only keeps all limits at their normal values.
 const smallLimits = "small-limits"
 
-// planEnvironment returns the variables that select a seed's plan and limits. A quarter of the
-// seeds keep all limits, and the others shrink a quarter, half or three quarters of them.
+// planEnvironment returns the environment variables that select a seed's plan and its reduced
+// limits. A quarter of the seeds keep all of kvd's limits, and the other seeds reduce about a
+// quarter, half or three quarters of them.
 func planEnvironment(seed uint64, only string) []string {
 	rng, names := rand.New(rand.NewPCG(seed, 4)), strings.Split(only, ",")
 	quarters := rng.IntN(4)

@@ -111,7 +111,8 @@ func (s simulator) gate() error {
 	})
 }
 
-// runAll runs seeds, reports those that fail, and prints totals. check may fail further seeds.
+// runAll runs the seeds that next returns, reports those that fail, and prints totals. If check is
+// not nil, it is called with each outcome and may mark it as failed.
 func (s simulator) runAll(next func() (uint64, bool), check func(*outcome)) error {
 	var runs, failed int
 	var cpu, virtual time.Duration

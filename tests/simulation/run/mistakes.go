@@ -19,8 +19,9 @@ import (
 
 const mistakesDir = "tests/simulation/mistakes"
 
-// switchSource is added to each patched package. A patch guards its bug with mistake("its-name"),
-// so that one binary serves for all of them.
+// switchSource is the source of a file that is added to each package that a known-bug patch
+// changes. Each patch guards its bug with mistake("its-name"), so that one binary can contain all
+// the bugs and enable one at a time.
 const switchSource = `package %s
 
 import "runtime"
@@ -28,7 +29,7 @@ import "runtime"
 func mistake(name string) bool { return runtime.SimMistake == name }
 `
 
-// These lines are in the description at the top of a patch.
+// These expressions match the header lines in the description at the top of a known-bug patch.
 var (
 	expectLine = regexp.MustCompile(`(?m)^Expect: (.+)$`)
 	onlyLine   = regexp.MustCompile(`(?m)^Only: (.+)$`)
@@ -42,13 +43,15 @@ type mistake struct {
 	expect *regexp.Regexp
 	// only names the scenario that finds the bug. It is empty for the default mix of faults.
 	only string
-	// missed explains why the simulator cannot find the bug. Such a mistake runs only on request.
+	// missed, if set, explains why the simulator cannot find the bug. Such a bug is tried only if
+	// it is selected by name.
 	missed string
 	// broken explains why the patch does not apply.
 	broken error
 }
 
-// loadMistakes applies every patch that still fits the source below root.
+// loadMistakes applies all known-bug patches to the overlay of the source below root, and returns
+// them. A patch that no longer applies has its broken field set.
 func loadMistakes(root string, o *overlay.Overlay) ([]mistake, error) {
 	paths, err := filepath.Glob(filepath.Join(root, mistakesDir, "*.patch"))
 	var all []mistake
@@ -97,8 +100,8 @@ func (m *mistake) apply(root, path string, o *overlay.Overlay) error {
 	return nil
 }
 
-// buildWithMistakes builds the binary with all patches, and returns the mistakes that were
-// selected.
+// buildWithMistakes builds the simulator with all known-bug patches, and returns the bugs that the
+// -mistake flag selects.
 func (s *simulator) buildWithMistakes() ([]mistake, error) {
 	o := overlay.New()
 	all, err := loadMistakes(s.source, o)
@@ -123,7 +126,8 @@ func (s *simulator) buildWithMistakes() ([]mistake, error) {
 	return selected, err
 }
 
-// findMistakes fails unless fresh seeds find each mistake within the budget of CPU time.
+// findMistakes enables each known bug in turn, and returns an error unless random seeds find every
+// bug within the given CPU time.
 func (s simulator) findMistakes(budget time.Duration) error {
 	all, err := s.buildWithMistakes()
 	if err != nil {
@@ -160,8 +164,9 @@ func (s simulator) findMistakes(budget time.Duration) error {
 	return fmt.Errorf("%d of %d known bugs were not found", missed, len(all))
 }
 
-// find returns the first fresh seed that fails for the expected reason, and passes without the
-// mistake. It returns 0 if there is none within the budget.
+// find returns the first random seed that fails with the expected message when the known bug is
+// enabled, and passes when it is disabled. It returns 0 if there is no such seed within the CPU
+// time budget.
 func (s simulator) find(m mistake, budget time.Duration) (found uint64, seeds int, cpu time.Duration, err error) {
 	s.only = cmp.Or(s.only, m.only)
 	control, next := s, freshSeeds()

@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/overlay"
 )
 
-// The patches quote kvd's code. This test reports an outdated one without building the simulator.
-func TestEveryPatchApplies(t *testing.T) {
+// The patches that reintroduce known bugs contain lines of kvd's source. This test reports a patch
+// that no longer applies, without building the simulator.
+func TestEveryKnownBugPatchStillAppliesToTheSource(t *testing.T) {
 	all, err := loadMistakes("../../..", overlay.New())
 	require.NoError(t, err)
 	require.NotEmpty(t, all)
@@ -19,7 +20,8 @@ func TestEveryPatchApplies(t *testing.T) {
 	}
 }
 
-// The limits name kvd's constants. This test reports a renamed one without building the simulator.
-func TestEveryLimitExists(t *testing.T) {
+// The table in limits.go refers to kvd's constants by name. This test reports a constant that was
+// renamed or removed, without building the simulator.
+func TestEveryConstantThatTheSimulatorOverridesExists(t *testing.T) {
 	require.NoError(t, overrideLimits("../../..", overlay.New()))
 }

@@ -12,7 +12,7 @@ var scenarioLine = regexp.MustCompile(`(?m)^scenario: (\S+)$`)
 
 // gateScenarios runs each scenario that is part of CI once.
 func (s simulator) gateScenarios() error {
-	out, err := exec.Command(s.binary, "-test.run=^TestScenarioNames$").CombinedOutput()
+	out, err := exec.Command(s.binary, "-test.run=^TestScenarioNamesAreUnique$").CombinedOutput()
 	names := scenarioLine.FindAllSubmatch(out, -1)
 	if err != nil || len(names) == 0 {
 		return fmt.Errorf("cannot list the scenarios (%v): %s", err, out)

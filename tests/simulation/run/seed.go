@@ -23,7 +23,8 @@ type simulator struct {
 	mistake, only, logLevel string
 	stacks                  bool
 	parallel                int
-	// source is the root of the source that is built. coverage is nil unless it is measured.
+	// source is the root directory of the source tree to build. coverage is nil unless coverage is
+	// being measured.
 	source   string
 	coverage *coverage
 }
@@ -38,14 +39,16 @@ type outcome struct {
 
 var crash = regexp.MustCompile(`(?m)^(panic: |fatal error: |SIGQUIT: |--- FAIL)(.*\n){1,16}`)
 
-// run runs a seed. A crash of the simulator is a failure of the seed, not an error.
+// run runs one simulation in a child process. If that process crashes, run reports a failed outcome
+// instead of returning an error.
 func (s simulator) run(seed uint64) (outcome, error) {
 	o := outcome{seed: seed}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 	cmd := exec.CommandContext(ctx, s.binary, "-test.run=^TestRound$")
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }, 10*time.Second
-	// Arguments and environment are copied to the heap, so they must be the same in every run.
+	// Use fixed arguments and a fixed environment. The Go runtime copies them to the heap, so any
+	// difference would change heap addresses and with them the simulation.
 	cmd.Args[0] = "simulation"
 	cmd.Env = []string{
 		"TZ=UTC", "GOMAXPROCS=1", "GOGC=off", "GODEBUG=memprofilerate=0,adaptivestackstart=0,gcshrinkstackoff=1",
