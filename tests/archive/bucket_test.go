@@ -16,7 +16,8 @@ import (
 
 type assert = testify.CollectT
 
-// TestS3 shares one server: to start it takes longer than most of what is tested.
+// TestS3 runs all S3 tests against one server, because starting the server takes longer than most
+// of the tests.
 func TestS3(t *testing.T) {
 	w := startSeaweed(t)
 	t.Run("storage away", func(t *testing.T) { testStorageAway(t, w) })
@@ -29,7 +30,7 @@ func testBucket(t *testing.T, w *seaweed) {
 	require.NoError(t, err)
 	storetest.Check(t, s)
 
-	// A base is sent in parts.
+	// A backup's base snapshot can be large, and is then uploaded in several parts.
 	large := make([]byte, 20<<20)
 	rng := rand.NewChaCha8([32]byte{1})
 	_, _ = rng.Read(large)

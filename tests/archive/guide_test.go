@@ -18,11 +18,11 @@ import (
 
 var commandLine = regexp.MustCompile(`(?m)^ *kvctl .*s3://bucket/.*$`)
 
-// testGuides runs every command of the backup guides that names a bucket. tests/firstday runs the
-// others, and those of the guide for tenants.
+// testGuides runs every command in the backup guides that names an S3 bucket. tests/firstday runs
+// the other commands of these guides, and the commands of the tenant guide.
 func testGuides(t *testing.T, w *seaweed) {
 	endpoint, dir := w.place("").Endpoint, t.TempDir()
-	// A URL without an endpoint means this server too.
+	// Make S3 URLs that specify no endpoint also refer to the test server.
 	t.Setenv("AWS_ENDPOINT_URL_S3", endpoint)
 	t.Setenv("AWS_REGION", region)
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--unsafe-no-fsync"}})
@@ -59,7 +59,7 @@ func testGuides(t *testing.T, w *seaweed) {
 	require.Contains(t, run("kvctl snapshot status store.db -w json"), `"totalKey":1`)
 }
 
-// writeKey does the work of age-keygen, and returns the public key.
+// writeKey writes a new age private key to path, as age-keygen does, and returns the public key.
 func writeKey(t *testing.T, path string) string {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)

@@ -37,8 +37,8 @@ type seaweed struct {
 	process     *exec.Cmd
 }
 
-// startSeaweed starts a server with an empty bucket, and gives this process, and those that it
-// starts, the credentials.
+// startSeaweed starts an S3 server with an empty bucket. It puts the credentials into the
+// environment, for this process and its child processes.
 func startSeaweed(t *testing.T) *seaweed {
 	t.Helper()
 	binary := os.Getenv("KVD_TEST_SEAWEEDFS")
@@ -94,7 +94,7 @@ func (w *seaweed) start(t *testing.T) {
 	require.NoError(t, w.process.Start())
 }
 
-// stop ends the server as a crash does; what it has stored stays.
+// stop kills the server, as in a crash. Its stored data is kept.
 func (w *seaweed) stop() {
 	if w.process != nil {
 		_ = w.process.Process.Kill() // it may have ended
@@ -103,7 +103,7 @@ func (w *seaweed) stop() {
 	}
 }
 
-// place is a prefix in the bucket.
+// place returns the backup target for a prefix in the test bucket.
 func (w *seaweed) place(prefix string) target.Target {
 	return target.Target{Bucket: bucketName, Prefix: prefix, Region: region, Endpoint: (&url.URL{Scheme: "http", Host: "127.0.0.1:" + w.ports[0]}).String()}
 }
