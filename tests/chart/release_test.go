@@ -38,7 +38,7 @@ type release struct {
 // storeKvctl runs kvctl against the kvd member that stores the API server's data.
 var storeKvctl = filepath.Join(os.Getenv("KVD_NODE_FILES"), "kvctl.sh")
 
-// onNode skips a test that does not run on the node.
+// onNode skips the test unless it runs on the Kubernetes test node that node.sh creates.
 func onNode(t *testing.T) {
 	t.Helper()
 	if os.Getenv("KVD_TEST_CHART") == "" {
@@ -66,8 +66,9 @@ var smallPods = slices.Clip([]string{
 	"resources.requests.memory=64Mi", "config.bcrypt-cost=4",
 })
 
-// uninstall also waits for the pods, which helm does not. A StatefulSet that is created while a pod
-// of the same name is still terminating may not notice when that pod is gone.
+// uninstall uninstalls the release and waits until its pods are gone, which helm does not do. A
+// StatefulSet that is created while a pod of the same name is still terminating may not notice when
+// that pod is gone.
 func (r *release) uninstall() {
 	r.t.Helper()
 	run(r.t, "helm", "uninstall", r.name, "--wait")

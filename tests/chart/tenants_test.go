@@ -36,8 +36,8 @@ func background(t *testing.T, stderr io.Writer, program string, args ...string) 
 	return out
 }
 
-// startSecond creates the tenant team-a with the manual's commands, and starts an API server on it.
-// It returns a client of that tenant.
+// startSecond creates the tenant team-a with the commands in docs/tenant-kubernetes.md, and starts
+// a second API server that stores its data in that tenant. It returns a client of the tenant.
 func startSecond(t *testing.T) *clientv3.Client {
 	t.Helper()
 	manual, err := os.ReadFile("docs/tenant-kubernetes.md")

@@ -88,9 +88,9 @@ func (w *writes) resume(cli *clientv3.Client) {
 	}
 }
 
-// awaitConnected waits for a new client's connection. kube-proxy routes a service some time after
-// its pods are ready, and gRPC backs off for seconds if it dials before that. No member is involved
-// in that delay, so it must not count as the wait of a write.
+// awaitConnected waits until a new client has connected. kube-proxy starts routing a Service some
+// time after its pods are ready, and gRPC backs off for seconds if it dials before then. No kvd
+// member causes that delay, so it must not count toward the latency of a write.
 func awaitConnected(t *testing.T, cli *clientv3.Client) {
 	t.Helper()
 	conn := cli.ActiveConnection()
@@ -154,7 +154,8 @@ const (
 	writeHops    = 5
 )
 
-// check checks a planned step: every acknowledged write exists, and no write failed or took long.
+// check verifies the writes made during a planned maintenance step: every acknowledged write
+// exists, and no write failed or was too slow.
 func (w *writes) check(step string) {
 	w.t.Helper()
 	longest, machine, errs := w.checkOutage(step)
