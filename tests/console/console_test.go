@@ -60,8 +60,8 @@ func browse(t *testing.T, file string, c *cluster.Cluster, env ...string) {
 	require.NoError(t, err)
 }
 
-// deeds lets browser tests control the cluster. For example, POST /kill/2 kills the third member,
-// and POST /cpu returns each member's CPU time in seconds.
+// deeds returns the HTTP handler through which browser tests control the cluster. For example, POST
+// /kill/2 kills the third member, and POST /cpu returns each member's CPU time in seconds.
 func deeds(c *cluster.Cluster) http.Handler {
 	mux := http.NewServeMux()
 	handle := func(name string, do func(context.Context, *cluster.Member) error) {
@@ -164,7 +164,8 @@ func TestCluster(t *testing.T) {
 	browse(t, "cluster.mjs", c)
 }
 
-// hostile are keys and values that want to be more than text.
+// hostile holds keys and values with HTML, scripts and control characters. The console must treat
+// them as plain text.
 var hostile = map[string]string{
 	"plain":                        `</pre><script>window.hacked = 1</script>`,
 	"<img src=x onerror=hacked=1>": `{"a":"<img src=x onerror=window.hacked=1>","__proto__":{"hacked":1}}`,

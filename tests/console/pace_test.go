@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPace measures how long each page takes with a hundred thousand keys and as many shards as
-// KVD_TEST_PACE says, and how much CPU of the members each look of an open page takes. Without that
-// it is left out: figures need a machine that is quiet.
+// TestPace measures how long each console page takes with 100,000 keys, and how much CPU time the
+// members spend on each refresh of an open page. KVD_TEST_PACE sets the number of shards. Without
+// that variable the test is skipped, because the measurements need an idle machine.
 //
 //	KVD_TEST_PACE=1000 go test -count=1 -v -run TestPace ./tests/console
 func TestPace(t *testing.T) {
