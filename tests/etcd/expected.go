@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// expected is the list of tests that are known to fail: the reason by test and mode.
+// expected lists the tests that are known to fail. It maps a test name and a mode to the reason for
+// the failure.
 type expected map[string]map[string]string
 
 func readExpected(path string) (expected, error) {
@@ -25,8 +26,8 @@ func readExpected(path string) (expected, error) {
 	return list, nil
 }
 
-// parseExpected reads lines "mode test reason"; mode is one, split, both or tenant. Empty lines and
-// those that begin with # are for readers.
+// parseExpected parses lines of the form "mode test reason", where mode is one, split, both or
+// tenant. It ignores empty lines and lines that begin with #.
 func parseExpected(r io.Reader) (expected, error) {
 	list := expected{}
 	lines := bufio.NewScanner(r)
@@ -60,7 +61,8 @@ func parseExpected(r io.Reader) (expected, error) {
 	return list, lines.Err()
 }
 
-// unknown finds listed tests that the suite, which has these names, does not have.
+// unknown returns an error if the list contains tests that are not among names, the tests of etcd's
+// suite.
 func (e expected) unknown(names []string) error {
 	var gone []string
 	for name := range e {
@@ -75,7 +77,8 @@ func (e expected) unknown(names []string) error {
 	return nil
 }
 
-// report prints what came of a mode and returns what is not as the list says.
+// report prints the results of one mode, and returns a message for each test whose result differs
+// from the list of expected failures.
 func report(mode string, names []string, results map[string]*result, list expected, took fmt.Stringer, log string) []string {
 	var wrong []string
 	passed, known, skipped := 0, 0, 0

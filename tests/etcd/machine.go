@@ -13,12 +13,14 @@ import (
 	"time"
 )
 
-// inOwnNetwork makes a command one that has a loopback, and so all ports, to itself.
+// inOwnNetwork wraps a command so that it runs in a new network namespace, where it has its own
+// loopback interface and can use any port.
 func inOwnNetwork(command ...string) []string {
 	return append([]string{"unshare", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh"}, command...)
 }
 
-// givesNetworks tells whether that works here: it takes Linux, root and iproute2.
+// givesNetworks reports whether inOwnNetwork works on this machine. It requires Linux, root and
+// iproute2.
 func givesNetworks(ctx context.Context) bool {
 	try := inOwnNetwork("true")
 	return exec.CommandContext(ctx, try[0], try[1:]...).Run() == nil
@@ -55,16 +57,16 @@ func lockPorts(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// firstPort and ports are what the clusters of etcd's tests listen on: five for each of at most
-// five members.
+// firstPort and ports define the port range on which the clusters of etcd's tests listen: five
+// ports for each of at most five members.
 const (
 	firstPort = 20000
 	ports     = 25
-	// portPatience is how long another program may still need a port.
+	// portPatience is how long to wait for other programs to release the ports.
 	portPatience = time.Minute
 )
 
-// awaitPorts waits until nobody listens on the ports.
+// awaitPorts waits until all ports that etcd's tests need are free.
 func awaitPorts(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, portPatience, errors.New("another program listens there"))
 	defer cancel()
@@ -87,7 +89,8 @@ func awaitPorts(ctx context.Context) error {
 	return nil
 }
 
-// killMembers ends the processes that a broken test left behind in its working directory.
+// killMembers kills the processes that a test left running. It recognizes them by their working
+// directory, testDir.
 func killMembers(testDir string) {
 	dirs, err := filepath.Glob("/proc/[0-9]*/cwd")
 	if err != nil {

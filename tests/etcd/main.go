@@ -14,17 +14,17 @@ import (
 	"time"
 )
 
-// splitKeys cut the keys that etcd's tests use into several shards, in the syntax of
-// --initial-split-keys: a, b, c, d, c/abc, foo, foo/abc, foo1 to foo3, fop, key, key1 to key3,
-// 1st_test to 4th_test. The first key of a shard is one that a test puts, or lies between two of
-// them.
+// splitKeys are the shard boundaries for mode split, in the syntax of --initial-split-keys. They
+// spread the keys that etcd's tests use over several shards: a, b, c, d, c/abc, foo, foo/abc, foo1
+// to foo3, fop, key, key1 to key3, and 1st_test to 4th_test. Each boundary is either one of those
+// keys or lies between two of them.
 const splitKeys = `2,b,c,c/,foo,foo/,foo2,fop,key1,key2`
 
 // mode is one way to start the clusters.
 type mode struct {
 	name string
 	env  []string
-	// onTenant: the program etcd is tests/tenantetcd.
+	// onTenant is set if the tests run against a tenant. The etcd binary is then tests/tenantetcd.
 	onTenant bool
 }
 
@@ -34,11 +34,12 @@ var modes = []mode{
 	{name: "tenant", onTenant: true},
 }
 
-// isMeant tells whether a word of the command line or of the list means the mode.
+// isMeant reports whether word, a mode name from the -mode flag or from expected.txt, selects this
+// mode. The word "both" selects the modes one and split.
 func (m mode) isMeant(word string) bool { return word == m.name || (word == "both" && !m.onTenant) }
 
-// acrossShards are the tests of which the split mode says most: what they read or write lies in
-// several shards, or is kept for each shard. They are about half of all.
+// acrossShards lists the tests that are most useful in mode split, because their keys span several
+// shards or they use state that is kept per shard. They are about half of all tests.
 var acrossShards = []string{
 	"TestAlarm",
 	"TestAuthWriteKey", "TestAuthTxn", "TestAuthPrefixPerm", "TestAuthRoleRevokeDuringOps", "TestAuthRevokeWithDelete",
@@ -140,7 +141,7 @@ func run(ctx context.Context, o *options) error {
 	return nil
 }
 
-// choose names the tests to run, in the order in which etcd has them.
+// choose returns the names of the tests to run, in the order of etcd's suite.
 func choose(all []string, pattern *regexp.Regexp, half bool) ([]string, error) {
 	if half {
 		for _, name := range acrossShards {

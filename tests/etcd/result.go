@@ -6,33 +6,37 @@ import (
 	"strings"
 )
 
-// event is a line of test2json.
+// event is one line of the JSON output of go tool test2json.
 type event struct {
 	Action, Test, Output string
 }
 
-// result is what came of one test with all its parts.
+// result is the outcome of one test, including all its subtests.
 type result struct {
 	ended bool
-	// skipped: the test skips itself on etcd as well.
+	// skipped is set if the test skipped itself, and also does so when run against etcd.
 	skipped bool
-	// fault says what is wrong; empty if the test passed.
+	// fault describes why the test failed. It is empty if the test passed.
 	fault string
 	lines []string
-	// last is the last line of each part, for the reason of a skip.
+	// last holds the last output line of the test and of each subtest. After a skip, that line is
+	// the reason.
 	last map[string]string
 }
 
-// skippedOnEtcd are tests that etcd has not written yet: they only skip themselves.
+// skippedOnEtcd matches tests that etcd has not implemented yet. They do nothing but skip
+// themselves.
 var skippedOnEtcd = regexp.MustCompile(`^Test(Downgrade|MoveLeader|Snapshot)With(No|Invalid|Root|User)Auth$`)
 
-// maxLines bounds what is kept of a test's output in memory; the log has all of it.
+// maxLines limits how many lines of a test's output are kept in memory. The log file has the full
+// output.
 const maxLines = 400
 
-// etcdSkips are the reasons for which etcd's tests skip parts of themselves on etcd as well.
+// etcdSkips lists the skip messages that are acceptable, because the same subtests are also skipped
+// when run against etcd.
 var etcdSkips = []string{"Skipping test for single-member cluster", "options not supported by RangeStream"}
 
-// take adds an event to the results of tests.
+// take updates the result of the test that the event belongs to.
 func take(results map[string]*result, e *event) {
 	if e.Test == "" {
 		return
@@ -83,7 +87,7 @@ func (r *result) passed() bool { return r.ended && r.fault == "" }
 
 func (r *result) failed() bool { return !r.passed() && !r.skipped }
 
-// verdict says what came of a test, in a few words.
+// verdict returns a short description of the test's outcome.
 func (r *result) verdict() string {
 	switch {
 	case r.skipped:

@@ -27,11 +27,12 @@ type suite struct {
 	// work holds fixtures/ and one working directory for each test. Members inherit that directory,
 	// which distinguishes them from all other processes on the machine.
 	work string
-	// apart: each test has a network of its own.
+	// apart is set if each test runs in its own network namespace.
 	apart bool
 }
 
-// testTimeout ends a test that hangs. The longest take a few minutes where they have many parts.
+// testTimeout aborts a test that hangs. The longest tests have many subtests and take a few
+// minutes.
 const testTimeout = 5 * time.Minute
 
 const (
@@ -39,7 +40,8 @@ const (
 	testsPackage = testsModule + "/common"
 )
 
-// build makes the binaries. Go's cache makes it quick from the second time on.
+// build builds etcdctl, etcdutl and etcd's test binary, and prepares the working directory. Go's
+// build cache makes later runs fast.
 func build(ctx context.Context, o *options) (*suite, error) {
 	kvd, err := filepath.Abs(o.kvd)
 	if err != nil {
@@ -77,7 +79,8 @@ func build(ctx context.Context, o *options) (*suite, error) {
 	return s, s.furnish(strings.TrimSpace(string(out)))
 }
 
-// link gives a program a name among those that tests start.
+// link creates a symbolic link to program, with the given name, in the directory of binaries that
+// the tests start.
 func (s *suite) link(name, program string) error {
 	path := filepath.Join(s.bin, name)
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -86,7 +89,8 @@ func (s *suite) link(name, program string) error {
 	return os.Symlink(program, path)
 }
 
-// useTenants has tests start tests/tenantetcd, which is of kvd's own module.
+// useTenants builds tests/tenantetcd, which belongs to kvd's main module, and makes the tests start
+// it as their etcd binary.
 func (s *suite) useTenants(ctx context.Context) error {
 	program := filepath.Join(s.bin, "tenantetcd")
 	if out, err := exec.CommandContext(ctx, "go", "-C", "../..", "build", "-buildvcs=false", "-o", program, "./tests/tenantetcd").CombinedOutput(); err != nil {
@@ -95,7 +99,8 @@ func (s *suite) useTenants(ctx context.Context) error {
 	return s.link("etcd", program)
 }
 
-// furnish makes the working directory. The module's own cannot serve: tests put sockets there.
+// furnish creates a temporary working directory with a copy of etcd's test fixtures. The directory
+// of etcd's module cannot be used, because tests create sockets in their working directory.
 func (s *suite) furnish(module string) error {
 	work, err := os.MkdirTemp("", "kvd-test-etcd-")
 	if err != nil {
@@ -123,7 +128,8 @@ func (s *suite) command(ctx context.Context, args ...string) *exec.Cmd {
 		args = inOwnNetwork(args...)
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	// The tests and what they started end with the group.
+	// Use a separate process group, so that cancellation kills the tests and every process that
+	// they started.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.Env = os.Environ()
@@ -132,7 +138,7 @@ func (s *suite) command(ctx context.Context, args ...string) *exec.Cmd {
 
 var testName = regexp.MustCompile(`^Test\w+$`)
 
-// list names all tests, in the order in which they run.
+// list returns the names of all tests, in the order in which they run.
 func (s *suite) list(ctx context.Context) ([]string, error) {
 	cmd := exec.CommandContext(ctx, s.test(), "-test.list", ".", "-bin-dir", s.bin)
 	cmd.Dir = s.fixtures() // the tests expect ../fixtures
@@ -149,8 +155,8 @@ func (s *suite) list(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// run runs each test once, in a process of its own: after a test that leaves goroutines behind,
-// etcd's tests skip themselves.
+// run runs each test once, in a separate process. In a shared process, etcd's tests skip themselves
+// after one of them has leaked goroutines.
 func (s *suite) run(ctx context.Context, m mode, names []string, parallel int, timeout time.Duration) (map[string]*result, error) {
 	log, err := os.Create(s.log(m))
 	if err != nil {
@@ -210,7 +216,7 @@ func (s *suite) try(ctx context.Context, m mode, name string, log io.Writer) (*r
 	return r, nil
 }
 
-// runOne runs a test and adds to results what came of it.
+// runOne runs one test process and adds its outcome to results.
 func (s *suite) runOne(ctx context.Context, m mode, name, dir string, log io.Writer, results map[string]*result) error {
 	cmd := s.command(ctx, "-test.timeout="+testTimeout.String(), "-test.run", "^"+name+"$")
 	cmd.Env = append(cmd.Env, m.env...)
