@@ -90,7 +90,8 @@ func (r *record) await(ctx context.Context, t *testing.T, what string, n int) []
 	}
 }
 
-// write creates, updates and deletes config maps of its own until ctx ends.
+// write creates, updates and deletes config maps that no other writer uses, until ctx ends. It
+// records each change in wrote.
 func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, wrote *record) {
 	random := rand.New(rand.NewPCG(uint64(writer), 1))
 	there := map[string]bool{}

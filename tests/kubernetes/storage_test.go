@@ -46,7 +46,8 @@ func codec(t *testing.T) runtime.Codec {
 	return serializer.NewCodecFactory(scheme).CodecForVersions(form, form, versions, versions)
 }
 
-// counted wraps the storage below the cache, and counts how often the cache restarts.
+// counted wraps the storage below the cache and counts its lists and watches, which shows whether
+// the cache has restarted.
 type counted struct {
 	storage.Interface
 	lists, watches atomic.Int64
