@@ -16,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// adviceEvery is how soon the same advice is followed again.
+// adviceEvery is the minimum time before the operator repeats a command that kvctl status
+// recommends.
 const adviceEvery = 5 * time.Second
 
 // guards are the documented ways to check whether a member is safe to stop.
@@ -63,7 +64,7 @@ func (g *game) safeToStop(command string) error {
 	return fmt.Errorf("exit code %d: %s", code, brief(out))
 }
 
-// mayStop returns the moment that a guard lets the operator stop a member.
+// mayStop waits until the check guards[guard] reports that the member is safe to stop.
 func (g *game) mayStop(m *cluster.Member, guard int) error {
 	how := guards[guard]
 	return g.await(fmt.Sprintf("%s may be stopped, says %s", m.Name, how.name), func() error { return how.asks(g, m) })
@@ -100,7 +101,7 @@ func (g *game) await(what string, cond func() error) error {
 	}
 }
 
-// insist types a command until it is accepted.
+// insist repeats a shell command until it succeeds.
 func (g *game) insist(command string) error {
 	return g.await("$ "+command, func() error {
 		out, code := g.desk.ask(g.ctx, command)
@@ -111,7 +112,7 @@ func (g *game) insist(command string) error {
 	})
 }
 
-// propose runs a command that may be rejected.
+// propose runs a shell command once. It is not an error if the cluster rejects the command.
 func (g *game) propose(command string) error {
 	_ = g.desk.try(g.ctx, command) // it is noted, and a refusal changes nothing
 	return g.ctx.Err()
@@ -144,7 +145,8 @@ func (g *game) follow() error {
 	return nil
 }
 
-// member is the one that has an id.
+// member returns the test cluster's member with the given ID in the status response, or nil if
+// there is none.
 func (g *game) member(s *kvdpb.StatusResponse, id uint64) *cluster.Member {
 	for _, known := range s.Members {
 		for _, m := range g.cluster.Members {

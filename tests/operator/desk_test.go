@@ -21,7 +21,7 @@ import (
 // commandTimeout is the timeout of one command.
 const commandTimeout = 90 * time.Second
 
-// desk is where the operator types commands.
+// desk is the shell environment in which the simulated operator runs commands.
 type desk struct {
 	// dir is the working directory, and exports are the shell's environment variables.
 	dir       string
@@ -30,7 +30,7 @@ type desk struct {
 	note      func(format string, args ...any)
 }
 
-// newDesk opens a terminal that finds kvctl by its name.
+// newDesk returns a shell environment that works in dir and has kvctl on its PATH.
 func newDesk(dir, kvctl string) *desk {
 	return &desk{dir: dir, exports: []string{"PATH=" + filepath.Dir(kvctl) + ":" + os.Getenv("PATH"), "HOME=" + dir}}
 }

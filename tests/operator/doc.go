@@ -29,7 +29,7 @@
 // An overloaded machine also delays requests. To account for that, a control in the same process
 // does what every write needs, without kvd: it wakes on a timer and syncs a few bytes to the
 // members' disk. The control's delay during a request is subtracted from the request's latency,
-// once for each time that a write depends on these steps. See control.
+// once for each time that a write depends on these steps. See control in package traffic.
 //
 // With -faults=2, two faults happen at once, which can include the loss of quorum. Writes may then
 // stop, but no data may be lost, and the cluster must recover when the members return.

@@ -61,7 +61,8 @@ func (g *game) settleTenants() error {
 		}
 	}
 	unsettled := func(seat *kvdpb.SeatStatus) bool { return seat.State != kvdpb.Seat_SEATED }
-	// The number of seats depends on the cluster's past sizes and on the release that created it.
+	// A tenant's number of members (seats) depends on how many hosts the cluster had earlier, and
+	// on the release that created the cluster.
 	low, high := least, len(g.taken())
 	if high == most && !g.former {
 		low = most
@@ -111,7 +112,7 @@ func (g *game) members() error {
 	return errors.Join(errs...)
 }
 
-// equal waits until the replicas at some URLs are equal.
+// equal waits until the members at the given URLs report the same hash of their keys at revision.
 func (g *game) equal(cli *clientv3.Client, urls []string, revision int64) error {
 	return g.await("replicas are equal", func() error {
 		ctx, cancel := context.WithTimeout(g.ctx, time.Duration(len(urls))*30*time.Second)
@@ -120,8 +121,9 @@ func (g *game) equal(cli *clientv3.Client, urls []string, revision int64) error 
 	})
 }
 
-// compareRestored checks that a restored cluster has all bulk data, and records its keys in the
-// history as a read at that revision.
+// compareRestored checks that a restored cluster has all bulk data. It also reads the clients' keys
+// at the snapshot's revision and adds that read to the history, so that the history check verifies
+// them.
 func (g *game) compareRestored(c *cluster.Cluster, file string, loaded int) error {
 	cli, err := c.Client()
 	if err != nil {

@@ -20,11 +20,12 @@ var (
 	stepsFlag    = flag.String("steps", "", "only these `steps`, separated by commas")
 )
 
-// shortRounds are the seeds of CI: upgrades from a former release in both, and two things at once
-// in the first.
+// shortRounds are the seeds that CI runs. Both rounds upgrade from an earlier release, and the
+// first also injects two faults at once.
 var shortRounds = []uint64{17, 19}
 
-// TestGame plays rounds, each of which follows from its seed but for timing.
+// TestGame runs rounds of simulated operator actions and faults (see the package documentation). A
+// seed determines everything in a round except timing.
 func TestGame(t *testing.T) {
 	if released() == "" {
 		t.Skip("needs the builds that `make operator` makes")

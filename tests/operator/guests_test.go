@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// tenantClients of each tenant send a request in each tenantPace.
+	// tenantClients is the number of clients per tenant. Each client sends one request every
+	// tenantPace.
 	tenantClients = 2
 	tenantPace    = 2 * pace
 	// dialEvery is a client's longest pause between connection attempts, and reconnect is how long
@@ -27,7 +28,7 @@ const (
 	reconnect = 2 * dialEvery
 )
 
-// tenant is one of them, with its clients.
+// tenant is a tenant that the operator created, together with its clients.
 type tenant struct {
 	name   string
 	number uint32

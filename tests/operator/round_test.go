@@ -23,24 +23,25 @@ import (
 )
 
 const (
-	// least and most are how many members there are.
+	// least and most are the minimum and maximum number of members in the cluster.
 	least, most = 3, 5
 	// adviceTimeout limits each wait of the operator.
 	adviceTimeout = 2 * time.Minute
-	// pollEvery is how often the operator looks again.
+	// pollEvery is how often the operator checks a condition while waiting for it.
 	pollEvery = 200 * time.Millisecond
-	// clients send a request in each pace.
+	// clients is the number of clients of the host cluster. Each client sends one request every
+	// pace.
 	clients = 3
 	pace    = 20 * time.Millisecond
 )
 
-// game is one round.
+// game is the state of one test round: a cluster, its clients and the simulated operator.
 type game struct {
 	t    *testing.T
 	ctx  context.Context
 	seed uint64
 	rng  *rand.Rand
-	// faults is how many things may happen at once.
+	// faults is the number of faults that may occur at the same time.
 	faults int
 	// kvd is the build under test. former is set if the cluster starts with a released build.
 	kvd    string
@@ -56,7 +57,7 @@ type game struct {
 	cargo   *traffic.Cargo
 	tenants []*tenant
 	began   time.Time
-	// advised is when a command was last typed because kvctl status advised it.
+	// advised records when the operator last ran each command that kvctl status recommended.
 	advised map[string]time.Time
 	// background runs faults while the operator does something else.
 	background sync.WaitGroup
@@ -64,7 +65,8 @@ type game struct {
 	mu struct {
 		sync.Mutex
 		lines []string
-		// ends has the process IDs that are expected to exit, and strays has the unexpected exits.
+		// ends holds the IDs of the processes that are expected to exit. strays holds an error for
+		// each unexpected exit.
 		ends   map[int]bool
 		strays []error
 		// outdated has the members that failed to start because their --initial-cluster was out of
@@ -77,9 +79,9 @@ type game struct {
 type seat struct {
 	// taken is set if the member was added to the cluster.
 	taken bool
-	// wiped: its disk is lost.
+	// wiped is set if the member has lost its data directory.
 	wiped bool
-	// former: it runs a former build, which does not know the flags of tenants.
+	// former is set if the member runs an earlier release, which does not support the tenant flags.
 	former bool
 	// args are the member's clustering flags, and ports are its tenant ports.
 	args  []string
@@ -112,7 +114,7 @@ func newGame(t *testing.T, seed uint64, kvd, kvctl string) *game {
 	return g
 }
 
-// again are the flags that play the round again.
+// again returns the command-line flags that reproduce this round.
 func (g *game) again() string {
 	return fmt.Sprintf("-seed=%d -faults=%d -round=%v -cargo=%d", g.seed, g.faults, *roundFlag, *cargoFlag)
 }
@@ -131,7 +133,8 @@ func (g *game) taken() []*cluster.Member {
 	return slices.DeleteFunc(slices.Clone(g.cluster.Members), func(m *cluster.Member) bool { return !g.seats[m].taken })
 }
 
-// play runs the round. The error lists every violated guarantee, and the location of the evidence.
+// play runs the round. The returned error lists every violated guarantee, and the directory in
+// which the logs and the history were saved.
 func (g *game) play() error {
 	defer g.close()
 	err := g.run()
@@ -190,7 +193,7 @@ func (g *game) lay() error {
 		args = append(args, "--initial-split-keys="+strings.Join(bounds, ","))
 	}
 	if g.rng.IntN(2) == 0 {
-		// A member that was away needs a snapshot.
+		// Keep the Raft log short, so that a member that was down needs a snapshot to catch up.
 		args = append(args, "--snapshot-count=200", "--snapshot-catchup-entries=20")
 	}
 	o := cluster.Options{Binary: g.kvd, Members: least, Dir: g.t.TempDir(), Args: args, Token: name(g.seed)}
@@ -316,7 +319,8 @@ func (g *game) close() {
 	}
 }
 
-// keep saves the evidence of a failure, and adds its location to the error.
+// keep saves the steps, the history and the member logs of a failed round in a new directory, and
+// adds the directory's path to the error.
 func (g *game) keep(err error) error {
 	dir, failed := os.MkdirTemp("", fmt.Sprintf("kvd-operator-%d-", g.seed))
 	if failed != nil {

@@ -15,13 +15,14 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// step is something that an operator does, or that happens to him.
+// step is an action of the operator, or a fault that the operator must handle.
 type step struct {
 	name string
 	do   func(*game, *rand.Rand) error
 }
 
-// steps are dealt like cards: each comes as often as it is here before any comes again.
+// steps lists the possible steps of a round. The list is shuffled and run to its end before it is
+// reused, so a step that is listed twice runs twice as often.
 var steps = []step{
 	{"restart", (*game).restart}, {"restart", (*game).restart},
 	{"roll", (*game).roll},
@@ -71,13 +72,14 @@ func (g *game) act() error {
 	return nil
 }
 
-// one picks a member that the cluster knows.
+// one returns a random member of the cluster.
 func (g *game) one(rng *rand.Rand) *cluster.Member {
 	all := g.taken()
 	return all[rng.IntN(len(all))]
 }
 
-// restart stops a member and starts it with today's build, at once or after a while.
+// restart stops a random member and starts it with the build under test, either immediately or
+// after it has missed some writes.
 func (g *game) restart(rng *rand.Rand) error {
 	return g.restartOne(g.one(rng), rng.IntN(len(guards)), rng.IntN(2) == 0)
 }
@@ -116,7 +118,8 @@ func (g *game) restartOne(m *cluster.Member, guard int, away bool) error {
 func (g *game) upgrade() error {
 	g.note("--- upgrade")
 	for _, m := range g.taken() {
-		// A former release may hold requests up while it stops.
+		// An earlier release may delay requests while it shuts down, so record the restart as a
+		// fault.
 		strike := g.company.Strike()
 		if err := g.restartOne(m, len(guards)-1, false); err != nil {
 			return err
@@ -126,7 +129,7 @@ func (g *game) upgrade() error {
 	return g.waitHealthy()
 }
 
-// miss loads cargo of which a member that is away has nothing.
+// miss writes more bulk data while m is down, so that m has to catch up when it returns.
 func (g *game) miss(m *cluster.Member) error {
 	g.note("%s misses %d MB", m.Name, max(*cargoFlag/4, 1))
 	for _, t := range g.serving() {
@@ -147,7 +150,8 @@ func (g *game) add(rng *rand.Rand) error {
 	return g.admit(g.cluster.Members[i], rng.IntN(2) == 0)
 }
 
-// admit has a member with an empty directory join.
+// admit empties m's data directory and adds m to the cluster: with --join if bySelf is set, and
+// otherwise with kvctl member add.
 func (g *game) admit(m *cluster.Member, bySelf bool) error {
 	others := slices.DeleteFunc(g.taken(), func(other *cluster.Member) bool { return other == m })
 	if err := os.RemoveAll(m.DataDir); err != nil {
@@ -205,7 +209,7 @@ func (g *game) remove(rng *rand.Rand) error {
 	})
 }
 
-// split cuts a shard at one of the clients' keys, so that they write to both halves.
+// split splits a shard at one of the keys that the clients use, so that they write to both halves.
 func (g *game) split(rng *rand.Rand) error {
 	return g.propose("kvctl shard split " + traffic.Key(rng.IntN(traffic.Keys)))
 }
@@ -255,7 +259,7 @@ func (g *game) transfer(rng *rand.Rand) error {
 	return g.propose(fmt.Sprintf("kvctl shard transfer %d %s", s.ID, voters[rng.IntN(len(voters))]))
 }
 
-// settings are values that an operator may want.
+// settings lists the arguments of `kvctl cluster settings` from which the operator chooses.
 var settings = []string{
 	"set replicas 5", "reset replicas", "set owners-follow-sequencer off", "reset owners-follow-sequencer",
 	"set split-bytes 16777216", "reset split-bytes", "set merge-small on", "reset merge-small", "set repair-after-seconds 5", "reset repair-after-seconds",
@@ -265,7 +269,7 @@ func (g *game) set(rng *rand.Rand) error {
 	return g.insist("kvctl cluster settings " + settings[rng.IntN(len(settings))])
 }
 
-// renew puts renewed certificates into the files of all members.
+// renew replaces the certificate files of all members with renewed certificates.
 func (g *game) renew(*rand.Rand) error {
 	if g.certs == nil {
 		g.note("there are no certificates")

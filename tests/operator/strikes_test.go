@@ -32,8 +32,8 @@ func (g *game) strikeAll() strikes {
 	return all
 }
 
-// breakCarried records that a planned shutdown closes the tenant connections that the member
-// forwards.
+// breakCarried records an expected disruption for the tenants whose clients connect to any host.
+// Even a planned shutdown closes the tenant connections that the stopping host forwards.
 func (g *game) breakCarried() (all strikes) {
 	for _, t := range g.tenants {
 		if t.anywhere {
@@ -57,7 +57,8 @@ func (g *game) lose(rng *rand.Rand) error {
 	})
 }
 
-// strike waits until the cluster is healthy, kills members, and lets the operator recover it.
+// strike waits until the cluster is healthy, kills g.faults members, and calls then with the first
+// of them. It returns when the operator has made the cluster healthy again.
 func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 	members, amid, away := g.taken(), rng.IntN(3) == 0, rng.IntN(2) == 0
 	rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
@@ -98,7 +99,8 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 	return nil
 }
 
-// freeze has the machine of a member stand still for a while.
+// freeze suspends a random member's process for up to about 6 seconds, as if its machine had
+// stalled.
 func (g *game) freeze(rng *rand.Rand) error {
 	m, long := g.one(rng), time.Duration(100+rng.IntN(6000))*time.Millisecond
 	if err := g.waitHealthy(); err != nil {

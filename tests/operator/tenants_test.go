@@ -24,7 +24,7 @@ func (g *game) firstTenants() error {
 	return g.createTenant(rng)
 }
 
-// named finds a tenant in a list; nil if it is not there.
+// named returns the tenant in all that has the given name and state, or nil if there is none.
 func named(all []*kvdpb.TenantStatus, name string, state kvdpb.Tenant_State) *kvdpb.TenantStatus {
 	for _, s := range all {
 		if s.Tenant.Name == name && s.Tenant.State == state {
@@ -34,8 +34,9 @@ func named(all []*kvdpb.TenantStatus, name string, state kvdpb.Tenant_State) *kv
 	return nil
 }
 
-// bringAbout repeats a command until the list has a tenant with the name and state, and a number
-// other than but. A command that failed may have taken effect, and is then not repeated.
+// bringAbout runs a command until kvctl tenant list shows a tenant with the given name and state,
+// and with a tenant number different from the argument but. A command that failed may still have
+// taken effect, and is then not repeated.
 func (g *game) bringAbout(command, name string, state kvdpb.Tenant_State, but uint32) (record *kvdpb.Tenant, err error) {
 	accepted := false
 	err = g.await(fmt.Sprintf("tenant %s is %s", name, state), func() error {
@@ -53,7 +54,7 @@ func (g *game) bringAbout(command, name string, state kvdpb.Tenant_State, but ui
 	return record, err
 }
 
-// serving are the tenants that are not deleted.
+// serving returns the tenants that are not deleted.
 func (g *game) serving() []*tenant {
 	return slices.DeleteFunc(slices.Clone(g.tenants), func(t *tenant) bool { return t.deleted != nil })
 }
@@ -82,7 +83,7 @@ func (g *game) createTenant(rng *rand.Rand) error {
 	return g.propose(fmt.Sprintf("kvctl --tenant %s shard split %s", name, traffic.Key(rng.IntN(traffic.Keys))))
 }
 
-// loadTenant puts a megabyte more of its cargo.
+// loadTenant writes another megabyte of bulk data to the tenant.
 func (g *game) loadTenant(t *tenant) error {
 	ctx, cancel := context.WithTimeout(g.ctx, adviceTimeout)
 	defer cancel()
@@ -92,7 +93,7 @@ func (g *game) loadTenant(t *tenant) error {
 	return nil
 }
 
-// oneTenant picks one that serves. There always is one.
+// oneTenant returns a random tenant that is not deleted. At least one such tenant always exists.
 func (g *game) oneTenant(rng *rand.Rand) *tenant {
 	all := g.serving()
 	return all[rng.IntN(len(all))]
