@@ -43,12 +43,14 @@ type Plan struct {
 	Splits, Merges, Transfers, Moves int
 	// Restarts is the number of rolling restarts.
 	Restarts int
-	// Rolls are builds to roll out in turn. After each member's restart, every operation that is
-	// possible with three members runs once.
+	// Rolls lists the builds to upgrade or downgrade to, in order, each with a rolling restart.
+	// After each member's restart, every operation that is possible with three members runs once.
 	Rolls []Build
-	// Rolled is called when the first member runs the first build.
+	// Rolled, if set, is called once, after the first member has restarted with the first build in
+	// Rolls.
 	Rolled func(ctx context.Context, first *cluster.Member) error
-	// Quiet is how long the load runs alone, at the beginning and at the end.
+	// Quiet is how long the client load runs without any maintenance, at the beginning and at the
+	// end.
 	Quiet time.Duration
 	// Writers is the number of writing clients.
 	Writers int

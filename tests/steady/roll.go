@@ -18,8 +18,8 @@ type Build struct {
 	Name, Kvd, Kvctl string
 }
 
-// rolls does a rolling upgrade to each build. It uses the kvctl of the latest build, so that old
-// and new clients meet old and new members.
+// rolls does a rolling upgrade to each build in Rolls. It uses the kvctl of the build that is being
+// rolled out, so that old and new clients are tested against old and new members.
 func (r *run) rolls(int) error {
 	changes := 0
 	for _, build := range r.Rolls {
