@@ -29,8 +29,9 @@ import (
 )
 
 const (
-	// firstPort is the client port of a cluster's first member. The first cluster has the one that
-	// lies hostOffset above a member's, which etcd's tests keep for a second listener.
+	// firstPort is the client port of a cluster's first member. The tenant under test serves each
+	// member's client port. The host cluster listens on that port plus hostOffset, which etcd's
+	// tests reserve for a second listener.
 	firstPort  = 20000
 	hostOffset = 4
 	domain     = "kvd.test"
@@ -38,11 +39,12 @@ const (
 	readyLine  = "ready to serve client requests"
 )
 
-// member is one process of kvd.
+// member describes one kvd process.
 type member struct {
 	args    []string
 	dataDir string
-	// port is the tenant's, host the address of the first cluster.
+	// port is the client port of the tenant under test, and host is the client address of the host
+	// cluster.
 	port     int
 	host     string
 	secure   bool
@@ -50,7 +52,8 @@ type member struct {
 }
 
 func main() {
-	// kvd is killed when the thread ends that has started it.
+	// kvd is started with Pdeathsig, so it is killed when the OS thread that started it exits. Keep
+	// that thread alive.
 	runtime.LockOSThread()
 	err := run(os.Args[1:])
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -94,7 +97,8 @@ func run(args []string) error {
 	return cmd.Wait()
 }
 
-// memberOf gives to the tenant what etcd's flags say of clients, and the rest to kvd.
+// memberOf translates etcd's flags. It applies the client port and the storage quota to the tenant,
+// and passes the other flags on to kvd, except for --trusted-ca-file.
 func memberOf(args []string) (*member, error) {
 	m := &member{settings: &kvdpb.TenantSettings{Port: new(true)}}
 	for i := 0; i < len(args); i++ {
@@ -131,7 +135,7 @@ func memberOf(args []string) (*member, error) {
 	return m, nil
 }
 
-// dial connects with a tenant, or with the first cluster if name is empty.
+// dial connects to the named tenant, or to the host cluster if name is empty.
 func (m *member) dial(name string) (*grpc.ClientConn, error) {
 	authority, creds := m.host, insecure.NewCredentials()
 	if name != "" {
@@ -143,7 +147,9 @@ func (m *member) dial(name string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+m.host, grpc.WithAuthority(authority), grpc.WithTransportCredentials(creds))
 }
 
-// serve says the line once the tenant serves here, and then has the neighbours run.
+// serve waits until the tenant under test serves on this member, and then prints line, the log line
+// that signals readiness. The first member also creates that tenant, and afterward runs the
+// neighboring tenants.
 func (m *member) serve(ctx context.Context, line string) {
 	first, err := m.dial("")
 	if err != nil {
@@ -176,8 +182,9 @@ func allStarted(ctx context.Context, first *grpc.ClientConn) bool {
 	return err == nil && !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return len(m.ClientURLs) == 0 })
 }
 
-// servesOn tells whether all seats serve, or that on a host. One without a seat carries clients to
-// the others.
+// servesOn reports whether the tenant can be reached through host. If the host has a member of the
+// tenant, that member must be serving. Otherwise the host forwards clients to the tenant's members,
+// and all of them must be serving.
 func servesOn(t *kvdpb.TenantStatus, host uint64) bool {
 	all := true
 	for _, seat := range t.Seats {

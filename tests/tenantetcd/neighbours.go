@@ -18,16 +18,19 @@ import (
 )
 
 const (
-	// loudWrites a second leave the tests, which give up after ten seconds, enough of two cores.
+	// The noisy tenant has loudClients clients and is limited to loudWrites writes per second. On
+	// two cores, that leaves enough CPU for etcd's tests, which time out after ten seconds.
 	loudClients = 8
 	loudWrites  = 100
-	// A neighbour is damaged and deleted in each passEvery.
+	// passEvery is the interval at which a neighboring tenant is created, corrupted and deleted.
 	passEvery = time.Second
-	// callPatience bounds a neighbour's life: tests stop members, and take majorities away.
+	// callPatience limits the time to create, corrupt and delete one neighboring tenant. The calls
+	// could otherwise block, because tests stop members and cause loss of quorum.
 	callPatience = 5 * time.Second
 )
 
-// neighbours write the key that most of etcd's tests use, until ctx ends.
+// neighbours runs the noisy tenant and the short-lived tenants until ctx ends. They all write the
+// key "foo", which most of etcd's tests also use.
 func (m *member) neighbours(ctx context.Context, admin kvdpb.TenantAdminClient) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -63,7 +66,8 @@ func (m *member) shout(ctx context.Context, admin kvdpb.TenantAdminClient) error
 	return nil
 }
 
-// pass makes a tenant, has it run into damaged tables, and throws it away.
+// pass creates a tenant, corrupts its SST files and makes it read them, and then deletes and purges
+// the tenant.
 func (m *member) pass(ctx context.Context, admin kvdpb.TenantAdminClient, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, callPatience)
 	defer cancel()
@@ -86,7 +90,7 @@ func (m *member) crash(ctx context.Context, t *kvdpb.Tenant) error {
 	if _, err := pb.NewKVClient(conn).Put(ctx, neighboursPut); err != nil {
 		return err
 	}
-	// That writes tables.
+	// Splitting the shard makes the tenant write SST files.
 	if _, err := kvdpb.NewShardAdminClient(conn).Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte("g")}); err != nil {
 		return err
 	}
