@@ -18,7 +18,7 @@ var (
 	writeCommit = flag.String("commit", "", "the released `commit` that writes")
 )
 
-// today is the build under test.
+// today returns the build under test.
 func today(t *testing.T) steady.Build {
 	t.Helper()
 	return build(t, "today's build", os.Getenv("KVD_TEST_BIN"), os.Getenv("KVD_TEST_KVCTL"))

@@ -20,7 +20,7 @@ import (
 // leaseTTL is long enough that no lease in a stored directory ever expires.
 const leaseTTL = 30 * 365 * 24 * 3600
 
-// fill writes something of every kind that is stored at a level.
+// fill writes every kind of data that kvd stores at the given cluster compatibility level.
 func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	ctx := t.Context()
 	cli := testcluster.Client(t, c)
@@ -86,7 +86,8 @@ func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	}
 }
 
-// succeed makes a new cluster the successor of a store whose last revision was 10.
+// succeed simulates a completed migration: it makes a new cluster the standby of another store,
+// replicates that store's history up to revision 10, and cuts over.
 func succeed(t *testing.T, cli *clientv3.Client) {
 	ctx := t.Context()
 	admin := kvdpb.NewStandbyAdminClient(cli.ActiveConnection())

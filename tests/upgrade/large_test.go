@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// largeKeys is how many keys have large values; each is written again and again.
+	// largeKeys is the number of keys with large values. Each key is overwritten repeatedly.
 	largeKeys = 16
 	// largePause is the time between two large values. It limits the size of the saved snapshots,
 	// which contain every value.
 	largePause = 300 * time.Millisecond
 )
 
-// largeSizes are on both sides of where builds begin to store, send or log values in another way.
+// largeSizes lists value sizes below and above each threshold at which a build changes how it
+// stores, sends or logs a value.
 var largeSizes = []int{2 << 10, 15 << 10, 4 << 10, 200 << 10, 3 << 10, 40 << 10, 8 << 10, 1 << 20}
 
 // largeValues puts values of many sizes, cycling through the clients.
@@ -45,7 +46,8 @@ func putLargeValues(ctx context.Context, clients []*clientv3.Client) *largeValue
 // largeKey returns a key outside the range that the steady load watches.
 func largeKey(i int) string { return fmt.Sprintf("large/%02d", i%largeKeys) }
 
-// largeValue is half text and half noise, so that it is worth some compression.
+// largeValue returns the value of the i-th put. It is half random bytes and half repeated text, so
+// that it is partly compressible.
 func largeValue(i int) []byte {
 	value := make([]byte, largeSizes[i%len(largeSizes)])
 	noise := rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16)})

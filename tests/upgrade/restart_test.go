@@ -22,7 +22,7 @@ func TestLargeShard(t *testing.T) {
 	build := today(t)
 	c := testcluster.Start(t, cluster.Options{Binary: build.Kvd, Members: 3})
 	conns := []*clientv3.Client{testcluster.Client(t, c), testcluster.Client(t, c)}
-	// It stays one shard, however large.
+	// Keep all data in one shard, however large it grows.
 	_, err := c.Kvctl(t.Context(), build.Kvctl, "cluster", "settings", "set", "split-by-size", "off")
 	require.NoError(t, err)
 	cargo := traffic.NewCargo(conns[0], 1)

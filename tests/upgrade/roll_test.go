@@ -67,7 +67,7 @@ func levelsOf(ctx context.Context, t *testing.T, c *cluster.Cluster, kvctl strin
 	return now
 }
 
-// awaitLevel waits until the cluster has risen to a level.
+// awaitLevel waits until the cluster compatibility level is at least level.
 func awaitLevel(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -106,7 +106,7 @@ func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 	require.NoError(t, m.WaitReady(ctx))
 }
 
-// equal checks that the replicas of all members hold the same.
+// equal checks that all members have the same data, and that no alarm is active.
 func equal(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
 	at, err := cli.Get(t.Context(), "k")
 	require.NoError(t, err)
