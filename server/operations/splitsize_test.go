@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -41,4 +42,16 @@ func TestDefaultSplitSizeYieldsEightShardsFor30GB(t *testing.T) {
 		}
 	}
 	require.Len(t, sizes, 8)
+}
+
+func TestSettingsShowTheSplitSizeThatIsInEffect(t *testing.T) {
+	shards := map[uint64]*kvdpb.Descriptor{}
+	for i, d := range threeReplicas(4, 3) {
+		d.Shard, d.Start, d.End = uint64(i+1), []byte{byte(i)}, []byte{byte(i + 1)}
+		shards[d.Shard] = d
+	}
+	v := &clusterstate.View{Map: clusterstate.NewMap(1, shards)}
+	require.Equal(t, "2GiB", withClusterDefault(v, clusterstate.Setting{Name: "split-bytes", Value: "512MiB"}).Value)
+	explicit := withClusterDefault(v, clusterstate.Setting{Name: "split-bytes", Value: "1GiB", Set: true})
+	require.Equal(t, []string{"1GiB", "2GiB"}, []string{explicit.Value, explicit.Default})
 }
