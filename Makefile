@@ -138,9 +138,11 @@ any_of = ^($(subst $() ,|,$(strip $1)))$$
 
 # Sequential tests of mvcc that write much data. The race detector makes them very slow, so make test RACE=1 leaves them to
 # make test-rounds.
-BULK := ^TestBlobFileSharingEndsAfterSplit$$/^the_|$(call any_of,TestSplitKeepsTheLimitOnBlobFiles TestSplitCountsEachRowOnce \
-  TestSharedValuesAreNotCopiedOntoAFullDisk TestPinLimitsBlockCacheGrowth TestMergeCountsEachRowOnce TestCountsAfterACrash \
-  TestCountsAreSavedAgainAfterBucketSplit TestKeyCountsSurviveRestart TestChildrenSkipsKeysOfLargeChildren TestSurveyEstimatesKeysAndHistory)
+BULK := ^TestSplitStoresStopSharingBlobFilesToFreeDiskSpace$$/^the_|$(call any_of,TestSplitKeepsTheLimitOnBlobFiles \
+  TestStoreSizesCountEachRowOnceDuringSplit TestSharedBlobFilesAreNotCopiedOntoAFullDisk TestScanOfPinnedViewDoesNotFillBlockCache \
+  TestStoreSizeExcludesRowsCopiedForPendingMerge TestSavedKeyCountsAreUpdatedOrIgnoredAfterCrash TestKeyCountsSurviveRestart \
+  TestKeyCountsAreSavedAgainAfterOversizedBucketIsSplit TestDirectoryListingCountsLargePrefixesWithoutFullScan \
+  TestKeySamplingEstimatesLiveKeysAndOldVersions)
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
 # their clusters, not for the CPU. The tag enables the assertions of internal/invariants without recompiling Pebble.
@@ -162,9 +164,9 @@ test-long: test-rounds ## Run the tests that make test leaves out, including com
 # The tests and random rounds that are too slow for the race detector. The tag enables Pebble's assertions, as the detector
 # does. These tests only compute and have no time limits, so they can run at a low priority.
 test-rounds:
-	go test -timeout 1h -tags invariants -run '$(BULK)|Twin' ./mvcc -args -rapid.checks=15
-	go test -timeout 1h -tags invariants -run 'Twin|ThroughCrashes|CorruptionNeverLoses' ./multiraft/logstore
-	go test -timeout 1h -run 'Twin|SimulatedMonth' ./mvcc ./server/archiver
+	go test -timeout 1h -tags invariants -run '$(BULK)|ReferenceModel' ./mvcc -args -rapid.checks=15
+	go test -timeout 1h -tags invariants -run 'ReferenceModel|ThroughCrashes|CorruptionNeverLoses' ./multiraft/logstore
+	go test -timeout 1h -run 'ReferenceModel|SimulatedMonth' ./mvcc ./server/archiver
 	go test -timeout 1h -run Seats ./tests/sim -args -tenants=5000
 
 # With -j2, tests/e2e runs next to one other package at a time. It takes as long as all of them together.

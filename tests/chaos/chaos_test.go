@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClusterRecoversFromEachKindOfFault runs one short round of fault injection for each group of
+// TestClusterRecoversFromFaultsInjectedOneAtATime runs one short round of fault injection for each group of
 // faults, such as kills, pauses and network faults. `make soak` runs many more rounds.
-func TestClusterRecoversFromEachKindOfFault(t *testing.T) {
+func TestClusterRecoversFromFaultsInjectedOneAtATime(t *testing.T) {
 	if testing.Short() {
 		t.Skip("rounds take half a minute each")
 	}
