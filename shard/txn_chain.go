@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
@@ -117,7 +118,9 @@ func (c *txnChain) addWaiters() {
 		}
 		next := absorbed.txn
 		reader.advance(c.writes.Chain, next)
-		if c.latchAfter(absorbed) && next.compute(reader) == nil && c.writes.Bytes+next.effectBytes() <= maxParallelBytes {
+		var ctx context.Context
+		ctx, next.discard = room.Temporary(next.w.req.Ctx)
+		if next.canCommit() && c.latchAfter(absorbed) && next.compute(ctx, reader) == nil && c.writes.Bytes+next.effectBytes() <= maxParallelBytes {
 			c.add(next)
 		} else {
 			next.requeue()
@@ -139,6 +142,17 @@ func (c *txnChain) absorb(accept func(latch.Waiter) bool) *parallelPart {
 		}
 	}
 	return nil
+}
+
+// canCommit reports whether all shards of the transaction can commit now. A transaction that needs
+// a blocked shard must not take a chain down with it.
+func (x *parallelTxn) canCommit() bool {
+	for i := range x.parts {
+		if !x.parts[i].t.parts.canCommit() {
+			return false
+		}
+	}
+	return true
 }
 
 // latchAfter takes a request's latches in the shards after that of the absorbed part. It returns
@@ -169,7 +183,8 @@ func (w *write) asPart() *parallelPart {
 
 // requeue makes a request that could not join a [txnChain] wait for its latches again.
 func (x *parallelTxn) requeue() {
-	x.w.chainable = false
+	x.discard()
+	x.w.chainable, x.w.out.Txn.Effects = false, nil
 	if len(x.parts) == 1 {
 		x.w.acquire(false)
 		return
@@ -230,9 +245,14 @@ func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 }
 
 // Abandon releases the latches of a chain that has not reached any shard's log, and fails its
-// requests with err.
+// requests with err. If the shards could not commit together, a single-shard write runs again on
+// its own instead, because it needs none of the other shards.
 func (c *txnChain) Abandon(err error) {
 	for _, x := range c.links {
-		x.Abandon(err)
+		if len(x.parts) == 1 && errors.Is(err, pipeline.ErrNotStaged) {
+			x.w.t.cfg.Workers.Go(x.requeue)
+		} else {
+			x.Abandon(err)
+		}
 	}
 }

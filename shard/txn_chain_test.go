@@ -152,7 +152,7 @@ func TestCrossShardWriteDoesNotJoinChainWhileAnotherRequestHoldsItsKey(t *testin
 	require.EqualValues(t, 4, await(t, answers[1]).Revision)
 }
 
-func TestBatchedCrossShardWritesReturnNoResultIfOwnershipEndsBeforeCommit(t *testing.T) {
+func TestWritesDoNotSeeChainedTransactionThatFailsToCommit(t *testing.T) {
 	left, right, seq := twoShards(t, "m")
 	remove := &Request{Delete: &pb.DeleteRangeRequest{Key: []byte("hot")}}
 	answers, release := queueForHotKey(t, left, putKeys("hot", "x"), remove, new(*remove))
@@ -161,9 +161,19 @@ func TestBatchedCrossShardWritesReturnNoResultIfOwnershipEndsBeforeCommit(t *tes
 	tenure := right.tenure.Load()
 	until(t, "the chain requests its revisions", func() bool { return tenure.pipeline.Backlog().Batches == 1 })
 	tenure.End()
-	for _, a := range answers {
-		require.ErrorAs(t, (<-a).err, new(*WrongRangeError))
-	}
+	require.ErrorAs(t, (<-answers[0]).err, new(*WrongRangeError))
 	seq.set(func() { close(seq.mu.held); seq.mu.held = nil })
-	require.Zero(t, await(t, call(left, getReq("hot"))).Range.Count)
+	for _, a := range answers[1:] {
+		require.Zero(t, await(t, a).Delete.Deleted)
+	}
+}
+
+func TestWriteToHealthyShardSucceedsNextToTransactionsThatNeedShardWithoutQuorum(t *testing.T) {
+	left, right, _ := twoShards(t, "m")
+	right.cfg.Txns.(*storyHosts).withoutQuorum.Store(right.Shard())
+	answers, release := queueForHotKey(t, left, putKeys("hot", "x"), putReq("hot", "v"), putKeys("hot", "y"))
+	release()
+	require.ErrorAs(t, (<-answers[0]).err, new(*WrongRangeError))
+	require.EqualValues(t, 2, await(t, answers[1]).Revision)
+	require.ErrorAs(t, (<-answers[2]).err, new(*WrongRangeError))
 }

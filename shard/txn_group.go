@@ -54,9 +54,10 @@ import (
 //     "aborted" about a group that committed and was forgotten.
 //  7. A frozen shard responds to inquiries (answerFrozen). Otherwise two merges could each wait for
 //     a part whose other participant the other merge has frozen.
-//  8. A group that may write a key in several revisions ([txnChain]) lists its first participant
-//     twice. No member, of any release, then finds as many parts as participants. So the events
-//     are delivered with the decision, when the store has their previous values.
+//  8. If a group may write a key in several revisions ([txnChain]), each part lists its own shard
+//     twice among the participants. No member, of any release, then finds as many parts as
+//     participants. So the events are delivered with the decision, when the store has their
+//     previous values. Recovery and crossshard.Ledger skip a part's own shard anyway.
 //
 // Otherwise watches do not wait for the decisions on a member that has applied all parts
 // (stagedSink).
@@ -103,22 +104,22 @@ func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.S
 	}
 	g.mu.unstaged = len(g.parts)
 	g.unapplied.Store(int32(len(g.parts)))
-	listed := g.parts
-	if slices.ContainsFunc(writes, func(w *pipeline.CrossWrite) bool { return w.Revisions > 1 }) {
-		listed = append(slices.Clip(listed), listed[0]) // invariant 8
-	}
-	participants := make([]*kvdpb.KeySpan, len(listed))
-	generations, epochs := make([]uint64, len(listed)), make([]uint64, len(listed))
-	for i, p := range listed {
+	participants := make([]*kvdpb.KeySpan, len(g.parts))
+	generations, epochs := make([]uint64, len(g.parts)), make([]uint64, len(g.parts))
+	for i, p := range g.parts {
 		t := p.x.t
 		first := keyspace.Key(t.Served().Start)
 		participants[i], generations[i], epochs[i] = &kvdpb.KeySpan{Start: first.Start, End: first.End}, t.view().Generation(), t.epoch
 	}
+	repeatsKeys := slices.ContainsFunc(writes, func(w *pipeline.CrossWrite) bool { return w.Revisions > 1 })
 	steps := make(map[*pipeline.Pipeline]pipeline.Step, len(g.parts))
 	for i, p := range g.parts {
 		p.prepared = &kvdpb.Prepared{Txn: id, Anchor: participants[i].Start, Participants: participants, Staged: &kvdpb.StagedWrites{
 			FirstRevision: writes[0].Revision, LastRevision: g.revision, Generations: generations, Epochs: epochs,
 		}}
+		if repeatsKeys { // invariant 8
+			p.prepared.Participants = append(slices.Clip(participants), participants[i])
+		}
 		p.encodeMembers()
 		// add fails only if the ownership has ended, and then the pipeline fails the Prepare
 		// anyway.

@@ -41,6 +41,9 @@ type parallelTxn struct {
 	// writes counts the requests with effects in the transaction's [txnChain], up to and including
 	// this one.
 	writes int64
+	// discard returns the memory that the response has reserved. It is set when the request tries
+	// to join another request's chain.
+	discard func()
 }
 
 // parallelPart is the share of a [parallelTxn] in one shard. It holds the transaction's latches in
@@ -219,7 +222,7 @@ func (x *parallelTxn) serveable() bool {
 
 // evaluate computes the transaction's effects under its latches, and commits them.
 func (x *parallelTxn) evaluate() {
-	if err := x.compute(x); err != nil {
+	if err := x.compute(x.w.req.Ctx, x); err != nil {
 		x.Abandon(err)
 		return
 	}
@@ -227,16 +230,16 @@ func (x *parallelTxn) evaluate() {
 }
 
 // compute evaluates the request into w.result, and sorts its effects by shard.
-func (x *parallelTxn) compute(reader eval.Reader) (err error) {
+func (x *parallelTxn) compute(ctx context.Context, reader eval.Reader) (err error) {
 	w := x.w
 	w.trace.evaluate()
-	if err = w.req.Ctx.Err(); err != nil {
+	if err = ctx.Err(); err != nil {
 		return err
 	}
 	if !x.serveable() {
 		return pipeline.ErrNotStaged
 	}
-	w.result, err = w.eval(reader)
+	w.result, err = w.eval(ctx, reader)
 	x.close()
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 		// The lease may exist, and only its registration in the shard may have been dropped. Fall

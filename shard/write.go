@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -174,19 +175,19 @@ func (w *write) beginEvaluation() error {
 }
 
 // eval evaluates the request on the state that reader shows.
-func (w *write) eval(reader eval.Reader) (*eval.Result, error) {
+func (w *write) eval(ctx context.Context, reader eval.Reader) (*eval.Result, error) {
 	switch {
 	case w.req.Put != nil:
 		return eval.Put(reader, w.req.Put)
 	case w.req.Delete != nil:
-		return eval.DeleteRange(w.req.Ctx, reader, w.req.Delete)
+		return eval.DeleteRange(ctx, reader, w.req.Delete)
 	}
-	return eval.Txn(w.req.Ctx, reader, w.req.Txn, w.bounds)
+	return eval.Txn(ctx, reader, w.req.Txn, w.bounds)
 }
 
 // compute evaluates the request into w.result, and puts its effects into w.out.
 func (w *write) compute(reader eval.Reader) (err error) {
-	w.result, err = w.eval(reader)
+	w.result, err = w.eval(w.req.Ctx, reader)
 	if err != nil || len(w.result.Effects) == 0 {
 		return w.first.ReadError(err)
 	}
