@@ -170,8 +170,8 @@ func (c *cells) abort(child uint64, confirmed map[uint64]map[uint64]bool) kvdpb.
 	return none
 }
 
-// TestRandomShardSplitsMatchReferenceModel applies random split commands to the state machine and to the reference
-// model, with restarts and snapshots in between, and compares the results.
+// TestRandomShardSplitsMatchReferenceModel applies random split commands to the state machine and
+// to the reference model, with restarts and snapshots in between, and compares the results.
 func TestRandomShardSplitsMatchReferenceModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		disk := newMemStorage()

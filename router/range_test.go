@@ -119,8 +119,8 @@ func drawWorld(t *rapid.T, w *world) {
 	}
 }
 
-// TestCrossShardRangeMatchesSingleStoreModel compares cross-shard ranges with those of a single store, also while routes
-// are stale.
+// TestCrossShardRangeMatchesSingleStoreModel compares cross-shard ranges with those of a single
+// store, also while routes are stale.
 func TestCrossShardRangeMatchesSingleStoreModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "c", "cc", "e")
@@ -155,8 +155,8 @@ func TestCrossShardRangeMatchesSingleStoreModel(t *testing.T) {
 	})
 }
 
-// TestStreamedRangeMatchesSingleStoreModel checks that a streamed range has the same result as an unstreamed
-// one.
+// TestStreamedRangeMatchesSingleStoreModel checks that a streamed range has the same result as an
+// unstreamed one.
 func TestStreamedRangeMatchesSingleStoreModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")

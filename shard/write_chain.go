@@ -103,8 +103,8 @@ func (w *write) startChain() bool {
 }
 
 // canFollow reports whether w may join the chain that head has started (invariant 4 of
-// [writeChain]). bytes is the size of the chain's effects, and floor a revision that the cluster has
-// reached.
+// [writeChain]). bytes is the size of the chain's effects, and floor a revision that the cluster
+// has reached.
 func (w *write) canFollow(head *write, bytes int, floor int64) bool {
 	return w.chainable && w.req.Auth == head.req.Auth &&
 		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && revisionBound(w.req.Txn) <= floor

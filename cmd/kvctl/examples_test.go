@@ -13,8 +13,8 @@ import (
 // example matches a kvctl command at the start of a line of a code block, or in inline code.
 var example = regexp.MustCompile("(?m)^ *(?:\\$ )?kvctl ([^`|#\n]*)(?:$|[|#])|`kvctl ([^`|]*)`")
 
-// TestDocExamplesUseOnlyExistingCommandsAndFlags checks the commands and flags of every kvctl example in the
-// manual, including those in running text that no other test runs.
+// TestDocExamplesUseOnlyExistingCommandsAndFlags checks the commands and flags of every kvctl
+// example in the manual, including those in running text that no other test runs.
 func TestDocExamplesUseOnlyExistingCommandsAndFlags(t *testing.T) {
 	pages, err := filepath.Glob(filepath.Join("..", "..", "docs", "*.md"))
 	require.NoError(t, err)

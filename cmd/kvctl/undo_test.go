@@ -73,7 +73,8 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: revision, UnixMillis: at}}}, nil
 }
 
-// TestUndoOutputMatchesGoldenFiles compares the command's output with the scripts in testdata. Commands:
+// TestUndoOutputMatchesGoldenFiles compares the command's output with the scripts in testdata.
+// Commands:
 //
 //	put [lease=N]     a line "key value" each, in one revision each
 //	delete            a key on each line, in one revision

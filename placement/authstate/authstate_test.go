@@ -72,8 +72,8 @@ func forbid(role, key, end string) *kvdpb.AuthCommand {
 		Role: role, Permission: &kvdpb.AuthPermission{Key: []byte(key), RangeEnd: []byte(end)}}}}
 }
 
-// TestAuthCommandsGiveSameErrorsAndRevisionsAsEtcd checks that each command gives the same error and auth revision as in
-// etcd.
+// TestAuthCommandsGiveSameErrorsAndRevisionsAsEtcd checks that each command gives the same error
+// and auth revision as in etcd.
 func TestAuthCommandsGiveSameErrorsAndRevisionsAsEtcd(t *testing.T) {
 	w := &fixture{t: t, s: New()}
 	const read, write = kvdpb.AuthPermission_READ, kvdpb.AuthPermission_WRITE

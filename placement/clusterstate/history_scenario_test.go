@@ -22,8 +22,8 @@ type historyScenario struct {
 	revision int64
 }
 
-// TestRetainedHistoryFollowsCompactionSettingsAndAlarms checks how much history is retained, on a manual clock. The commands
-// are:
+// TestRetainedHistoryFollowsCompactionSettingsAndAlarms checks how much history is retained, on a
+// manual clock. The commands are:
 //
 //	write minutes=M per-second=N  writes N revisions per second for M minutes
 //	idle minutes=M                lets M minutes pass without writes

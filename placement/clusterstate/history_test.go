@@ -108,8 +108,8 @@ func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 	want(t, invalid, do(s, &kvdpb.KeepHistory{Revision: 1_000_000, UnixMillis: 1}))
 }
 
-// TestRevisionTimestampsMatchReferenceListAfterTrimAndReload compares Times with a plain list, also after the history floor has
-// risen and after the state was reloaded from records or a snapshot.
+// TestRevisionTimestampsMatchReferenceListAfterTrimAndReload compares Times with a plain list, also
+// after the history floor has risen and after the state was reloaded from records or a snapshot.
 func TestRevisionTimestampsMatchReferenceListAfterTrimAndReload(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
 	seed := rand.Uint64()
@@ -182,8 +182,8 @@ func (m *memoryStorage) Scan(fn func(name, value []byte) error) error {
 	return nil
 }
 
-// TestHistoryRetentionStaysWithinBoundsDespiteClockJumps simulates one write per second for two hours. Once per
-// minute, it discards old history and checks how much history is retained.
+// TestHistoryRetentionStaysWithinBoundsDespiteClockJumps simulates one write per second for two
+// hours. Once per minute, it discards old history and checks how much history is retained.
 func TestHistoryRetentionStaysWithinBoundsDespiteClockJumps(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// jump is the number of seconds by which the clock jumps after 90 minutes.

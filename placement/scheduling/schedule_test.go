@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestSchedulerConvergesToBalancedReplicaCounts runs the scheduler against the real cluster state, completes each change
-// immediately, and checks that the replicas end up balanced.
+// TestSchedulerConvergesToBalancedReplicaCounts runs the scheduler against the real cluster state,
+// completes each change immediately, and checks that the replicas end up balanced.
 func TestSchedulerConvergesToBalancedReplicaCounts(t *testing.T) {
 	const shards = 20
 	in := &kvdpb.PlacementInit{ClusterId: 9}

@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestReservedRevisionCountIsBoundedByRecentUse drives a window with random load, and checks its size against a
-// complete record of the revisions used.
+// TestReservedRevisionCountIsBoundedByRecentUse drives a window with random load, and checks its
+// size against a complete record of the revisions used.
 func TestReservedRevisionCountIsBoundedByRecentUse(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type use struct {

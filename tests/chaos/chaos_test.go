@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClusterRecoversFromFaultsInjectedOneAtATime runs one short round of fault injection for each group of
-// faults, such as kills, pauses and network faults. `make soak` runs many more rounds.
+// TestClusterRecoversFromFaultsInjectedOneAtATime runs one short round of fault injection for each
+// group of faults, such as kills, pauses and network faults. `make soak` runs many more rounds.
 func TestClusterRecoversFromFaultsInjectedOneAtATime(t *testing.T) {
 	if testing.Short() {
 		t.Skip("rounds take half a minute each")
