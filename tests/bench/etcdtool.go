@@ -21,25 +21,30 @@ var toolCommands = []struct{ name, args string }{
 	{"range", "--conns=10 --clients=100 range key --total=40000"},
 	{"stm", "--conns=10 --clients=100 stm --keys=10000 --total=10000"},
 	{"lease-keepalive", "--conns=10 --clients=100 lease-keepalive --total=20000"},
+	{"watch", "--conns=10 --clients=10 watch --streams=10 --watch-per-stream=100 --watched-key-total=10 --key-space-size=10 --put-total=2000"},
 }
 
-var toolTotal = regexp.MustCompile(`--total=\d+`)
+var toolTotal = regexp.MustCompile(`-total=\d{4,}`)
 
-// scaleTotal multiplies the number of requests in a command line by share.
+// scaleTotal multiplies the number of requests in a command line by share. Totals below 1,000 count
+// something else.
 func scaleTotal(args string, share float64) string {
 	return toolTotal.ReplaceAllStringFunc(args, func(flag string) string {
-		total, _ := strconv.Atoi(strings.TrimPrefix(flag, "--total="))
-		return fmt.Sprintf("--total=%.0f", max(1, float64(total)*share))
+		total, _ := strconv.Atoi(strings.TrimPrefix(flag, "-total="))
+		return fmt.Sprintf("-total=%.0f", max(1, float64(total)*share))
 	})
 }
 
 var toolRate = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
 
 // parseToolOutput returns the requests per second in the tool's output. txn-mixed reports reads and
-// writes separately.
+// writes separately. For watch, the result is the events per second.
 func parseToolOutput(out string) (rate float64, err error) {
 	if _, errs, failed := strings.Cut(out, "Error distribution:"); failed {
 		return 0, fmt.Errorf("requests have failed: %.500s", strings.TrimSpace(errs))
+	}
+	if _, events, ok := strings.Cut(out, "Watch events summary:"); ok {
+		out = events
 	}
 	for _, match := range toolRate.FindAllStringSubmatch(out, -1) {
 		part, err := strconv.ParseFloat(match[1], 64)

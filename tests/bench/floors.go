@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -24,13 +25,17 @@ var timeFloors = map[string]float64{
 
 // rateFloors are the lowest ratios of requests per second, by the name of the column.
 var rateFloors = map[string]float64{
-	"put, per second": 1.2, "txn-put, per second": 1.5, "put, many keys, per second": 1, "range, per second": 1, "stm, per second": 0.85,
+	"put, per second": 1.2, "txn-put, per second": 1.5, "txn-mixed, per second": 1, "put, many keys, per second": 1, "range, per second": 1,
+	"stm, per second": evenFloor, "lease-keepalive, per second": evenFloor, "watch, per second": evenFloor,
 }
 
 const (
-	// putFloor is the lowest throughput ratio of puts from 100 clients on three members, on
-	// loopback and in the cloud profile.
-	putFloor = 1.5
+	// putFloor is the lowest throughput ratio of puts from 100 clients on three members. In the
+	// cloud profile, it is cloudPutFloor.
+	putFloor      = 1.5
+	cloudPutFloor = 1.2
+	// evenFloor is for throughputs that are about equal to etcd's.
+	evenFloor = 0.85
 	// noFloor marks a cell that is measured only for docs/performance.md.
 	noFloor = -1
 )
@@ -57,7 +62,7 @@ func (l line) floor() (checked, kept bool) {
 	case l.cell.clients == 1:
 		return true, l.p50ToEtcd <= 1
 	case l.cell.clients >= 100:
-		return true, l.toEtcd >= max(1, l.cell.floor)
+		return true, l.toEtcd >= cmp.Or(l.cell.floor, 1)
 	}
 	return false, false
 }

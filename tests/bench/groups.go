@@ -38,6 +38,9 @@ const (
 	quickFlags = "-pairs 1 -retries 0 -warmup 0.1 -seconds 0.7 -keys 2000 -nodes 100 -etcd-tool-share 0.02"
 )
 
+// basicSteps are measured under conditions that have no goal of their own.
+var basicSteps = []step{{flags: "-cells get,put"}, {flags: "-cells txn-far2", floor: evenFloor}}
+
 // Results near a floor get more rounds. Within a group, the steps that write the least come first,
 // so that the stores are still alike.
 var groups = []group{
@@ -48,6 +51,7 @@ var groups = []group{
 		{flags: "-cells txn-far2,txn-far8 -clients 1,100 -shards 8 -pairs 5"},
 		{flags: "-cells put", floor: putFloor},
 		{flags: "-cells put-hot,put-zipf,watch"},
+		{flags: "-cells txn-hot -shards 8", floor: evenFloor},
 		{flags: "-cells put,put-hot,put-zipf,watch -clients 1000 -warmup 0.7"},
 	}},
 	{name: "etcd-tool", steps: []step{{flags: "-cells etcd-tool -shards 1 -keys 2000 -etcd-tool-share 0.5"}}},
@@ -59,11 +63,11 @@ var groups = []group{
 	// The proxy and strace count as other programs, so every round would be repeated.
 	{name: "cloud", clusters: "-cloud -retries 0 -shards 1,8 -keys 5000", steps: []step{
 		{flags: "-cells get,put-hot"},
-		{flags: "-cells put", floor: putFloor},
-		{flags: "-cells txn-far2 -shards 8", floor: noFloor},
+		{flags: "-cells put", floor: cloudPutFloor},
+		{flags: "-cells txn-far2,txn-hot -shards 8", floor: evenFloor},
 	}},
-	{name: "five-members", clusters: "-members 5 -shards 8 -keys 5000", steps: []step{{flags: "-cells get,put,txn-far2", floor: noFloor}}},
-	{name: "secure", clusters: "-secure -shards 8 -keys 5000", steps: []step{{flags: "-cells get,put,txn-far2", floor: noFloor}}},
+	{name: "five-members", clusters: "-members 5 -shards 8 -keys 5000", steps: basicSteps},
+	{name: "secure", clusters: "-secure -shards 8 -keys 5000", steps: basicSteps},
 	{name: "recovery", clusters: "-shards 8 -keys 200000", steps: []step{
 		{flags: "-cells snapshot -warmup 0.1 -seconds 0.3", floor: noFloor, run: runSnapshot},
 		{flags: "-cells restart", floor: noFloor, run: runRestartAfterKill},

@@ -36,7 +36,8 @@ type cell struct {
 	members int
 	size    string // value size, in cells that compare value sizes
 	memory  bool   // the cell measures memory instead of speed
-	// floor raises the lowest throughput ratio with 100 clients or more. noFloor exempts the cell.
+	// floor, unless 0, is the lowest throughput ratio with 100 clients or more. noFloor exempts
+	// the cell.
 	floor float64
 }
 
@@ -232,6 +233,8 @@ type worker struct {
 	rng     *rand.Rand
 	// zipf picks the keys if they are not equally likely.
 	zipf *rand.Zipf
+	// sharesFirstKey leaves the first key of a transaction unchanged.
+	sharesFirstKey bool
 }
 
 func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *worker {
@@ -269,18 +272,20 @@ func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *w
 			w.step = cfg.keys / t.keys
 		}
 		w.picks -= (t.keys - 1) * w.step
+		w.sharesFirstKey = op == "txn-hot"
 	}
 	return w
 }
 
 // txnCells are the transactions that put several keys. The keys are either adjacent, and so in one
-// shard of kvd, or spread over the whole store (far).
+// shard of kvd, or spread over the whole store (far). In txn-hot, the first key is always the same.
 var txnCells = map[string]struct {
 	keys int
 	far  bool
 }{
 	"txn-near2": {2, false},
 	"txn-far2":  {2, true},
+	"txn-hot":   {2, true},
 	"txn-near8": {8, false},
 	"txn-far8":  {8, true},
 }
@@ -314,7 +319,9 @@ func (w *worker) run(ctx context.Context, win window, every time.Duration, r *re
 			due, now = due.Add(every), time.Now()
 		}
 		n := w.pick()
-		setKey(w.request.bytes[w.keyAt:], n)
+		if !w.sharesFirstKey {
+			setKey(w.request.bytes[w.keyAt:], n)
+		}
 		if w.endAt > 0 {
 			setKey(w.request.bytes[w.endAt:], n+rangeKeys)
 		}

@@ -63,7 +63,7 @@ type options struct {
 // members of its own.
 var (
 	requestCells = []string{"get", "range", "put", "put-hot", "put-zipf", "txn-near2", "txn-far2", "txn-near8",
-		"txn-far8", "watch"} // those that only read come first: the store is the same for all systems
+		"txn-far8", "txn-hot", "watch"} // those that only read come first: the store is the same for all systems
 	otherCells = []struct {
 		name    string
 		measure func(ctx context.Context, o *options, r *report, members int) error

@@ -24,6 +24,7 @@ var pageTables = map[string]pageTable{
 		{"Range", "requests", "range" + throughput},
 		{"Put", "requests", "put" + throughput},
 		{"Put, one key", "requests", "put-hot" + throughput},
+		{"Put, Zipf keys", "requests", "put-zipf" + throughput},
 		{"Put, 12 KB", "sizes", "put 12 kB" + throughput},
 		{"Put, 1.4 MB", "sizes", "put 1.4 MB, 10 clients, per second"},
 		{"Watch event", "requests", "watch" + throughput},
@@ -41,6 +42,7 @@ var pageTables = map[string]pageTable{
 		{"`range`", "etcd-tool", "kvd/1: range, per second"},
 		{"`stm`", "etcd-tool", "kvd/1: stm, per second"},
 		{"`lease-keepalive`", "etcd-tool", "kvd/1: lease-keepalive, per second"},
+		{"`watch`", "etcd-tool", "kvd/1: watch, per second"},
 	}},
 	"conditions": {"Per second", false, []row{
 		{"Cloud: get", "cloud", "kvd/8: get" + throughput},
@@ -56,6 +58,7 @@ var pageTables = map[string]pageTable{
 	"transactions": {"Per second", false, []row{
 		{"Two puts", "requests", "kvd/8: txn-far2" + throughput},
 		{"Two puts, one client", "requests", "kvd/8: txn-far2, 1 clients, per second"},
+		{"Two puts, one key shared", "requests", "kvd/8: txn-hot" + throughput},
 		{"Two puts, cloud", "cloud", "kvd/8: txn-far2" + throughput},
 		{"Two puts, five members", "five-members", "kvd/8: txn-far2" + throughput},
 		{"Two puts, secure", "secure", "kvd/8: txn-far2" + throughput},
