@@ -68,7 +68,7 @@ bench: build ## Benchmark kvd against etcd and an empty gRPC server on this mach
 	cd tests/bench && go run -buildvcs=false . $(ARGS)
 
 .PHONY: bench-gate
-bench-gate: build ## Fail if kvd is below one of its performance floors (20 minutes on an idle machine). Needs strace.
+bench-gate: build ## Fail if kvd is below one of its performance floors (25 minutes on an idle machine). Needs strace.
 	cd tests/bench && go run -buildvcs=false . -floors $(ARGS)
 
 # The figures name the last commit that changed the programs. A commit of docs or tests then yields the same binary, and
@@ -78,7 +78,7 @@ MEASURED  = $(shell git log -1 --format=%H -- $(PROGRAMS))
 
 .PHONY: figures figures-render
 figures: LDFLAGS = -s -w -X $(MODULE)/version.Version=$(MEASURED) -X $(MODULE)/version.Commit=$(MEASURED)
-figures: build ## Run bench-gate and more, and generate the tables of docs/performance.md and the README's chart (25 minutes).
+figures: build ## Run bench-gate and more, and generate the tables of docs/performance.md and the README's chart (30 minutes).
 	@[ -z "$$(git status --porcelain -- $(PROGRAMS))" ] || { echo 'The figures name a commit, so commit your changes first.' >&2; exit 1; }
 	cd tests/bench && go run -buildvcs=false . -figures $(ARGS)
 
