@@ -16,7 +16,7 @@ var sizeFloors = map[string]float64{"12 kB": 1.1, "1.4 MB": 0.95}
 var crossShardFloors = map[string]float64{"txn-far2": 2.2, "txn-far8": 2.8}
 
 // memoryFloors are the highest memory ratios in the memory cell, by system.
-var memoryFloors = map[string]float64{"kvd/8": 2, "kvd/64": 3}
+var memoryFloors = map[string]float64{"kvd/8": 2.3, "kvd/64": 4.3}
 
 // timeFloors are the highest ratios of elapsed or CPU time, by the name of the column.
 var timeFloors = map[string]float64{

@@ -28,8 +28,8 @@ func TestLargePutAndMemoryFloorsAreEnforced(t *testing.T) {
 		"fast large puts": {line{cell: large, system: "kvd/8", toEtcd: 1.2}, true},
 		"slow large puts": {line{cell: large, system: "kvd/8", toEtcd: 0.9}, false},
 		"raised floor":    {line{cell: cell{clients: 100, floor: putFloor}, system: "kvd/8", toEtcd: 1.4}, false},
-		"little memory":   {line{cell: memory, system: "kvd/64", rssToEtcd: 2.7}, true},
-		"much memory":     {line{cell: memory, system: "kvd/64", rssToEtcd: 3.1}, false},
+		"little memory":   {line{cell: memory, system: "kvd/64", rssToEtcd: 4}, true},
+		"much memory":     {line{cell: memory, system: "kvd/64", rssToEtcd: 4.4}, false},
 	} {
 		if checked, kept := c.line.floor(); !checked || kept != c.kept {
 			t.Errorf("%s: checked is %v and kept is %v", name, checked, kept)
