@@ -312,9 +312,9 @@ func rebuild(ctx context.Context, r *round, rng *rand.Rand) (func(context.Contex
 	return nil, nil
 }
 
-// compact compacts the store at a random revision up to 100 below the revision that all watches of
-// the whole key space have reached. Those watches supply the recorded history, so they must not
-// miss any event.
+// compact compacts the store at a random recent revision. It stays at or up to 100 revisions below
+// the position of the slowest watch of all keys. Those watches record the events for the final
+// checks, so the compaction must not make them miss any.
 func compact(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	rev := r.watchers.Position() - rng.Int64N(100)
 	if rev < 2 {

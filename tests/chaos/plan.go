@@ -66,8 +66,9 @@ func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Resul
 	}
 	stop, stopped := make(chan struct{}), make(chan error)
 	go func() { stopped <- r.load(ctx, r, stop) }()
-	// Run the workload without faults at first. Until the first ownership transfer, one member owns
-	// all shards, so cross-shard transactions use the parallel commit protocol.
+	// Run the workload without faults at first, to exercise the parallel commit protocol.
+	// Cross-shard transactions use that protocol while one member owns all shards, which is the
+	// case until the first ownership transfer.
 	pause.For(ctx, r.cfg.Faults/2)
 	err := r.execute(ctx, plan, result)
 	close(stop)

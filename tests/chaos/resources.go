@@ -104,8 +104,8 @@ func (r *round) checkResources(ctx context.Context, before []resources, healed t
 		}
 		for i, m := range r.cluster.Members {
 			b, n := before[i], now[i]
-			// A member that now has fewer replicas keeps its earlier limit, because it may have
-			// become the owner of more shards.
+			// Do not lower the limit for a member that has lost replicas. It may have become the
+			// owner of more shards, which also takes resources.
 			more := max(n.replicas-b.replicas, 0)
 			if limit := int(tolerance*float64(b.goroutines)) + slackGoroutines + more*goroutinesPerReplica; n.goroutines > limit {
 				return fmt.Errorf("%s has %d goroutines, had %d, may have %d", m.Name, n.goroutines, b.goroutines, limit)

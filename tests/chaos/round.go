@@ -80,8 +80,9 @@ func Names() []string {
 	return names
 }
 
-// workload sends requests until stop is closed. It must record all its requests for the keys of
-// package traffic, and may use other keys without recording them.
+// workload is a function that sends requests until stop is closed. Requests for the keys that
+// package traffic uses must be recorded in the history that is checked afterward. Requests for
+// other keys need not be recorded.
 type workload func(ctx context.Context, r *round, stop <-chan struct{}) error
 
 // round is the state of one call to [Run]: the cluster, its clients and the faults injected so far.
@@ -114,8 +115,8 @@ type round struct {
 // lists every violated guarantee, and the directory that holds the logs and the recorded history.
 func Run(ctx context.Context, cfg Config) (Result, error) { return runWith(ctx, cfg, 3, nil) }
 
-// runWith runs a round with the given workload. If load is nil, the round uses the default request
-// mix of package traffic.
+// runWith is like [Run], but takes the number of members and a custom workload. If the workload is
+// nil, the clients send the default request mix of package traffic.
 func runWith(ctx context.Context, cfg Config, members int, load workload) (Result, error) {
 	if cfg.Log == nil {
 		cfg.Log = func(string, ...any) {}
