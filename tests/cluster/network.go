@@ -50,7 +50,8 @@ func newNetwork(c *Cluster) *Network {
 	return n
 }
 
-// Cut blocks the data that member from sends to member to, until Heal is called.
+// Cut blocks one direction of the link between two members, until Heal is called. The arguments are
+// the indexes of the sender and the receiver.
 func (n *Network) Cut(from, to int) { n.change(from, to, func(r *rule) { r.cut = true }) }
 
 // Isolate cuts a member off from all others, in both directions.
@@ -143,8 +144,8 @@ func (n *Network) close() {
 	n.Reset()
 }
 
-// listen starts a member's proxy, which listens on front and forwards to the member's real address,
-// behind.
+// listen starts a member's proxy. The argument front is the address on which the proxy listens, and
+// behind is the member's real address, to which the proxy forwards.
 func (n *Network) listen(m *Member, front, behind string) error {
 	l, err := net.Listen("tcp", front)
 	if err != nil {
