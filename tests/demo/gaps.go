@@ -31,18 +31,19 @@ func findGaps(events []seen, first int64) []gap {
 
 // limits describes which revisions a failover may skip, and how many.
 type limits struct {
-	// after is the highest revision that was acknowledged before the start of any put that the kill
-	// interrupted. The interrupted puts got higher revisions, so every gap must be above after.
+	// after is the lower bound for skipped revisions: every gap must be above it. It is the highest
+	// revision that was acknowledged before any of the puts that were in flight at the member's
+	// kill had started.
 	after int64
-	// before is the lowest revision of a put that began after all shards had recovered. Every gap
-	// must be below it. It is 0 if there is no such put.
+	// before is the upper bound for skipped revisions: every gap must be below it. It is the lowest
+	// revision of a put that began once all shards had recovered, or 0 if there is no such put.
 	before int64
 	// most is the maximum total number of skipped revisions.
 	most int64
 }
 
-// lossLimits returns the range of revisions that a failover may have skipped. The member was killed
-// at the time killed, and all shards accepted writes again at the time recovered.
+// lossLimits returns the range of revisions that a failover may have skipped. The two time
+// arguments are when the member was killed, and when all shards accepted writes again.
 func lossLimits(puts []put, killed, recovered time.Duration) limits {
 	oldest := killed // start of the oldest put in flight at the kill
 	for _, p := range puts {

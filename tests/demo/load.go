@@ -22,7 +22,7 @@ type writers struct {
 	*load.Generator
 	model   *model
 	clients []*clientv3.Client
-	// loaded counts the stanzas that have been put once.
+	// loaded counts the entries of the package index whose first put has finished.
 	loaded atomic.Int64
 }
 
@@ -44,8 +44,8 @@ func startLoad(ctx context.Context, m *model, clients []*clientv3.Client, worker
 	return l
 }
 
-// initial puts a stanza for the first time. It retries if the outcome is unknown, so that every
-// package exists in the end.
+// initial writes an entry of the package index for the first time. It retries if the put's outcome
+// is unknown, so that every package exists in the end.
 func (l *writers) initial(st, worker int) {
 	for range 100 {
 		if _, err := l.put(st, worker); err == nil {
@@ -69,7 +69,7 @@ func (l *writers) put(st, worker int) (int64, error) {
 	return rev, err
 }
 
-// waitCount waits until n stanzas have been put once.
+// waitCount waits until n entries of the package index have been written for the first time.
 func (l *writers) waitCount(ctx context.Context, n int64) error {
 	for l.loaded.Load() < n {
 		if !pause.For(ctx, 5*time.Millisecond) {

@@ -33,7 +33,8 @@ type follower struct {
 	advanced chan struct{} // signals a new event or an error; capacity 1
 }
 
-// follow starts a follower at revision from. It runs until ctx ends.
+// follow starts a watch of all the demo's keys at the given revision, and records its events until
+// ctx ends.
 func follow(ctx context.Context, name string, cli *clientv3.Client, m *model, from int64) *follower {
 	f := &follower{name: name, model: m, advanced: make(chan struct{}, 1)}
 	ch := cli.Watch(clientv3.WithRequireLeader(ctx), prefix, clientv3.WithPrefix(), clientv3.WithRev(from))
