@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestQueuedSplitCanBeCanceledButAdvancedSplitCannot kills a member, so that a split cannot finish
-// on all replicas. A second split of the same shard then waits, and canceling it must leave nothing
-// behind. The first split has progressed too far to be canceled.
-func TestQueuedSplitCanBeCanceledButAdvancedSplitCannot(t *testing.T) {
+// TestSplitCanBeCanceledWhileQueuedButNotWhenNearlyDone kills a member, so that a split cannot
+// finish on all replicas. A second split of the same shard then waits, and canceling it must leave
+// nothing behind. The first split has progressed too far to be canceled.
+func TestSplitCanBeCanceledWhileQueuedButNotWhenNearlyDone(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	c := e.cluster
 	for i := range 100 {
