@@ -66,9 +66,10 @@ func TestOldTenantHostNamesAreRejectedAfterDomainChange(t *testing.T) {
 	}
 }
 
-// TestForceNewClusterRecoversTenantDespiteLostHostShard loses the host cluster's only shard. A host
-// that never had a replica of that shard must still be able to recover the tenant that it runs.
-func TestForceNewClusterRecoversTenantDespiteLostHostShard(t *testing.T) {
+// TestForceNewClusterRecoversTenantEvenIfHostClusterLostItsShard loses the host cluster's only
+// shard. A host that never had a replica of that shard must still be able to recover the tenant
+// that it runs.
+func TestForceNewClusterRecoversTenantEvenIfHostClusterLostItsShard(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4})
 	for _, name := range []string{"a", "b"} {
