@@ -24,8 +24,9 @@ import (
 type suite struct {
 	bin  string // etcd, etcdctl, etcdutl, common.test
 	logs string
-	// work holds fixtures/ and one working directory for each test. Members inherit that directory,
-	// which distinguishes them from all other processes on the machine.
+	// work is the directory that holds fixtures/ and one working directory for each test. The
+	// members that a test starts inherit its working directory, by which they can be told apart
+	// from all other processes on the machine.
 	work string
 	// apart is set if each test runs in its own network namespace.
 	apart bool
