@@ -18,8 +18,8 @@ import (
 
 // Options configure a run.
 type Options struct {
-	// Leases is the number of leases, each with one key. TTL is their time to live in seconds. It
-	// must be long enough to renew all of them once.
+	// Leases is the number of leases, each with one key. TTL is their time to live in seconds. The
+	// TTL must be longer than the time that it takes to renew all leases once.
 	Leases int
 	TTL    int64
 	// Writers is the number of writing clients, and Pace is the pause between a client's puts.
@@ -38,7 +38,8 @@ type Report struct {
 	Early int
 	// Late has the time from each lease's deadline to the deletion event of its key.
 	Late []time.Duration
-	// Quiet and Storm are the write latencies before and while the leases expired.
+	// Quiet holds the write latencies before any lease expired. Storm holds the write latencies
+	// while the leases were expiring.
 	Quiet, Storm []time.Duration
 	// Length is the time from the first deletion to the last.
 	Length time.Duration
@@ -73,8 +74,9 @@ func (r *Report) String() string {
 	return b.String()
 }
 
-// lease records when a lease's last keep-alive was sent and acknowledged. The lease expires too
-// early if it expires before sent plus the TTL. Its lateness is measured from acked plus the TTL.
+// lease records when a lease's last keep-alive was sent and when it was acknowledged. The lease
+// must not expire within one TTL of the send time. An expiry more than one TTL after the
+// acknowledgment counts as late.
 type lease struct {
 	id          clientv3.LeaseID
 	sent, acked time.Time
