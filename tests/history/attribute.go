@@ -96,10 +96,11 @@ func (c *checker) deadlines() []int64 {
 	return deadline
 }
 
-// match assigns each revision in orphans, which only delete keys, to a different operation in
-// deletes that could have caused it. It returns the assignment. Several operations may fit one
-// revision, so this is bipartite matching with augmenting paths. A revision without a match is a
-// violation.
+// match finds the cause of each revision in orphans. These revisions only delete keys, and no
+// acknowledged write explains them. match pairs each with a different operation from the list
+// deletes, and returns the pairs. A revision without a matching operation is a violation.
+//
+// Several operations may fit one revision, so this is bipartite matching with augmenting paths.
 func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64) map[*Operation]int64 {
 	taken := make(map[*Operation]int64)
 	fits := func(op *Operation, rev int64) bool {

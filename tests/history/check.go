@@ -183,9 +183,10 @@ func (c *checker) checkRealTime() {
 	}
 }
 
-// checkCompactions checks the reads at a specific revision. A read must fail if its revision was
-// already compacted. It may fail as compacted only if such a compaction was requested, and as a
-// future revision only if no earlier response had reached that revision.
+// checkCompactions checks the outcome of reads at a specific revision:
+//   - A read must fail if its revision was already compacted.
+//   - It may fail with ErrCompacted only if such a compaction was requested.
+//   - It may fail with ErrFutureRev only if no earlier response had reached that revision.
 func (c *checker) checkCompactions() {
 	compacts := slices.DeleteFunc(slices.Clone(c.operations), func(op *Operation) bool { return op.Request.Compact == nil })
 	for _, op := range c.operations {

@@ -57,10 +57,12 @@ func (w *Watch) Until(rev int64) *Watch {
 	return w
 }
 
-// start returns the first revision that the watch must deliver. known is false if the watch has no
-// start revision and was never created. loose is set if an event of the preceding revision is also
-// allowed: a stock client that reconnects before its first event resumes at the creation revision,
-// not after it.
+// start returns the first revision that the watch must deliver. The result known is false if the
+// watch has no start revision and the server never confirmed its creation.
+//
+// The result loose is true if the watch may also deliver the preceding revision. That happens if
+// etcd's client reconnects before its first event, because it then resumes at the revision in the
+// creation response, not after it.
 func (w *Watch) start() (rev int64, loose, known bool) {
 	if w.Request.Revision > 0 {
 		return w.Request.Revision, false, true
