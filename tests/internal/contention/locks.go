@@ -24,7 +24,8 @@ const (
 )
 
 // lock takes a lock through the Lock service and checks that no other client holds it. Each attempt
-// has its own lease, because a canceled attempt may delete its key later.
+// uses a new lease, and so a new lock key. With a shared key, the delayed cleanup of a canceled
+// attempt could delete the key of a later attempt.
 func (c *client) lock(ctx context.Context) error {
 	uncanceled, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
