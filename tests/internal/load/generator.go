@@ -92,8 +92,8 @@ func (g *Generator) Stop() error {
 	return fmt.Errorf("%d requests failed:\n%w", g.mu.failed, errors.Join(g.mu.errs...))
 }
 
-// Each calls do for 0 to n-1, with at most limit calls at a time. The first error cancels the
-// other calls and is returned.
+// Each calls the given function for each index from 0 to n-1. The argument limit is the maximum
+// number of concurrent calls. The first error cancels the other calls and is returned.
 func Each(ctx context.Context, n, limit int, do func(ctx context.Context, i int) error) error {
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(limit)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGeneratorLoopWaitsForResponsesButRateDoesNot(t *testing.T) {
+func TestLoopMethodWaitsForEachResponseWhileRateMethodKeepsSending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var loop, rate Recorder
 		slow := func(r *Recorder) error {
