@@ -8,7 +8,7 @@ type clock struct {
 	// the relative error of that clock's rate.
 	uptime time.Duration
 	drift  float64
-	// wall is added to the wall clock.
+	// wall is the offset of the machine's wall clock from the true time.
 	wall time.Duration
 	// missed is the total time for which the machine's clocks were stopped by Suspend. If they are
 	// stopped now, stoppedAt is the virtual time at which they stopped.

@@ -56,7 +56,8 @@ func (s *signal) raise() {
 	}
 }
 
-// wait blocks until the signal is raised, the virtual time until is reached, or done is closed.
+// wait blocks until the signal is raised, the given virtual time is reached, or the channel done is
+// closed.
 func (s *signal) wait(until int64, done <-chan struct{}) {
 	if s.c == nil {
 		s.c = make(chan struct{})
@@ -91,7 +92,7 @@ func (a *alarm) raise() {
 	}
 }
 
-// raiseAt makes the current wait end no later than the virtual time due.
+// raiseAt wakes the waiting reader no later than at the given virtual time.
 func (a *alarm) raiseAt(due int64) {
 	if due < a.due {
 		a.due = due
@@ -99,7 +100,7 @@ func (a *alarm) raiseAt(due int64) {
 	}
 }
 
-// wait blocks until the alarm is raised or the virtual time until is reached. Only one goroutine
+// wait blocks until the alarm is raised or the given virtual time is reached. Only one goroutine
 // may wait at a time.
 func (a *alarm) wait(until int64) {
 	if a.timer == nil {
@@ -139,7 +140,8 @@ type conn struct {
 	// size in bytes.
 	in     []segment
 	unread int
-	// closed is set when this end was closed, and broken when it has read the end of the stream.
+	// closed is set once this end has been closed. broken is set once this end has read the end of
+	// the stream.
 	closed, broken  bool
 	readBy, writeBy int64
 	readable        alarm

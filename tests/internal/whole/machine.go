@@ -175,12 +175,13 @@ func (h fatalHook) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) 
 	h.w.current().exit(err)
 }
 
-// settle lets all runnable goroutines run until they wait, so that none is stopped while it holds a
-// lock that all members share.
+// settle lets all runnable goroutines run until they block. Call it before killing or pausing a
+// member, so that none of the member's goroutines is frozen while it holds a process-wide lock that
+// the other members need.
 func settle() { time.Sleep(time.Nanosecond) }
 
-// kill ends the simulated process, and reports whether the process was still alive. If power is
-// set, the machine has lost power, so its connections are not reset.
+// kill ends the simulated process, and reports whether the process was still alive. Pass true to
+// simulate a power loss, in which the peers do not see their connections being reset.
 func (p *process) kill(power bool) bool {
 	if settle(); p.dead {
 		return false
@@ -262,8 +263,8 @@ func (m *Machine) Resume() {
 	rt.resume(m.process.id)
 }
 
-// SlowDown simulates an overloaded CPU: every wakeup of one of the running member's goroutines
-// takes cost of virtual CPU time. A cost of 0 restores normal speed.
+// SlowDown simulates an overloaded CPU. Each time one of the member's goroutines wakes up, it uses
+// the given amount of virtual CPU time. Pass 0 to restore normal speed.
 func (m *Machine) SlowDown(cost time.Duration) {
 	if m.Running() {
 		rt.slow(m.process.id, int64(cost))

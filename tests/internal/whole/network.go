@@ -16,7 +16,7 @@ type Link struct {
 	Cut bool
 	// Only, if set, limits Cut to one kind of connection. New connections can then still be opened.
 	Only ConnKind
-	// Delay is added to the latency.
+	// Delay is extra one-way latency, on top of the network's normal latency.
 	Delay time.Duration
 }
 

@@ -14,8 +14,8 @@ type Event string
 const (
 	// Send is a write to a connection to another member, before the bytes leave.
 	Send Event = "message"
-	// Request is a Send on a connection that carries requests between members, such as a step of a
-	// transaction.
+	// Request occurs when a member writes to a connection that carries requests to another member,
+	// such as a step of a transaction. It is a special case of [Send].
 	Request Event = "request"
 	// Sync is a sync of a file or directory, before it takes effect.
 	Sync Event = "sync"

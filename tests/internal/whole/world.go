@@ -85,9 +85,9 @@ type World struct {
 	elected chan *Machine
 }
 
-// Run runs the function story in a new simulation. It then exits the program, because the
-// goroutines of killed members never end. It writes the log to standard output, with the
-// [result.Result] as the last line.
+// Run runs the given function in a new simulation. It writes the log to standard output, with the
+// [result.Result] as the last line. It then exits the program, because the goroutines of killed
+// members never end.
 func Run(t *testing.T, options Options, story func(*World)) {
 	rng := rand.New(rand.NewPCG(options.Seed, 0))
 	w := &World{Shared: disk.New(), Counts: map[string]int{}, options: options, rng: rng}
