@@ -22,16 +22,20 @@ import (
 )
 
 const (
-	// minThroughputRatio and maxP99Ratio bound the bystanders' results relative to quiet phases.
+	// minThroughputRatio and maxP99Ratio limit how much stalled transactions may slow down
+	// unrelated clients (bystanders). Each is a ratio of the result during a fault to the result
+	// without a fault.
 	minThroughputRatio = 0.9
 	maxP99Ratio        = 2.0
-	// A put to a key of the transactions must wait longer than minStall in some phase, or the run
-	// proves nothing. It must never wait longer than maxStall.
+	// These constants bound the latency of puts to the keys that the stalled transactions use. At
+	// least one put must take longer than minStall, which proves that the transactions did stall.
+	// No put may take longer than maxStall.
 	minStall = 50 * time.Millisecond
 	maxStall = 5 * time.Second
 )
 
-// bystanderKinds are the requests that must not notice stalled transactions.
+// bystanderKinds lists the kinds of requests that unrelated clients (bystanders) send. Stalled
+// transactions on other keys must not slow them down.
 var bystanderKinds = [...]string{"put", "get", "watch"}
 
 // bystanders measures how stalled transactions affect unrelated clients.
@@ -62,12 +66,16 @@ func bystanders(opts *cluster.Options) func(context.Context) error {
 type bystanderRun struct {
 	testbed
 	phase time.Duration
-	// latencies follows bystanderKinds. probes has the puts to the transactions' keys.
+	// latencies has one recorder for each entry of bystanderKinds, in the same order. probes
+	// records the latency of puts to the keys that the stalled transactions use.
 	latencies [len(bystanderKinds)]load.Recorder
 	probes    load.Recorder
-	// throughput and p99 have one ratio per round for each pair of fault and bystander.
+	// throughput and p99 hold the ratios of the results with a fault to the results without one.
+	// The map key names the kind of request and the fault. Each repetition of the measurement
+	// appends one ratio.
 	throughput, p99 map[string][]float64
-	// stall and quietStall are the longest probes with and without a fault.
+	// stall is the longest time that a put to one of the transactions' keys took during a fault.
+	// quietStall is the longest such time without a fault.
 	stall, quietStall time.Duration
 }
 
@@ -137,7 +145,8 @@ func (r *bystanderRun) startLoad(ctx context.Context, clients []*clientv3.Client
 			return errors.New("the watch ended")
 		}
 		for _, ev := range resp.Events {
-			// The latency of an event includes its put, whose start time is the value.
+			// Measure from the start of the put to the arrival of its event. The put has stored its
+			// start time as the key's value.
 			began, err := strconv.ParseInt(string(ev.Kv.Value), 10, 64)
 			if err := events.Done(time.Unix(0, began), err); err != nil {
 				return err
@@ -160,10 +169,12 @@ func (r *bystanderRun) startLoad(ctx context.Context, clients []*clientv3.Client
 	return g
 }
 
-// phaseResult is one kind of bystander's requests per second, and their p99 in seconds.
+// phaseResult holds the measurements for one kind of request in one phase: the requests per second,
+// and their p99 latency in seconds.
 type phaseResult struct{ rate, p99 float64 }
 
-// measure runs one phase with a fault. It returns a result per bystander, and the longest probe.
+// measure injects the fault for the length of one phase. It returns a result for each entry of
+// bystanderKinds, and the longest latency of a put to the transactions' keys.
 func (r *bystanderRun) measure(ctx context.Context, fault func(context.Context) error) ([]phaseResult, time.Duration, error) {
 	for i := range r.latencies {
 		r.latencies[i].Take()
@@ -199,7 +210,9 @@ func noFault(ctx context.Context) error {
 	return nil
 }
 
-// stutter pauses the third member repeatedly, long enough for others to recover its transactions.
+// stutter repeatedly pauses the third member, which coordinates the cross-shard transactions. Each
+// pause is long enough for the other members to resolve those transactions without their
+// coordinator.
 func (r *bystanderRun) stutter(ctx context.Context) error {
 	for m := r.Members[2]; ctx.Err() == nil; pause.For(ctx, 300*time.Millisecond) {
 		if err := m.Pause(); err != nil {

@@ -31,8 +31,9 @@ type controlPlane []*clientv3.Client
 
 func kindPrefix(kind int) string { return fmt.Sprintf("/registry/%d/", kind) }
 
-// controlPlanes runs a control plane in each of n tenants, restarts a member, and has all of them
-// list everything at once. It fails if a list fails, or if admission has rejected anything.
+// controlPlanes simulates a Kubernetes control plane in each of n tenants. It restarts a member,
+// and then makes all control planes list all their objects at once. It fails if a list request
+// fails, or if kvd's admission control has rejected any request.
 func (r *tenantRun) controlPlanes(ctx context.Context, n int) error {
 	if err := load.Each(ctx, n, 4, r.createOne); err != nil {
 		return err
@@ -45,7 +46,8 @@ func (r *tenantRun) controlPlanes(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	// A restart resets the member's counters.
+	// Check the counters of rejected requests before restarting a member, because the restart
+	// resets them.
 	if err := cmp.Or(r.checkRejections(ctx), r.restartOne(ctx)); err != nil {
 		return err
 	}

@@ -22,28 +22,34 @@ import (
 )
 
 const (
-	// The quiet tenant sends a put every quietInterval, and light tenants one every lightInterval.
+	// These are the intervals between the puts of the tenants that run next to the heavily loaded
+	// one. The quiet tenant, whose latency is measured, uses quietInterval. The nearly idle (light)
+	// tenants use lightInterval.
 	quietInterval = 4 * time.Millisecond
 	lightInterval = 300 * time.Millisecond
 
-	// A busy tenant keeps these parts of its throughput next to light tenants, next to the quiet
-	// tenant, and next to an equally busy one.
+	// These are the minimum throughputs of a heavily loaded tenant, as fractions of its throughput
+	// when it runs alone. They apply when its neighbors are nearly idle (light), send small puts
+	// steadily (quiet), or are equally loaded (busy).
 	minNextToLight = 0.8
 	minNextToQuiet = 0.5
 	minNextToBusy  = 0.4
-	// The quiet tenant's p99 is at most maxQuietRatio times its p99 alone, or below goodP99.
+	// Next to a heavily loaded tenant, the quiet tenant's p99 latency must be below goodP99, or at
+	// most maxQuietRatio times its p99 latency when it runs alone.
 	maxQuietRatio = 2.0
 	goodP99       = 25 * time.Millisecond
 	// memoryLimit is the memory that no member may exceed under heavy requests.
 	memoryLimit = 512 << 20
 )
 
-// heavy measures each kind of load of a tenant without rate limits, and its effect on a quiet
-// tenant. It fails if either tenant misses a goal above.
+// heavy sends each kind of load to a tenant without rate limits. It measures that tenant's
+// throughput and the latency of a quiet neighbor. It fails if a result violates one of the limits
+// at the top of this file.
 func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []string) (failed error) {
 	header("Load", "Alone", "Next to light tenants", "Next to the quiet tenant", "Next to a busy tenant",
 		"Quiet p99 alone", "Quiet p99 with load", "Peak memory")
-	// These are the settings that kvd selects in a control group with memoryLimit.
+	// Use the memory settings that kvd would select in a cgroup that is limited to memoryLimit
+	// bytes.
 	opts.Env = []string{fmt.Sprint("GOMEMLIMIT=", memoryLimit/4*3)}
 	opts.Args = append(opts.Args, fmt.Sprint("--block-cache-bytes=", memoryLimit/6), fmt.Sprint("--memtable-bytes=", memoryLimit/12))
 	for _, kind := range kinds {
@@ -105,7 +111,8 @@ func (r *tenantRun) fillTenants(ctx context.Context) error {
 	})
 }
 
-// measureLoad measures one kind of load in each situation.
+// measureLoad measures one kind of load on a tenant, both alone and next to neighbors with
+// different loads. It stores the results in h.
 func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult) (err error) {
 	send := func(tenant int, into *loadResult) func() error {
 		return func() error { return r.send(ctx, kind, tenant, into) }
@@ -150,7 +157,7 @@ func (r *tenantRun) send(ctx context.Context, kind string, tenant int, result *l
 	if err != nil {
 		return err
 	}
-	// The quiet tenant is connected to the same member.
+	// Send the load to the first member, because the quiet tenant's client also uses that member.
 	address := strings.TrimPrefix(r.Members[0].ClientURL, "http://")
 	sender := exec.CommandContext(ctx, "nice", "-n", fmt.Sprint(r.nice), self,
 		"manytenants", "-loads", kind, "-send-to", address, "-send-as", fmt.Sprint(tenant), "-phase", r.phase.String())

@@ -93,8 +93,8 @@ func (r *shardRun) verifyTxn(ctx context.Context, cli *clientv3.Client) (time.Du
 	return took, nil
 }
 
-// verifyWatch watches all shards from the revision after listed while each shard is written once.
-// It returns the time until all events have arrived.
+// verifyWatch opens a watch over all shards, starting just after the given revision, and then
+// writes one key in each shard. It returns the time until all events have arrived.
 func (r *shardRun) verifyWatch(ctx context.Context, cli *clientv3.Client, listed int64) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

@@ -145,7 +145,8 @@ func (r *tenantRun) watched(ctx context.Context) (err error) {
 		}
 		defer clients[i].Close()
 	}
-	// The watches use the outer context, because they must outlive Each.
+	// Open the watches with the outer context, because they must stay open after load.Each has
+	// returned and canceled its own context.
 	if err := load.Each(ctx, r.tenants, 16, func(_ context.Context, i int) error {
 		if first := <-clients[i].Watch(ctx, "name", clientv3.WithCreatedNotify()); !first.Created {
 			return fmt.Errorf("cannot watch tenant %s: %w", tenantName(i), cmp.Or(first.Err(), ctx.Err()))
@@ -227,7 +228,8 @@ func (r *tenantRun) killAll(ctx context.Context) error {
 			return err
 		})
 	}
-	// Without a request, the last tenant would also start last.
+	// Read from the last tenant first. That tenant would normally start last, so this measures how
+	// fast a client's request gets a tenant started.
 	if err := read(ctx, r.tenants-1); err != nil {
 		return err
 	}

@@ -32,17 +32,18 @@ import (
 
 const (
 	allLoads = "ranges,txns,scans,streams,watches,snapshots,gateway,puts"
-	// faulty is a suffix for the kinds in faultyLoads. It adds clients whose requests never
-	// complete, so such a load has no meaningful throughput.
+	// faulty is a suffix that may be appended to the name of each load in faultyLoads. The suffix
+	// adds clients whose requests never complete, so such a load has no meaningful throughput.
 	faulty      = "+faulty"
 	faultyLoads = "txns,streams,watches"
-	// The noisy tenant has smallKeys values of 1 KiB below "s", and largeKeys values of largeBytes
-	// below "l".
+	// These constants size the noisy tenant's data. The tenant has smallKeys keys with the prefix
+	// "s", each with a value of 1 KiB. It also has largeKeys keys with the prefix "l", each with a
+	// value of largeBytes.
 	smallKeys  = 16000
 	largeKeys  = 16
 	largeBytes = 1400 << 10
-	// watchBytes is how much a watch reads before it starts over. Every watch has that much
-	// history.
+	// watchBytes is the number of bytes that a client reads from a watch before it opens the watch
+	// again. Every watch starts far enough in the past to receive that many bytes of events.
 	watchBytes = 8 << 20
 	// warmUp is how long a load runs before the measurement begins.
 	warmUp = time.Second
@@ -83,11 +84,12 @@ type noisy struct {
 	lastRefusal    atomic.Pointer[error]
 }
 
-// loadResult is what a load has achieved after its warm-up.
+// loadResult holds the throughput and the rejected requests of one load generator.
 type loadResult struct {
-	// Rate is in MiB per second that were transferred or scanned.
+	// Rate is the throughput after the warm-up: the data transferred or scanned, in MiB per second.
 	Rate float64
-	// Refused includes the warm-up.
+	// Refused counts the requests that the member rejected for lack of resources, including those
+	// during the warm-up.
 	Refused     int64
 	LastRefusal string
 }
@@ -99,7 +101,9 @@ func sendLoad(ctx context.Context, kind, address string, tenant int, duration ti
 	if err != nil {
 		return err
 	}
-	// With a deadline, the member could end the last requests first, which counts as a failure.
+	// End the load by cancellation, not by a deadline. The member would know the deadline, and
+	// could time out the last requests before this client notices it. Those requests would count as
+	// failures.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n := &noisy{ctx: ctx, clients: load.New(ctx), host: net.JoinHostPort(tenantName(tenant)+"."+cluster.TenantDomain, port)}
@@ -175,7 +179,8 @@ func (n *noisy) start(kind string) error {
 		n.repeat(32, func(int) error { return n.post("/v3/kv/range", list) })
 		n.repeat(32, func(int) error { return n.post("/v3/kv/put", put) })
 	case "puts":
-		// Encoding each request would keep this process busy for seconds before its first put.
+		// Encode the request once and reuse it. Encoding it separately for each client would keep
+		// this process busy for seconds before its first put.
 		encoded, err := proto.Marshal(large)
 		if err != nil {
 			return err
@@ -187,7 +192,8 @@ func (n *noisy) start(kind string) error {
 	return nil
 }
 
-// callAndCount makes a call whose response does not show how many bytes it has read or written.
+// callAndCount makes a call and, if it succeeds, adds the given number of bytes to the throughput.
+// Use it when the size of the response does not reflect how much data the call has read or written.
 func (n *noisy) callAndCount(method string, req any, bytes int64) error {
 	err := n.conn.Invoke(n.ctx, method, req, nil)
 	if err == nil {
@@ -202,8 +208,9 @@ func (n *noisy) repeat(clients int, request func(client int) error) {
 		switch err := request(i); {
 		case n.ctx.Err() != nil, err == nil:
 		default:
-			// Clients that do not read are disconnected, and some transactions are meant to be too
-			// large.
+			// Count only rejections for lack of resources. Other errors are expected: the member
+			// disconnects clients that do not read, and some transactions ask for too large a
+			// response on purpose.
 			if status.Code(err) == codes.ResourceExhausted && !strings.Contains(err.Error(), "response is too large") {
 				n.refused.Add(1)
 				n.lastRefusal.Store(&err)

@@ -38,7 +38,8 @@ func operations(opts *cluster.Options) func(context.Context) error {
 		failed := withCluster(ctx, *opts, nil, func(b testbed) (err error) {
 			clients := make([]*clientv3.Client, *connections)
 			for i := range clients {
-				// Unlike b.cli, these clients have default settings.
+				// Create clients with etcd's default settings, instead of using the test cluster's
+				// own client, whose settings differ.
 				if clients[i], err = clientv3.New(clientv3.Config{Endpoints: b.Endpoints()}); err != nil {
 					return err
 				}

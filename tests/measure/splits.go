@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// splitWindow is the time between two splits, in which delayed events count toward the first.
+	// splitWindow is the time between two shard splits. If a put is sent within this time after a
+	// split begins, the delay of its watch event is attributed to that split.
 	splitWindow = time.Second
 	// eventTimeout limits the wait for the last events.
 	eventTimeout = time.Minute
@@ -116,7 +117,8 @@ func (d *delays) complete(context.Context) error {
 	return nil
 }
 
-// print prints the longest delay of the puts that were sent in the window of each split.
+// print prints, for each split, the longest time from a put to its watch event. It considers the
+// puts that were sent within splitWindow after the split began.
 func (d *delays) print(splits []time.Time, rate int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
