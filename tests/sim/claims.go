@@ -74,7 +74,7 @@ func (r Result) WholeAt(t time.Duration) time.Duration {
 
 // EvenAt returns the earliest time after t from which a per-member quantity stays balanced until
 // the end of the run. Balanced means that every member is within 10% of the mean, or that the
-// members differ by at most 1. The argument of selects the quantity from a sample.
+// members differ by at most 1. The given function extracts the quantity from a sample.
 func (r Result) EvenAt(t time.Duration, of func(Sample) Spread) time.Duration {
 	at := never
 	for _, s := range r.Samples {

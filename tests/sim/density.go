@@ -36,8 +36,9 @@ func position(key []byte) uint64 {
 // cells is the number of equal-width intervals in a density.
 const cells = 4096
 
-// density is a distribution over the key space that is uniform within each cell. below[i] is the
-// cumulative share of the cells before i.
+// density is a probability distribution over the key space. The key space is divided into equal
+// intervals (cells), and the distribution is uniform within each. below[i] is the total probability
+// of the cells before cell i.
 type density struct{ below [cells + 1]float64 }
 
 // newDensity returns a density whose cell weights are log-normally distributed. skew is the
@@ -64,9 +65,9 @@ func (d *density) upTo(position uint64) float64 {
 type Load struct {
 	// Bytes is the size of one copy of all data.
 	Bytes float64
-	// Writes is the total number of writes per second. The fraction Share of them goes to a hot
-	// spot with the given Centre and Width, both fractions of the key space. The rest follows a
-	// random density that is independent of the data's.
+	// Writes is the total number of writes per second. Share is the fraction of them that goes to a
+	// hot spot. Centre and Width locate the hot spot, as fractions of the key space. The other
+	// writes follow a random distribution that is independent of where the data is.
 	Writes, Share, Centre, Width float64
 }
 
@@ -78,9 +79,9 @@ func (l Load) hot(position uint64) float64 {
 	return (at(float64(position)/positions) - low) / (high - low)
 }
 
-// halve returns the position that splits the range from low to high into two halves of equal
-// weight, according to the cumulative distribution upTo. It returns false if that position is low
-// or high, which means that the range cannot be split.
+// halve returns the position that splits the key range [low, high] into two halves of equal weight.
+// The function upTo gives the total weight below a position. halve returns false if the result is
+// one of the two bounds, which means that the range cannot be split.
 func halve(low, high uint64, upTo func(uint64) float64) (uint64, bool) {
 	want := (upTo(low) + upTo(high)) / 2
 	from, to := low, high

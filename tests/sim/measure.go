@@ -14,8 +14,8 @@ import (
 // Spread is the minimum, mean and maximum of a quantity over the running members.
 type Spread struct{ Min, Mean, Max float64 }
 
-// spreadOf returns the minimum, mean and maximum of amounts, which has one entry per member. It
-// includes only the members for which the function counts returns true.
+// spreadOf returns the minimum, mean and maximum of a slice that has one value per member. It
+// includes only the members for whose ID the given function returns true.
 func (w *World) spreadOf(amounts []float64, counts func(uint64) bool) Spread {
 	s := Spread{Min: math.Inf(1)}
 	n := 0.0
@@ -50,7 +50,7 @@ type Sample struct {
 	// and size of a member's replicas. Owners is the number of shards that a member owns, and
 	// Writes is their write rate. Work is Writes plus a fixed cost for each owned shard.
 	Replicas, Owners, Bytes, Writes, Work Spread
-	// Under counts the shards with too few replicas on running members, and Headless the shards
+	// Under counts the shards with too few replicas on running members. Headless counts the shards
 	// without an owner.
 	Under, Headless int
 	// UnderWay counts the replica changes in progress.

@@ -61,9 +61,13 @@ func (w *World) settleOwner(s *simShard) {
 	s.owner = w.choose(d, able, s.owner)
 }
 
-// choose picks an owner among the running voters in able. It tries the shard's preferred owner, the
-// sequencer's member if owners follow the sequencer, and the current owner (now), in that order.
-// Otherwise it picks at random.
+// choose picks a shard's owner from the given list of running voters. It takes the first of these
+// that is in the list:
+//   - the shard's preferred owner
+//   - the sequencer's member, if the settings place owners on that member
+//   - the current owner, which is the last argument
+//
+// If none is in the list, it picks at random.
 func (w *World) choose(d *kvdpb.Descriptor, able []uint64, now uint64) uint64 {
 	switch {
 	case slices.Contains(able, d.PreferredOwner):
@@ -124,7 +128,8 @@ func (w *World) measureShard(s *simShard) {
 	}
 }
 
-// writesUpTo returns the share of all writes that goes to keys below a position.
+// writesUpTo returns the fraction of all writes that go to keys below the given position in the key
+// space.
 func (w *World) writesUpTo(position uint64) float64 {
 	return (1-w.load.Share)*w.heat.upTo(position) + w.load.Share*w.load.hot(position)
 }

@@ -44,9 +44,9 @@ func (w *World) schedule() {
 	}
 }
 
-// updateLiveness increments livenessVersion whenever a member's state has changed for the scheduler
-// since the last call: the member has now been down for longer than lostAfter or than the repair
-// delay, or it has come back.
+// updateLiveness increments livenessVersion if a member's liveness has changed since the last call,
+// so that the scheduler runs again. A change is that a member's downtime has reached lostAfter or
+// the repair delay, or that such a member has come back.
 func (w *World) updateLiveness() {
 	after := clusterstate.RepairAfter(w.view.Settings)
 	for i, long := range []time.Duration{lostAfter, after} {

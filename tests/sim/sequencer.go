@@ -41,7 +41,7 @@ type StepResult struct {
 	// revisions (its window). Renewals is the rate of ReadIndex calls that renew the sequencer's
 	// lease.
 	Windows, Renewals float64
-	// Parked is the share of the messages that had to wait at the sequencer.
+	// Parked is the fraction of messages that the sequencer could not answer immediately.
 	Parked float64
 	// P50, P99 and Max are request latencies.
 	P50, P99, Max time.Duration
@@ -67,9 +67,9 @@ type WindowSample struct {
 // requester is a member that sends requests to the sequencer, one message at a time.
 type requester struct {
 	number uint64
-	// inFlight is set while the member waits for the response to the message that it sent at time
-	// sent. before is the round-trip time of the previous message, during which the current
-	// message's requests were queued.
+	// inFlight is set while the member waits for the response to its current message. The field
+	// sent is the time at which that message was sent. The field before is the round-trip time of
+	// the previous message. The current message's requests were queued during that round trip.
 	inFlight bool
 	sent     time.Duration
 	before   time.Duration

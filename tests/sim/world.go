@@ -111,7 +111,8 @@ type World struct {
 	load       Load
 
 	// livenessVersion increases whenever membership or liveness changes in a way that matters to
-	// the scheduler. settledAt is the last input for which the scheduler decided nothing.
+	// the scheduler. settledAt holds the versions of the scheduler's inputs when it last found
+	// nothing to do. The scheduler is skipped until one of them changes.
 	livenessVersion int
 	settledAt       struct {
 		livenessVersion int
