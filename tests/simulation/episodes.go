@@ -148,8 +148,9 @@ func (r *round) wideTransactions(m *member, keys func(*rand.Rand) []int) {
 	r.transactions(m, keys, timeout)
 }
 
-// transactions starts a client that sends transactions until one fails or the burst ends. Half of
-// these clients also read the range between their keys, which latches it in every shard.
+// transactions starts a client that sends transactions until one fails or burstTime has passed. In
+// half of these clients, each transaction also reads the whole range between the keys that it
+// writes. That read takes latches in every shard of the range.
 func (r *round) transactions(m *member, keys func(*rand.Rand) []int, timeout time.Duration) {
 	c, end, readsRange := r.newClient(m), r.Now()+burstTime, r.rng.IntN(2) == 0
 	r.working.Go(func() {

@@ -24,8 +24,9 @@ type feature struct {
 	// setUp runs on the healthy cluster before any fault. Features are set up in the order in which
 	// they are listed.
 	setUp func(r *round)
-	// work starts a workload. If the history does not record its requests, it must use only keys
-	// outside the range of package traffic, and check its own results.
+	// work starts the feature's workload. If the workload's requests are not recorded for the
+	// linearizability check, it must avoid the keys that package traffic uses, and must check its
+	// own results.
 	work func(r *round)
 	// burst starts requests through a member just before a fault.
 	burst func(r *round, via *member)

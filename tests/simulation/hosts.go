@@ -97,8 +97,9 @@ func (r *hostRound) emptyZones() []string {
 	return slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return len(r.hostsIn(zone)) > 0 })
 }
 
-// changeHosts adds, removes or loses one host, or interrupts a zone. Sometimes it also injects a
-// short fault while the tenant members are being moved.
+// changeHosts makes one random change: it adds a host, removes a host, powers a host off
+// permanently, or powers a zone off temporarily. Sometimes it also injects a short fault while the
+// tenant members are being moved.
 func (r *hostRound) changeHosts() {
 	victim, n := r.anyHost(), r.rng.IntN(7)
 	switch empty := r.emptyZones(); {

@@ -120,8 +120,9 @@ func (x *migration) moveClientsAndCheck() {
 	x.checkMigrated()
 }
 
-// replicate runs `kvctl migrate start` until the standby has finished its initial copy and follows
-// the source. It interrupts the given number of attempts, and leaves the last command running.
+// replicate repeats `kvctl migrate start` until the standby has finished its initial copy and
+// follows the source. It leaves the last command running. The argument is the number of attempts
+// that the simulator interrupts on purpose.
 func (x *migration) replicate(interruptions int) {
 	for ; ; interruptions-- {
 		x.changeSource()
@@ -201,7 +202,8 @@ func (x *migration) cutOver(interrupt bool) bool {
 	return c.err == nil
 }
 
-// abort runs `kvctl migrate abort` until it succeeds. It interrupts the given number of attempts.
+// abort repeats `kvctl migrate abort` until it succeeds. The argument is the number of attempts
+// that the simulator interrupts on purpose.
 func (x *migration) abort(interruptions int) {
 	for ; ; interruptions-- {
 		c := x.run("abort", x.newInterruption(interruptions > 0, "", 6), func(ctx context.Context, c *migrateCommand) error {

@@ -86,8 +86,9 @@ const maxCountedCalls = 4
 
 var errCommandKilled = errors.New("killed")
 
-// newInterruption returns a random interruption at one of the first calls RPCs from the start of
-// the given step. It returns nil if wanted is false.
+// newInterruption plans the interruption of a command at a random RPC. RPCs are counted from the
+// start of the given migration step, and the last argument is the highest count that can be chosen.
+// It returns nil if the first argument is false.
 func (x *migration) newInterruption(wanted bool, step standby.Step, calls int) *callInterruption {
 	if !wanted {
 		return nil
@@ -196,9 +197,10 @@ func (s *migrateStream) pass(direction string, transfer func(any) error, m any) 
 
 var errConnectionLost = status.Error(codes.Unavailable, "the connection was lost")
 
-// intercept makes an RPC by running call, unless the command is to be interrupted at this RPC. The
-// function delay sends the request without waiting for the reply, for an interruption whose request
-// arrives late.
+// intercept wraps each RPC of the command. Normally it runs the function call, which performs the
+// RPC. If the command is to be interrupted at this RPC, it injects that interruption. To simulate a
+// request that arrives late, it runs the function delay, which sends the request without waiting
+// for the reply.
 func (c *migrateCommand) intercept(method string, call func() error, delay func()) error {
 	x, at := c.x, c.interruption
 	if c.killIn > 0 {
@@ -234,8 +236,9 @@ func (c *migrateCommand) intercept(method string, call func() error, delay func(
 	return errConnectionLost
 }
 
-// due counts an RPC, and reports whether the command must be interrupted at it. Only the newest
-// command is interrupted. A cutover is interrupted no later than at its final RPC, Open.
+// due counts an RPC, and reports whether the command must be interrupted at it. Only the most
+// recently started command is interrupted. If a cutover reaches its final RPC, the method Open,
+// before its planned interruption, it is interrupted there.
 func (c *migrateCommand) due(method string) bool {
 	at := c.interruption
 	if at == nil || !at.counting || at.left == 0 || c != c.x.commands[len(c.x.commands)-1] {

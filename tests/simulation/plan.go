@@ -38,9 +38,9 @@ type plan struct {
 // episode (aim).
 type named interface{ String() string }
 
-// newPlan returns the plan for a seed. The argument only restricts the plan: if it names any
-// features, operations or faults, the plan has exactly the named ones of that kind. A name with a
-// leading minus is excluded from the plan.
+// newPlan returns the simulation plan for a seed. The second argument is an optional filter. If it
+// names any features, the plan has exactly those features, and likewise for operations and faults.
+// A name with a leading minus is excluded from the plan.
 func newPlan(seed uint64, only []string) (*plan, error) {
 	for _, name := range only {
 		if !slices.Contains(allNames(), strings.TrimPrefix(name, "-")) {
@@ -63,9 +63,9 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		// the tenant.
 		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
 	}
-	// A single voter has no peer with a copy of its unsynced writes, and its learner replicates
-	// only the cluster state. To test that case, a single-member round always adds roles, which are
-	// part of the cluster state, and always includes a power loss.
+	// In a single-member cluster, always test what a power loss does to unsynced writes, because no
+	// other voter has a copy of them. Also enable the workload that creates roles. Roles are part
+	// of the cluster state, which is the only data that a learner replicates.
 	if p.founders == 1 && len(only) == 0 {
 		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
 	}
@@ -100,8 +100,9 @@ func namesOf[T named](all []T) (names []string) {
 	return names
 }
 
-// subset returns the elements of all whose names are listed in the argument only. If no element is
-// listed, it selects each element with a probability of 1/oneIn.
+// subset selects elements from a list. If the name filter (the last argument) names any of the
+// elements, subset returns exactly those. Otherwise it selects each element with a probability of
+// 1/oneIn.
 func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	random := slices.DeleteFunc(slices.Clone(all), func(one T) bool {
 		return rng.IntN(oneIn) != 0 || slices.Contains(only, "-"+one.String())
@@ -112,8 +113,8 @@ func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	return random
 }
 
-// including returns chosen plus the element of all with the given name. The result keeps the order
-// of all.
+// including adds the element with the given name to a selection. The first argument is the
+// selection, and the second is the full list, whose order the result keeps.
 func including[T named](chosen, all []T, name string) []T {
 	names := append(namesOf(chosen), name)
 	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !slices.Contains(names, one.String()) })
@@ -121,8 +122,8 @@ func including[T named](chosen, all []T, name string) []T {
 
 func pick[T any](rng *rand.Rand, all []T) T { return all[rng.IntN(len(all))] }
 
-// between returns a random duration from least to most. The distribution is log-uniform, so each
-// order of magnitude is equally likely.
+// between returns a random duration between the two bounds. The distribution is log-uniform, so
+// each order of magnitude is equally likely.
 func between(rng *rand.Rand, least, most time.Duration) time.Duration {
 	return time.Duration(float64(least) * math.Pow(float64(most)/float64(least), rng.Float64()))
 }

@@ -45,16 +45,17 @@ type rebuildRound struct {
 	saved  *tenantSnapshot
 
 	// crashedAt is nonzero while members are down, and stoppedAt is nonzero while the backup is
-	// stopped. Each is the time from which changes may be missing from the backup.
+	// stopped. Changes that were made after either time may be missing from the backup.
 	crashedAt, stoppedAt time.Time
 	storageDown          bool
 	// outage is the period of the most recent outage of the backup storage.
 	outage period
-	// unobserved lists the periods in which the backup may not have recorded when changes without a
-	// revision happened, such as changes of leases, users and settings. In these periods, the
-	// backup was stopped, or its writer ended before it had stored the changes.
+	// unobserved lists the periods in which the backup was stopped, or in which its writer exited
+	// with changes that it had not stored. Changes of leases, users and settings have no revision,
+	// so the backup may not know when in such a period they happened.
 	unobserved []period
-	// paused is set once the backup of the cluster or of a tenant has resumed after a pause.
+	// paused is set once the backup of the cluster or of a tenant has been interrupted and then
+	// resumed. compacted is set once a compaction may have happened.
 	paused, compacted bool
 
 	// lostAt is the time at which the cluster was lost. backupEnd, backupID and restorable are read

@@ -41,7 +41,8 @@ func (r *rebuildRound) next() int {
 	return r.serial
 }
 
-// apply repeats a request until it is acknowledged, and records its effect in the model.
+// apply repeats a request until it is acknowledged, and then records its effect in s, the test's
+// model of the expected state.
 func (r *rebuildRound) apply(s *storeModel, effect state, request func(context.Context, provision.Conn) error) {
 	r.Note("OPERATION in %s: %q", s, effect)
 	began, repeated := time.Now(), false
@@ -82,7 +83,8 @@ func (r *rebuildRound) writeKeys() {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// changeLeases grants a lease that outlasts the round, or revokes one.
+// changeLeases either grants a lease that does not expire during the simulation, or revokes an
+// existing lease.
 func (r *rebuildRound) changeLeases() {
 	s := pick(r.rng, r.stores())
 	now := s.current()

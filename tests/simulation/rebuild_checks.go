@@ -31,11 +31,13 @@ const (
 // claim is what kvd reports about the restored state of the host cluster or of one tenant. The test
 // checks the restored data against it.
 type claim struct {
-	// period is the time span from which the restored state may come.
+	// period bounds the point in time that was restored. The restored state must match the original
+	// state at some instant in this period.
 	period
 	// id is the cluster ID of the tenant in the backup.
 	id uint64
-	// uncertain is set if kvd warns that users, leases or the configuration may be older.
+	// uncertain is set if kvd has warned that the restored users, leases or configuration may be
+	// older than the requested point in time.
 	uncertain bool
 	// expiring lists the restored leases whose TTL is substituteTTL. These leases and their keys
 	// may expire at any time during the check.
@@ -220,7 +222,8 @@ func (c *claim) restore(ctx context.Context, wanted archive.Wanted, file string)
 	}), reader.Close())
 }
 
-// startRestoredCluster replaces the members with new ones that start from hostFile.
+// startRestoredCluster replaces the members with new ones, which are restored from the host
+// cluster's snapshot file (hostFile).
 func (r *rebuildRound) startRestoredCluster() {
 	r.members, r.crashedAt = nil, time.Time{}
 	for range pick(r.rng, []int{1, r.founders}) {
@@ -284,10 +287,12 @@ func (r *rebuildRound) compareStore(what string, model *storeModel, got state, c
 	}
 }
 
-// compareEntry fails the round unless the model's entry had the restored value got at some time in
-// the claimed period. That is always required for keys. Other entries, such as users and leases,
-// may have an older value if the backup could not observe their change. kvd must then have warned,
-// unless the change was reverted before kvd could notice it.
+// compareEntry checks one restored item, such as the keys, the users or a lease. It fails the
+// simulation unless the model shows that the item had the restored value at some time in the period
+// c.period.
+//
+// Items other than the keys may have an older value if the backup could not record their change.
+// kvd must then have warned about that, unless the change was reverted before kvd could notice it.
 func (r *rebuildRound) compareEntry(what string, model *storeModel, entry, got string, c *claim) {
 	had := func(p period) bool {
 		return slices.ContainsFunc(model.during(entry, p), func(value string) bool { return c.lasting(value) == c.lasting(got) })
@@ -306,7 +311,8 @@ func (r *rebuildRound) compareEntry(what string, model *storeModel, entry, got s
 		what, entry, got, r.seconds(c.from), r.seconds(c.to), model.during(entry, c.period), c.uncertain)
 }
 
-// lasting returns a list of keys without the keys that are attached to the leases in c.expiring.
+// lasting takes a comma-separated list of keys, and removes the keys whose leases may expire during
+// the check (c.expiring).
 func (c *claim) lasting(value string) string {
 	for _, id := range c.expiring {
 		value = editList(value, describeLease(id))

@@ -31,11 +31,12 @@ var errInterrupted = status.Error(codes.Unavailable, "the simulator has interrup
 // interruption makes one RPC or storage read of a simulated kvctl command fail. The zero value
 // makes nothing fail.
 type interruption struct {
-	// calls is the number of RPCs, and reads the number of backup storage reads, until the one that
-	// fails.
+	// calls counts down the RPCs, and reads counts down the reads of the backup storage. The RPC or
+	// read that brings its counter to zero fails.
 	calls, reads int
 	timing       timing
-	// delay is how long a call runs before it is interrupted, for duringCall.
+	// delay is how long an RPC runs before it is interrupted. It applies only if timing is
+	// duringCall.
 	delay time.Duration
 	// strike is called at the moment of the interruption. It may cancel the whole command, as
 	// Ctrl-C does.

@@ -14,9 +14,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// These constants name the entries of a state map. All keys together form one entry, and so do all
-// users and roles, because a backup must restore each of these sets as it was at a single point in
-// time. For the prefixes, the entry's name is the prefix followed by the name or ID of the item.
+// These constants are the entry names in the map type state, which describes a cluster's contents.
+//
+// All keys together form one entry, and so do all users and roles, because a backup must restore
+// each of these sets from a single point in time. Each lease, setting, rate limit and tenant has
+// its own entry, named by a prefix below plus the item's name or ID.
 const (
 	keysEntry       = "keys"
 	usersEntry      = "users"
@@ -73,7 +75,8 @@ func describeTenant(id uint64, port uint32, watches uint64) string {
 	return fmt.Sprintf("id %x, port %d, %d watches", id, port, watches)
 }
 
-// set records a change that was requested at a time, and has just been acknowledged.
+// set records in the model that the given entries have changed. The change was requested at the
+// given time and has just been acknowledged, so it took effect between then and now.
 func (s *storeModel) set(requested time.Time, entries state) {
 	for entry, value := range entries {
 		s.changes[entry] = append(s.changes[entry], change{period{requested, time.Now()}, value})
@@ -90,7 +93,8 @@ func (s *storeModel) current() state {
 	return now
 }
 
-// during returns the values that an entry may have had in a period.
+// during returns every value that the named item of the state, such as the keys or a lease, may
+// have had at some time in the period p.
 func (s *storeModel) during(entry string, p period) []string {
 	values := []string{""}
 	for _, c := range s.changes[entry] {
@@ -104,7 +108,8 @@ func (s *storeModel) during(entry string, p period) []string {
 	return values
 }
 
-// named returns the sorted names of the entries with a prefix, without the prefix.
+// named finds the map keys of s that start with the prefix, and returns them sorted, with the
+// prefix removed.
 func (s state) named(prefix string) (names []string) {
 	for _, entry := range slices.Sorted(maps.Keys(s)) {
 		if name, ok := strings.CutPrefix(entry, prefix); ok {
@@ -114,8 +119,9 @@ func (s state) named(prefix string) (names []string) {
 	return names
 }
 
-// editList edits a sorted, comma-separated list. It removes the items that contain the text remove,
-// unless remove is empty, and then adds the items in add.
+// editList edits a sorted, comma-separated list. It removes the items that contain the second
+// argument as a substring, unless that argument is empty. It then inserts the remaining arguments
+// as new items.
 func editList(list, remove string, add ...string) string {
 	items := slices.DeleteFunc(strings.Split(list, ","), func(item string) bool {
 		return item == "" || remove != "" && strings.Contains(item, remove)

@@ -70,9 +70,10 @@ func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
 	return r.operator.Exec(func(root string) error { return p(ctx, invocation{r, fault, fleet, root}) })
 }
 
-// persist runs a simulated kvctl command with random interruptions, and retries it until it
-// succeeds or has run without an interruption. calls and reads are the approximate numbers of RPCs
-// that the command sends and files that it reads.
+// persist runs a simulated kvctl command, and interrupts it at a random RPC or file read. It
+// retries until the command succeeds or has run without an interruption. The arguments calls and
+// reads estimate how many RPCs and file reads the command makes, and so limit where the
+// interruption can happen.
 func (r *rebuildRound) persist(name string, calls, reads int, p procedure) error {
 	r.Counts[name]++
 	r.warned = false
@@ -157,7 +158,8 @@ func (r *rebuildRound) start() {
 	r.stoppedAt, r.paused = time.Time{}, r.paused || !r.stoppedAt.IsZero()
 }
 
-// stopBackup stops the backup, and reports whether kvctl has claimed that everything is stored.
+// stopBackup stops the continuous backup. It returns true if kvctl printed no warning, which means
+// that the backup must contain every change.
 func (r *rebuildRound) stopBackup() (complete bool) {
 	r.revive()
 	began := time.Now()

@@ -97,7 +97,8 @@ func (v variedKV) varyPut(req *pb.PutRequest) {
 	req.Value = append(req.Value, randomText(v.rng, size, pick(v.rng, []uint{1, 58}))...)
 }
 
-// randomText returns text from an alphabet of the given size.
+// randomText returns size random bytes. alphabet is the number of different byte values to choose
+// from.
 func randomText(rng *rand.Rand, size int, alphabet uint) []byte {
 	text := make([]byte, size)
 	for i := range text {
@@ -137,7 +138,7 @@ func (r *round) recentRevision(rng *rand.Rand) int64 {
 	return max(1, r.traffic.Seen()-rng.Int64N(1<<rng.IntN(10)))
 }
 
-// allKeys returns a request that reads all keys of the recorded clients.
+// allKeys returns a request that reads the whole key range that the clients of package traffic use.
 func allKeys() *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(traffic.Begin), RangeEnd: []byte(traffic.End)}
 }

@@ -61,7 +61,8 @@ type round struct {
 	expectations []func(*history.Log)
 }
 
-// member is a machine and its stock client.
+// member is a simulated machine that runs a kvd member, together with an unmodified etcd client for
+// that member.
 type member struct {
 	*whole.Machine
 	// cli is connected to the store under test: the host cluster, or a tenant.

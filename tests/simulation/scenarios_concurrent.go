@@ -28,7 +28,8 @@ type concurrentLoad struct {
 
 func timedPut(key string) preparation { return timedOp(clientv3.OpPut(key, "v")) }
 
-// checkMedian runs the load and fails the scenario if the median latency is above limit times unit.
+// checkMedian runs the load, and fails the scenario if the median latency exceeds limit * unit. The
+// unit is typically the time of one round trip.
 func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64) {
 	var took []time.Duration
 	var clients sync.WaitGroup

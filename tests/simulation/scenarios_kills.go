@@ -35,8 +35,9 @@ func killLeaseOwner(s *spread) {
 		})
 	}
 	granted := s.Now()
-	// A lease's remaining TTL is checkpointed after each eighth of its TTL. After this sleep, the
-	// Raft log has the checkpoint that leaves 35 s of the 40 s lease.
+	// Wait for a lease checkpoint. kvd writes a lease's remaining TTL to the Raft log after each
+	// eighth of the TTL. After this sleep, the log therefore says that the 40 s lease has 35 s
+	// left.
 	time.Sleep(9 * time.Second)
 	for range 2 {
 		var owner *member

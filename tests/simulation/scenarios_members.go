@@ -27,7 +27,8 @@ func slowDownSequencerDisk(s *spread) {
 	slow, via := s.members[0], s.members[1]
 	slow.MinSyncTime = slowSync
 	s.eventually("the slow member leads nothing", func(ctx context.Context) error {
-		// The writes make the disk sync. Some may fail while ownership moves.
+		// Keep writing, so that the member syncs its slow disk. Ignore errors, because some puts
+		// may fail while shard ownership moves.
 		for _, key := range s.keys {
 			_, _ = via.cli.Put(ctx, key, "load")
 		}

@@ -48,8 +48,8 @@ func loseShardQuorum(s *spread) {
 	}
 	time.Sleep(time.Second)
 
-	// First kill the two members. The shard's owner notices at once that their processes have
-	// exited.
+	// First take away the shard's quorum by killing two of its replicas' members. The shard's owner
+	// notices at once that their processes have exited.
 	for _, m := range lost {
 		m.Kill()
 	}
@@ -60,8 +60,9 @@ func loseShardQuorum(s *spread) {
 	}
 	s.awaitService(s.members)
 
-	// Now pause the two members instead. Their connections stay open for a while, so the
-	// transaction starts, writes its parts to the other shards' Raft logs, and blocks those shards.
+	// Now take away the shard's quorum by pausing the two members instead of killing them. Their
+	// connections stay open for a while, so the owner does not notice at once. The transaction
+	// therefore starts, and writes to the Raft logs of its other shards, which blocks those shards.
 	for _, txn := range []func(context.Context) error{parallelCommit, rangeDelete} {
 		s.awaitSpread()
 		time.Sleep(time.Second)
@@ -154,9 +155,10 @@ func (s *spread) placeReplicas(places [][]int) (ids []uint64) {
 	return ids
 }
 
-// moveToward moves one replica of a shard to a member in place, a list of member indexes, and
-// returns an error so that the caller retries. Once all replicas are on those members, it transfers
-// the shard to the first member and returns that result.
+// moveToward takes one step toward placing a shard's replicas on the members with the given
+// indexes. If a replica is on another member, moveToward moves it and returns an error, so that the
+// caller retries. Otherwise it transfers ownership to the cluster's first member, and returns the
+// result of that transfer.
 func (s *spread) moveToward(ctx context.Context, shard *kvdpb.ShardInfo, place []int) error {
 	if len(shard.Replicas) != len(place) {
 		return fmt.Errorf("shard %d has %d replicas", shard.Id, len(shard.Replicas))

@@ -128,8 +128,9 @@ func checkChains(s *spread) {
 	s.checkChain(owner, "k00/hot")
 }
 
-// checkCrossShardChains is checkChains for transactions that also write a key in another shard. It
-// also checks the previous values in a follower's events, and how long such transactions take.
+// checkCrossShardChains checks concurrent requests for one key, as checkChains does, but with
+// transactions that also write a key in another shard. It also checks the latency of such
+// transactions, and the previous values in the watch events that a follower delivers.
 func checkCrossShardChains(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
@@ -153,18 +154,22 @@ func checkCrossShardChains(s *spread) {
 		withHotKey := func(key string) preparation {
 			return timedOp(clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(hot.key, "v"), clientv3.OpPut(key, "v")}, nil))
 		}
-		// One client in four has its own key in the same shard as the hot key.
+		// Each transaction writes the hot key and the client's own key. For one client in four,
+		// both keys are in the same shard.
 		prefixes := []string{hot.otherShard, hot.otherShard, hot.otherShard, hot.key}
 		s.checkMedian(concurrentLoad{"transactions that share " + hot.key, owner, prefixes, withHotKey}, roundTrip, 3)
 	}
 }
 
-// checkChain sends one chain of requests for a key. Its writes also contain the operations in also.
+// checkChain sends several overlapping reads and writes of one key, and checks that each read saw
+// the key as it was at the revision in its response. The extra operations, if any, are added to
+// each write.
 func (s *spread) checkChain(owner *member, key string, also ...clientv3.Op) {
 	get, puts := clientv3.OpGet(key), append(also, clientv3.OpPut(key, "v"))
 	put := clientv3.OpTxn(nil, puts, nil)
 	first := s.do(owner, put).Txn().Header.Revision
-	// Let a decision that follows the response release its latches.
+	// A cross-shard transaction may commit its decision after it has responded. Wait for that
+	// commit, which releases the transaction's latches.
 	time.Sleep(2 * roundTrip)
 	var checks []func()
 	saw := func(kvs []*mvccpb.KeyValue, revision int64) {
@@ -201,9 +206,10 @@ func (s *spread) checkChain(owner *member, key string, also ...clientv3.Op) {
 	}
 }
 
-// checkEarlyEvents checks a follower that delivers the watch events of a cross-shard transaction (a
-// parallel commit) before the commit decision has reached it. A serializable read and a new watch
-// on that follower must already see the transaction.
+// checkEarlyEvents tests a follower that delivers the watch events of a cross-shard transaction
+// early, before the commit decision has reached it. The parallel commit protocol allows that. Once
+// the events are delivered, a serializable read and a new watch on that follower must also see the
+// transaction.
 func checkEarlyEvents(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
@@ -215,8 +221,9 @@ func checkEarlyEvents(s *spread) {
 	time.Sleep(3 * roundTrip)
 	live := via.cli.Watch(ctx, firstShardKey, clientv3.WithCreatedNotify())
 	<-live
-	// Send one put first, to bring the watch up to date. An idle shard lags behind a new watch's
-	// start revision until the member asks the shard's owner for its progress.
+	// Send one put first, so that the following events arrive without extra delay. On an idle
+	// shard, a new watch cannot advance until the member has asked the shard's owner for its
+	// progress.
 	s.do(via, clientv3.OpPut(firstShardKey, "v"))
 	s.expectEvents(live, first+1, first+1)
 	for revision := first + 2; revision < first+5; revision++ {
@@ -231,8 +238,8 @@ func checkEarlyEvents(s *spread) {
 	}
 }
 
-// expectEvents fails the scenario unless the watch's next events have exactly the consecutive
-// revisions from next to last.
+// expectEvents reads events from the watch, and fails the scenario unless they have exactly the
+// revisions in the range [next, last], in order.
 func (s *spread) expectEvents(w clientv3.WatchChan, next, last int64) {
 	for expired := time.After(recoveryTimeout); next <= last; {
 		select {

@@ -63,9 +63,9 @@ func timedEvent(op clientv3.Op, options ...clientv3.OpOption) preparation {
 	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		watch := cli.Watch(ctx, firstShardKey, append([]clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithCreatedNotify()}, options...)...)
 		created := <-watch
-		// Run the operation once without timing it, to bring the watch up to date. An idle shard
-		// lags behind a new watch's start revision until the member asks the shard's owner for its
-		// progress.
+		// Run the operation once without timing it, so that the timed event arrives without extra
+		// delay. On an idle shard, a new watch cannot advance until the member has asked the
+		// shard's owner for its progress.
 		_, err := cli.Do(ctx, op)
 		first := <-watch
 		time.Sleep(3 * roundTrip)

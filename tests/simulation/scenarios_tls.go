@@ -45,7 +45,8 @@ func (r *round) enablePeerTLS() {
 	}
 }
 
-// sharePEM writes a file that all machines can read, and returns its path.
+// sharePEM writes DER data as a PEM file to the disk that all simulated machines share, and returns
+// the file's path.
 func (r *round) sharePEM(name, kind string, der []byte) string {
 	at, _ := r.Shared.Resolve(r.Shared.Root, name, false)
 	file, errno := r.Shared.Create(at, false, "")

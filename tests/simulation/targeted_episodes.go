@@ -81,9 +81,9 @@ func loseCoordinator(r *round) {
 		o.shards = shards
 		return op.run(ctx, o)
 	}}, between(r.rng, time.Millisecond, 20*time.Millisecond), victim)
-	// Keep the fault active for a time around two timeouts. The shard that records a transaction's
-	// commit decision (its anchor) forgets a finished transaction after 2 seconds, and a connection
-	// times out after 3 seconds.
+	// Keep the fault active for 1 to 6 seconds, so that it sometimes ends before and sometimes
+	// after two timeouts. After 2 seconds, the shard that records a transaction's commit decision
+	// forgets a finished transaction. After 3 seconds, a connection times out.
 	time.Sleep(between(r.rng, time.Second, 6*time.Second))
 }
 
@@ -94,8 +94,9 @@ func deposeOwner(r *round) {
 	if len(shards) == 0 {
 		return
 	}
-	// Prefer an owner that is not the sequencer. Such an owner can still get the current revision
-	// from the sequencer after it has been replaced.
+	// Prefer an owner that does not run the sequencer. After such an owner has been replaced, it
+	// can still get the current revision from the sequencer, so it is more likely to serve a stale
+	// read.
 	shard, sequencer := pick(r.rng, shards), r.sequencer()
 	for tries := 0; tries < 4 && r.member(shard.OwnerMemberName) == sequencer; tries++ {
 		shard = pick(r.rng, shards)
@@ -125,8 +126,8 @@ func deposeOwner(r *round) {
 	f.inject(r, victim, other)
 	end := r.Now() + between(r.rng, time.Second, 3*time.Second)
 	for pause := 40 * time.Millisecond; r.Now() < end; pause = pause * 5 / 4 {
-		// Pick a key at random each time, because a write that has reached the old owner blocks all
-		// reads of that key there.
+		// Use a random key each time. A pending write at the old owner blocks all reads of its key
+		// there, so reads of a single key would soon all be blocked.
 		key = traffic.Key(pick(r.rng, keys))
 		send(other, write)
 		time.Sleep(pause)
@@ -139,11 +140,13 @@ func deposeOwner(r *round) {
 	time.Sleep(100 * time.Millisecond)
 }
 
-// loseSuccessor targets the owner of an anchor shard, which records the commit decision of a
-// cross-shard transaction. It stalls that owner's outgoing Raft messages while a commit is in
-// flight, and kills the next Raft leader just after its election. The commit is then gone from the
-// Raft log, but no other member has taken ownership of the shard. If the old owner is elected
-// again, it proposes the commit again.
+// loseSuccessor makes a shard's owner propose the commit of a cross-shard transaction twice. It
+// targets the shard that records the commit decision:
+//
+//   - It stalls the owner's outgoing Raft messages while the commit is in flight.
+//   - It kills the next Raft leader just after its election. The commit is now gone from the Raft
+//     log, but no other member has taken ownership of the shard.
+//   - If the old owner is elected again, it proposes the commit again.
 func loseSuccessor(r *round) {
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) < 2 {

@@ -12,12 +12,12 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// The workloads in this file use recorded clients, so package history checks every response and
-// every watch event.
+// The clients of the workloads in this file record all their requests, so that package history can
+// check every response and every watch event afterward.
 
-// listWithoutValues sends keys-only and count-only reads, at the current and at past revisions. If
-// a value is stored in a blob file, such a read uses the key's separate header record instead of
-// loading the value.
+// listWithoutValues sends keys-only and count-only reads, at the current and at past revisions.
+// These reads have their own code path for large values that Pebble keeps in blob files: they read
+// a separate record with the key's metadata, and do not load the value.
 func listWithoutValues(r *round) {
 	r.repeat("lists without values", func(ctx context.Context, rng *rand.Rand, _ int) error {
 		c, list := r.newClient(pick(rng, r.gateways())), allKeys()

@@ -49,8 +49,9 @@ func growStore(r *round) {
 	m.Stop() // stopping flushes the store
 	m.Start()
 	g.until(recoveryTimeout, "the reports of a large store are right", g.checkReports)
-	// Compact first. Old key versions do not count toward the split size, and the estimate of their
-	// size is too coarse when the simulator has reduced kvd's limits.
+	// Compact first, so that the shard's size is measured without old key versions. They do not
+	// count toward the size at which a shard splits, so kvd has to estimate their size. That
+	// estimate is too coarse when the simulator has reduced kvd's limits.
 	g.compact()
 	g.until(recoveryTimeout, "lowering the split size", func(ctx context.Context) error {
 		_, err := m.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "split-bytes", Value: "1048576"})
@@ -91,7 +92,8 @@ func (g *grownStore) loseLogTail() {
 	g.expectExit(m, "cannot start safely", m.Start)
 }
 
-// compact overwrites a value and discards all history, which flushes the store.
+// compact overwrites a large value and then physically compacts away all old key versions. As a
+// side effect, the store flushes its memtable.
 func (g *grownStore) compact() {
 	g.until(recoveryTimeout, "compacting a large store", func(ctx context.Context) error {
 		_, first := g.m.cli.Put(ctx, "g", string(make([]byte, 8<<10)))

@@ -20,8 +20,9 @@ const (
 	quotaBytes  = 3 * maxPadding
 	fillerBytes = 256 << 10
 	fillerKeys  = "q/"
-	// markerKey is a key in the watched range that no other client writes. Deleting it moves the
-	// watches past the revision that will be compacted, so that they can still resume afterward.
+	// markerKey is a watched key that no other client writes. The test deletes it before a
+	// compaction, to send the watches an event. That event advances them past the revisions that
+	// will be compacted, so that they can still resume afterward.
 	markerKey = "k99"
 )
 
@@ -60,8 +61,9 @@ func (r *round) fillQuota() {
 	})
 	written, filler := 0, make([]byte, fillerBytes)
 	r.until(recoveryTimeout, "the quota raises the alarm", func(ctx context.Context) error {
-		// Write slowly and up to twice the quota. A member measures its store's size only once per
-		// second, and in between does not count writes that are sent through other members.
+		// Write slowly, and up to twice the quota, because the alarm can be raised late. A member
+		// measures its store's size only once per second. Between measurements, it does not count
+		// writes that are sent through other members.
 		for ; written < 2*quotaBytes; written += fillerBytes {
 			_, _ = rand.Read(filler) // crypto/rand is deterministic in the simulator
 			if _, err := r.anyClient(r.rng).Put(ctx, fmt.Sprint(fillerKeys, written), string(filler)); err != nil {
@@ -93,8 +95,8 @@ func (r *round) freeQuota() {
 		}
 		return err
 	})
-	// Test both recovery procedures: etcd's defragments every member, and kvd's needs no
-	// defragmentation.
+	// Choose at random between two recovery procedures. etcd's procedure defragments every member,
+	// while kvd's procedure skips defragmentation.
 	defragmented := pick(r.rng, [][]*member{nil, r.gateways()})
 	r.until(recoveryTimeout, "the cluster recovers from an exceeded quota", func(ctx context.Context) error {
 		compact := history.Request{Compact: &pb.CompactionRequest{Revision: deleted, Physical: true}}

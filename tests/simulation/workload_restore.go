@@ -93,9 +93,9 @@ func (r *round) restoreBackup(revision int64) {
 	})
 }
 
-// checkRestore starts a new cluster from the snapshot file that the function write creates. The new
-// cluster's revision must be at least least, and it must have the same keys as the original
-// cluster, also at earlier revisions.
+// checkRestore starts a new cluster from a snapshot file, which the given function creates. The new
+// cluster must have reached the given minimum revision. It must also have the same keys as the
+// original cluster, at its current revision and at earlier ones.
 func (r *round) checkRestore(what string, least int64, write func(file string) error) {
 	m := &member{Machine: r.AddMachine()}
 	var restored *backup.Restored

@@ -59,9 +59,10 @@ func checkRoles(r *round) {
 	})
 }
 
-// loseUnsyncedRole cuts the first member's power while it syncs the log entry for a new role. Its
-// learner must not have applied that entry. This is the last fault of a round, so that no later
-// Raft snapshot can hide a difference between the two members.
+// loseUnsyncedRole cuts the power of the first member, a voter, while it syncs the Raft log entry
+// that creates a role. The cluster's learner must not have applied that unsynced entry. This is the
+// last fault of a simulation, so that no later Raft snapshot can hide a difference between the two
+// members.
 func (r *round) loseUnsyncedRole() {
 	voter := r.members[0]
 	voter.SyncDelay = time.Second
