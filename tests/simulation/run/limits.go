@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/result"
 )
 
-// limit is a size threshold or queue limit in kvd that some simulations reduce, so that little data
-// reaches the code paths meant for large data. kvd must be correct with every value from least to
-// most.
+// limit is a size threshold or queue limit in kvd. Some simulations reduce it, so that small
+// amounts of data exercise the code paths for large data. kvd must be correct with every value in
+// the range [least, most].
 type limit struct {
 	// dir is the package's directory. names lists the constants, separated by spaces, which all get
 	// the same value.

@@ -17,7 +17,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole/result"
 )
 
-// simulator runs seeds with one binary and one environment.
+// simulator holds the test binary and the settings with which simulations are run, one per random
+// seed.
 type simulator struct {
 	binary                  string
 	mistake, only, logLevel string
@@ -94,7 +95,9 @@ func (s simulator) run(seed uint64) (outcome, error) {
 	return o, nil
 }
 
-// runMany runs seeds in parallel until next has no more. It calls next and done one at a time.
+// runMany runs simulations in parallel. It gets each seed from the function next, until that
+// returns false, and passes each outcome to the function done. These two functions are never called
+// concurrently.
 func (s simulator) runMany(next func() (seed uint64, ok bool), done func(outcome) error) (failure error) {
 	var mu sync.Mutex
 	var workers sync.WaitGroup
