@@ -35,7 +35,8 @@ func Print(w io.Writer, all []Figures) { load.Print(w, all) }
 
 // Plan is a sequence of administrative operations to run under load.
 type Plan struct {
-	// Kvctl is the path of kvctl. Leave it empty to restart etcd members.
+	// Kvctl is the path of kvctl. Leave it empty if the members are etcd servers, for a plan that
+	// only restarts them.
 	Kvctl string
 	// Splits, Merges, Transfers and Moves are the numbers of each operation. Merges must not exceed
 	// Splits, and Moves needs more members than replicas. A plan with transfers or moves turns
@@ -81,7 +82,8 @@ func (p Plan) Run(ctx context.Context, c *cluster.Cluster, clients []*clientv3.C
 		}
 	}
 	if p.Transfers+p.Moves > 0 {
-		// Otherwise the scheduler may move a replica that was just chosen as a target or source.
+		// Turn replica balancing off. The scheduler could otherwise move a replica that this plan
+		// has just chosen as the source or target of an operation.
 		if _, err := c.Kvctl(ctx, p.Kvctl, "cluster", "settings", "set", "balance-replicas", "off"); err != nil {
 			return nil, err
 		}
@@ -157,8 +159,8 @@ func (r *run) settled() (all []cluster.Shard, err error) {
 	return all, err
 }
 
-// request repeats a `kvctl shard` command until reached reports the desired state, regardless of
-// kvctl's exit code.
+// request repeats a `kvctl shard` command until the given function returns true for the current
+// list of shards. The exit code of kvctl does not decide whether the command has succeeded.
 func (r *run) request(args []string, reached func([]cluster.Shard) bool) error {
 	first := true
 	return r.until(func(ctx context.Context) error {
@@ -209,7 +211,8 @@ func (r *run) transfer(id uint64, to string) error {
 // splits splits at n evenly spaced keys, in a shuffled order.
 func (r *run) splits(n int) error {
 	for i := range n {
-		// If n is a multiple of 7, some keys repeat and are split only once.
+		// Multiplying by 7 modulo n shuffles the order of the split keys. If n is a multiple of 7,
+		// some keys repeat, so there are fewer than n splits.
 		if err := r.split(load.Key((i*7%n)*load.Keys/n + load.Keys/n/2)); err != nil {
 			return err
 		}
@@ -313,7 +316,8 @@ func (r *run) restart(m *cluster.Member) error {
 		return err
 	}
 	if err := m.Process().Err(); err != nil && r.Kvctl != "" {
-		// etcd exits with the signal, so only kvd is checked.
+		// Only kvd must exit without an error. An etcd member (no Kvctl is set) always reports the
+		// signal that stopped it.
 		return fmt.Errorf("it exited with %w", err)
 	}
 	stopped := time.Since(began)

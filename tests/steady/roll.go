@@ -44,7 +44,8 @@ func (r *run) rolls(int) error {
 	return nil
 }
 
-// change runs each kind of operation once. n counts the calls.
+// change runs each kind of administrative operation once. n is the sequence number of this call,
+// from which the operations derive their keys and names.
 func (r *run) change(n int) error {
 	for _, step := range []struct {
 		name string
