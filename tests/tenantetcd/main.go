@@ -29,9 +29,9 @@ import (
 )
 
 const (
-	// firstPort is the client port of a cluster's first member. The tenant under test serves each
-	// member's client port. The host cluster listens on that port plus hostOffset, which etcd's
-	// tests reserve for a second listener.
+	// firstPort is the client port that etcd's tests assign to a cluster's first member. On each
+	// member, the tenant under test takes the assigned client port. The host cluster uses that port
+	// plus hostOffset instead, which is free because etcd's tests reserve it for a second listener.
 	firstPort  = 20000
 	hostOffset = 4
 	domain     = "kvd.test"
@@ -147,9 +147,9 @@ func (m *member) dial(name string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+m.host, grpc.WithAuthority(authority), grpc.WithTransportCredentials(creds))
 }
 
-// serve waits until the tenant under test serves on this member, and then prints line, the log line
-// that signals readiness. The first member also creates that tenant, and afterward runs the
-// neighboring tenants.
+// serve waits until the tenant under test serves on this member, and then prints the given log
+// line, which signals readiness. The cluster's first member also creates that tenant, and afterward
+// runs the neighboring tenants.
 func (m *member) serve(ctx context.Context, line string) {
 	first, err := m.dial("")
 	if err != nil {
