@@ -31,10 +31,12 @@ type Company struct {
 	}
 }
 
-// Accompany starts the background load. It starts a client on each connection, which sends one
-// request per interval pace, and it watches all keys on the first two connections. The seed
-// determines the requests. dir must be on the same disk as the members' data, because the delay
-// probe syncs a file there.
+// Accompany starts the background load: one client on each connection, and a watch of all keys on
+// each of the first two connections. pace is the interval between a client's requests, and the seed
+// determines the requests.
+//
+// Accompany also measures the machine's disk delays by syncing a file in dir, so dir must be on the
+// same disk as the members' data.
 func Accompany(ctx context.Context, dir string, conns []*clientv3.Client, seed uint64, pace time.Duration) (*Company, error) {
 	t := New()
 	c := &Company{Traffic: t, done: make(chan struct{})}
@@ -70,7 +72,7 @@ type Verdict struct {
 	// during that request, as the probe measured it. Longest is the longest latency after
 	// subtracting the machine's delays.
 	Seen, Late, Longest time.Duration
-	// Slowest describes the request whose latency is Seen.
+	// Slowest describes the request with the longest latency, which is in the field Seen.
 	Slowest string
 }
 
@@ -81,8 +83,9 @@ func (v Verdict) String() string {
 		v.Slowest, v.Late.Round(time.Millisecond), v.Longest.Round(time.Millisecond))
 }
 
-// Judge checks the recorded history, the watches and the request latencies. Call it after Rest. Set
-// complete if every watch had time to catch up; see [Watchers.Judge].
+// Judge checks the recorded history, the watches and the request latencies. Call it after
+// [Company.Rest] has stopped the clients. Pass true if every watch had time to catch up; see
+// [Watchers.Judge].
 func (c *Company) Judge(complete bool) (v Verdict, err error) {
 	waited := c.checkLatencies(&v)
 	var told error

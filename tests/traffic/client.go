@@ -35,7 +35,8 @@ type Traffic struct {
 	oneShard atomic.Bool
 	seen     atomic.Int64
 	values   atomic.Int64
-	// active is read-locked during each request of Client.Work, so that Hold can wait for them.
+	// active lets [Traffic.Hold] pause the clients. [Client.Work] read-locks it during each
+	// request, and Hold write-locks it.
 	active sync.RWMutex
 }
 
@@ -76,8 +77,8 @@ func (t *Traffic) Client(id int, member string, cli *clientv3.Client, rng *rand.
 	return &Client{ID: id, Member: member, KV: clientv3.RetryKVClient(cli), Rand: rng, t: t, known: map[string]*mvccpb.KeyValue{}}
 }
 
-// Work sends random requests, one at a time, until stop is closed. It sends at most one request per
-// interval pace, to keep the history small enough to check.
+// Work sends random requests, one at a time, until stop is closed. pace is the interval between
+// requests, which keeps the recorded history small enough to check.
 func (c *Client) Work(stop <-chan struct{}, pace time.Duration) {
 	tick := time.NewTicker(pace)
 	defer tick.Stop()

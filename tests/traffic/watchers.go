@@ -29,8 +29,8 @@ type Watchers struct {
 	}
 }
 
-// Watch opens one watch per client on the range from key to end, which must contain all recorded
-// keys. The watches start at the store's first write.
+// Watch opens one watch per client on the range [key, end). The range must contain every key whose
+// requests are recorded in the history. The watches start at the store's first write.
 func (t *Traffic) Watch(ctx context.Context, key, end string, clients []*clientv3.Client, names []string) *Watchers {
 	w := &Watchers{t: t, key: key, end: end, clients: clients, names: names}
 	w.mu.open = map[*history.LiveWatch]struct{}{}
