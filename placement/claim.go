@@ -120,16 +120,17 @@ func (c *claimant) step() (time.Duration, error) {
 			if own.ReadLeaseMillis >= c.leaseMillis(v) || !c.mayClaim() {
 				return 0, nil
 			}
-			// This member claimed ownership before the cluster reached the compatibility level that
-			// allows a longer read lease. Close the epoch and claim again. The new epoch directly
-			// follows this process's own, so it needs no wait and skips no revision.
+			// The cluster's compatibility level now allows a longer read lease than this member
+			// declared in its ownership claim. To get the longer lease, stop serving and claim
+			// again. This process then succeeds itself, so it waits for no lease and skips no
+			// revision.
 			c.seq.Close()
 		case ph != sequencer.Closed:
 			return 0, nil
 		}
-		// This process still owns the epoch, but its sequencer has closed that epoch, for example
-		// for a release that was never committed. The process can serve again only by claiming a
-		// new epoch.
+		// The cluster state still names this process as the owner, but its sequencer has stopped
+		// serving. That happens, for example, if it proposed to give up the role and the proposal
+		// was never committed. The process can serve again only by claiming a new epoch.
 	}
 	if c.leaving.stage() != sequencer.Staying || c.hold.Load() {
 		return 0, nil
@@ -139,9 +140,9 @@ func (c *claimant) step() (time.Duration, error) {
 	case leader == c.cfg.Replica:
 		return 0, c.claim(v)
 	case own.Released && own.Epoch != 0 && c.takeOver.Load() == own.Epoch:
-		// The previous owner has asked this member to become the leader, and this member has now
-		// applied that owner's Release entry. Until the entry was applied, Raft would have ignored
-		// a leadership transfer.
+		// The previous sequencer has asked this member to take over, so start an election. This
+		// member had to apply that sequencer's Release entry first, because Raft ignores a
+		// leadership transfer to a replica with unapplied entries.
 		if err := c.cfg.Raft.Campaign(); err != nil {
 			return 0, fmt.Errorf("campaign: %w", err)
 		}
@@ -164,10 +165,10 @@ func (c *claimant) leaseMillis(v *clusterstate.View) uint32 {
 }
 
 const (
-	// firstCampaign is how long to wait for the first election attempt (campaign) during a
-	// sequencer handover. It is short, because Raft ignores a campaign until it knows that all
-	// committed entries are applied. Later attempts wait longer, because starting a new campaign
-	// before the votes arrive cancels the previous campaign.
+	// firstCampaign is how long to wait for the outcome of the first election attempt (campaign)
+	// during a sequencer handover. The wait is short, because that attempt may have no effect: Raft
+	// ignores a campaign until it knows that all committed entries are applied. Later attempts wait
+	// longer, because a new campaign would cancel one whose votes are still on their way.
 	firstCampaign = 3 * time.Millisecond
 	maxCampaigns  = 7
 )

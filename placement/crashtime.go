@@ -22,9 +22,10 @@ import (
 // of a majority of its shard's replicas. So if a majority of every shard responds, the latest
 // reported time is no earlier than any acknowledged write.
 
-// minOutage is how long a running member must be without a leader before it reports the start of
-// that outage as its last write time. An ordinary failover is shorter, so the time at which the
-// failover ends is an accurate enough timestamp for the revisions before it.
+// minOutage is the shortest period without a leader that a running member counts as an outage.
+// After an outage, the member reports the start of the outage as the time of its last write. An
+// ordinary failover is shorter than minOutage and needs no such report: its end is an accurate
+// enough timestamp for the revisions before it.
 const minOutage = 5 * time.Second
 
 // outage describes the most recent period in which this member had no contact with a leader of the
@@ -118,9 +119,9 @@ func (h *historyKeeper) askLastWrites(v *clusterstate.View, term uint64) map[uin
 	return answers
 }
 
-// crashTime estimates when the cluster crashed, as the latest of the members' last write times. It
-// returns 0 if a later write is possible, because a member does not know its last write time or
-// because a quorum of some shard did not respond.
+// crashTime estimates when the cluster crashed, as the latest of the times at which the members
+// last stored a write. It returns 0 if it cannot rule out a later write. That is the case if a
+// member does not know its time, or if no majority of some shard's voters has reported a time.
 func crashTime(shards []*kvdpb.Descriptor, lastWrites map[uint64]int64) (latest int64) {
 	for _, at := range lastWrites {
 		if at == 0 {

@@ -46,9 +46,9 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// awaitReleased waits until the sequencer has committed its Release entry or no sequencer is
-// serving. It is used when stopping this member will cost the cluster its quorum, after which the
-// entry could no longer be committed.
+// awaitReleased waits until the sequencer has committed the Release entry, with which it gives up
+// its role, or until no sequencer is serving. A member waits for this if stopping it would cost the
+// cluster its quorum. Without a quorum, the entry could no longer be committed.
 func (c *claimant) awaitReleased(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, 2*c.cfg.Election)
 	defer cancel()

@@ -16,7 +16,8 @@ type leaderWatch struct {
 	leaderless atomic.Bool
 	// checkMu serializes calls to checkLeader.
 	checkMu sync.Mutex
-	// outage is guarded by checkMu.
+	// outage is the most recent period in which this member had no contact with a leader. checkMu
+	// guards it.
 	outage outage
 }
 

@@ -27,7 +27,8 @@ import (
 type leaving struct {
 	*local
 	sync.Mutex
-	// count is len(others), for reads without the lock.
+	// count is the number of other members that are shutting down (the length of l.others). It can
+	// be read without the lock.
 	count atomic.Int64
 	own   sequencer.LeaveStage
 	// since is when this member began to stop.
@@ -238,8 +239,9 @@ func (l *leaving) runGreeting() {
 		case <-l.ctx.Done():
 			return
 		case <-changed:
-			// Loop again to greet new members too, so that every pair of members has a connection
-			// and knows how long it has been up.
+			// The member list may have changed, so loop again and send the message to new members
+			// too. As a result, every pair of members has a connection and knows the age of that
+			// connection.
 		case <-again:
 		}
 	}

@@ -170,9 +170,10 @@ func (r *raiser) run() {
 	again := newRetryTimer(raiseFirst, raiseEvery)
 	defer again.stop()
 	held := ""
-	// due reports whether the loop should wake: the level has reached its target, or this member is
-	// the sequencer and may raise it. If the setting raise-level is off, the loop still makes one
-	// attempt, so that the reason is logged.
+	// due reports whether the loop has work to do. That is the case if the compatibility level has
+	// reached its target, or if this member is the sequencer and may raise the level. If the
+	// setting raise-level is off, due still allows one attempt, which logs why the level cannot
+	// rise.
 	due := func(v *clusterstate.View) bool {
 		if !r.Serving() {
 			held = ""

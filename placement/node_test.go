@@ -197,7 +197,7 @@ func TestSequencerHandoverSkipsNoRevision(t *testing.T) {
 // If a former raft leader's ownership claim is committed late, the placement group gets an owner
 // that is not the raft leader. The current leader notices that it has lost the ownership and claims
 // it again. See case 11 in tests/interleavings.md.
-func TestLeaderRegainsOwnershipAfterFormerLeadersLateClaim(t *testing.T) {
+func TestRaftLeaderRetakesSequencerRoleFromFormerLeader(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -380,7 +380,7 @@ func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 
 // If a majority of the members announces a shutdown but keeps running, the sequencer gives up its
 // role and then claims it again.
-func TestSequencerResumesIfAnnouncedMajorityShutdownDoesNotHappen(t *testing.T) {
+func TestSequencerResumesIfMajorityAnnouncesShutdownButKeepsRunning(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))

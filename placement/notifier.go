@@ -57,8 +57,8 @@ func (n *viewNotifier) subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	}
 }
 
-// run delivers new views of the cluster state to the subscribers until ctx ends. Before each
-// delivery, it calls the function first.
+// run delivers each new snapshot (view) of the cluster state to the subscribers, until ctx ends. It
+// calls first() before each delivery.
 func (n *viewNotifier) run(ctx context.Context, view func() *clusterstate.View, first func()) {
 	told := map[int]*clusterstate.View{}
 	for {

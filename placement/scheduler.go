@@ -29,8 +29,9 @@ type schedulerTimes struct {
 	uneven   time.Time
 }
 
-// unevenAfter is how long replicas must be unbalanced over members or zones before some are moved.
-// Without the delay, the moves that prepare a merge would be undone immediately.
+// unevenAfter is how long replicas must be unbalanced over members or zones before the scheduler
+// moves some of them. The delay protects shard merges, which first move both shards' replicas to
+// the same members. Without it, the scheduler would undo those moves immediately.
 const unevenAfter = 10 * time.Second
 
 // unevenTooLong records whether replicas are unbalanced, and reports whether that has lasted for
@@ -85,9 +86,11 @@ func (s *scheduler) run() {
 }
 
 // schedule records which members are connected. On the sequencer's member, it also returns the
-// replica additions to cancel (giveUps) and the replica changes to start. If asked is true,
-// unbalanced replicas are moved without the usual delay. waits is true if a later call may return
-// more changes even though the cluster state is unchanged.
+// replica additions to cancel (giveUps) and the replica changes to start.
+//
+// If the parameter "asked" is true, unbalanced replicas are moved without the usual delay. The
+// result "waits" is true if a later call may return more changes even though the cluster state is
+// unchanged.
 func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
 	s.times.Lock()
 	defer s.times.Unlock()

@@ -22,9 +22,9 @@ type sequencing struct {
 	// The sequencer signals renew when its lease needs renewal, and extend when it needs to reserve
 	// more revisions (extend the revision window).
 	renew, extend wake
-	// renewed is signaled after each renewal of the sequencer's lease. Assigning a revision a
-	// second or more after a renewal always causes another renewal, so this signal also indicates
-	// write activity.
+	// renewed is signaled after each renewal of the sequencer's lease. The signal also indicates
+	// write activity, because the sequencer always renews a lease that is a second old when it
+	// assigns a revision.
 	renewed wake
 }
 

@@ -59,9 +59,9 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
-// tryUntil calls the function once repeatedly, until it returns a result or ctx ends. When once
-// fails, its ambiguous result says whether the failed attempt may still be applied. repeated is
-// true if an attempt before the last was ambiguous.
+// tryUntil calls once(ctx) until a call returns a result or ctx ends. A failed call also reports
+// whether it is ambiguous, that is, whether its command may still be applied. The result "repeated"
+// is true if any call before the last was ambiguous.
 func (u *updater) tryUntil(ctx context.Context,
 	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	var ambiguous bool
