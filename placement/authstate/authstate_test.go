@@ -149,7 +149,7 @@ func TestDeletedRoleIsRevokedFromUsers(t *testing.T) {
 
 // Auth tokens contain the user's generation number. If a generation were reused, a token from
 // before a password change or a user's deletion would become valid again.
-func TestUserGenerationsAreNotReused(t *testing.T) {
+func TestPasswordChangeOrRecreationGivesUserNewGenerationNumber(t *testing.T) {
 	w := &fixture{t: t, s: New()}
 	seen := map[uint64]bool{}
 	for range 3 {
