@@ -77,7 +77,7 @@ const (
 	HandOver Kind = "transfer"
 	// Forget removes an owner preference that the balancer has set.
 	Forget Kind = "forget"
-	// Merge merges the adjacent shard with the next higher keys into the shard.
+	// Merge merges a shard's right neighbor, which holds the next higher keys, into the shard.
 	Merge Kind = "merge"
 )
 
@@ -105,9 +105,11 @@ const (
 	// ownerships are moved back.
 	overloadedFor = 30 * time.Second
 	underusedFor  = 10 * time.Minute
-	// The sequencer's member counts as idle while its CPU utilization is below underusedBelow times
-	// Settings.SpreadCPU. Another member takes over shards from the sequencer's member only if its
-	// own utilization is lower by at least margin.
+	// underusedBelow is a fraction of the CPU threshold Settings.SpreadCPU. While the CPU
+	// utilization of the sequencer's member is below that fraction, the member counts as idle.
+	//
+	// margin is how much lower another member's CPU utilization must be, compared with the
+	// sequencer's member, for that other member to take over shard ownerships.
 	underusedBelow = 0.5
 	margin         = 0.25
 	// idleWeight is the load that an idle shard's timers put on the owner, expressed as an
@@ -124,8 +126,8 @@ const (
 	// maxReceiverLoad limits ownership transfers. After a transfer, the new owner's load must be
 	// below this fraction of the load that the previous owner had before the transfer.
 	maxReceiverLoad = 0.98
-	// runsPerMinute is about how often the balancer runs. The per-minute limit on moves is divided
-	// among the runs.
+	// runsPerMinute is about how often the balancer runs per minute. It is used to divide the
+	// per-minute limit on ownership transfers among the runs.
 	runsPerMinute = 12
 )
 

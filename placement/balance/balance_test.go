@@ -146,7 +146,7 @@ func TestSplitByLoadNeedsSustainedLoad(t *testing.T) {
 
 // Shard owners stay on the sequencer's member while that member has enough CPU. An overloaded
 // member's only shard is not moved either, because that would just overload another member.
-func TestShardOwnersStayOnSequencerMemberUnlessTransferHelps(t *testing.T) {
+func TestLeaderKeepsItsShardsUnlessTransferWouldRelieveCPUOverload(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 6 {
 		c.add(1, 10, 100)
@@ -167,7 +167,7 @@ func TestShardOwnersStayOnSequencerMemberUnlessTransferHelps(t *testing.T) {
 }
 
 // In this test, each member's CPU utilization grows with the load of the shards that it owns.
-func TestShardOwnersLeaveOverloadedSequencerAndReturnWhenItIsIdle(t *testing.T) {
+func TestLeaderGivesUpShardsWhenOverloadedAndRegainsThemWhenIdle(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 9 {
 		c.add(1, 10, 100)
@@ -298,7 +298,7 @@ func TestShardsWithoutReplicaOnSequencerGetEvenlySpreadOwners(t *testing.T) {
 
 // Moving one of a thousand lightly loaded shards would not relieve the overloaded member, so the
 // balancer must move many shards in one pass.
-func TestOverloadedSequencerShedsEnoughShards(t *testing.T) {
+func TestOverloadedMemberTransfersShardsUntilCPUIsBelowThreshold(t *testing.T) {
 	s := defaults
 	s.HandOverPMin = 600
 	c, b := newCluster(3, s), New()

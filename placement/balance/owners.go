@@ -75,8 +75,9 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		if len(decisions) == most || giver < o.Settings.SpreadCPU {
 			break
 		}
-		// Pick the least loaded voter that has much more spare CPU than the sequencer's member, and
-		// that will not exceed that member's load by margin after the transfer.
+		// Pick the voter with the lowest CPU use as the new owner. Before the transfer, its CPU use
+		// must be at least 25 percentage points (margin) below that of the sequencer's member.
+		// After the transfer, it must be less than 25 points above.
 		share := perWeight * weight(s)
 		to := uint64(0)
 		for _, m := range s.Voters {
@@ -94,8 +95,8 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		cpu[to] += share
 	}
 	if len(decisions) > 0 {
-		// Restart the overload period, because the current CPU measurement says nothing about the
-		// load after these transfers.
+		// Restart the clock that measures how long the sequencer's member has been overloaded. The
+		// current CPU measurement says nothing about the load after these transfers.
 		b.overloadedSince = nil
 	}
 	return decisions
@@ -156,10 +157,12 @@ type spreading struct {
 	own map[uint64][]int
 }
 
-// survey computes each member's load and lists the shards whose ownership may be moved. If
-// Settings.OwnersFollow is set, it leaves out the sequencer's member, and the shards that this
-// member could own do not count as movable. The methods relieve and gather place those shards by
-// CPU utilization.
+// survey computes each member's load, and lists the shards whose ownership may be moved to even out
+// the loads.
+//
+// If Settings.OwnersFollow is set, shards are preferably owned by the member that runs the
+// sequencer. survey then leaves out that member and does not list the shards that it could own.
+// [Balancer.relieve] and [Balancer.gather] place those shards instead, by CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
 	p := spreading{shards: o.Shards, load: map[uint64]float64{}, own: map[uint64][]int{}}
 	for _, m := range o.Members {
@@ -244,8 +247,9 @@ func (p spreading) best() (Decision, bool) {
 			w := weight(s)
 			for _, m := range s.Voters {
 				to, alive := p.load[m]
-				// Transfer only if the load of the current owner or of the new owner differs from
-				// the mean by more than evenFrom. Otherwise the gain is too small.
+				// Transfer only if the current owner's load is above the mean, or the new owner's
+				// load is below the mean, by more than the tolerance evenFrom. Otherwise the gain
+				// is too small.
 				if !alive || m == from || to+w >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue
