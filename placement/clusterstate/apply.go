@@ -63,8 +63,10 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 }
 
 // extendWindow sets WindowEnd, the limit up to which the sequencer may assign revisions. The
-// commands must arrive in the order in which the sequencer proposed them. A lower end is accepted
-// too, because only the sequencer can know whether that end is above all assigned revisions.
+// commands must arrive in the order in which the sequencer proposed them.
+//
+// A command may also lower the limit. extendWindow trusts that the lower limit is above all
+// assigned revisions, because only the sequencer knows which revisions it has assigned.
 func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	if c.GetEnd() <= s.compactRevision || c.GetEnd() <= FirstRevision {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is not above the compaction revision %d", c.GetEnd(), s.compactRevision)
@@ -81,9 +83,10 @@ func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// compact raises the compaction revision. Only the sequencer knows the current revision, so compact
-// cannot fully check for a future revision and relies on the check before the proposal. It only
-// requires the revision to be below WindowEnd.
+// compact raises the compaction revision. It cannot reject every future revision, because only the
+// sequencer knows the current revision. That check runs before the command is proposed. compact
+// only requires the revision to be below WindowEnd, the end of the revisions that the sequencer has
+// reserved.
 func (s *State) compact(c *kvdpb.CompactHistory) *kvdpb.PlacementResult {
 	switch {
 	case c.GetRevision() <= s.compactRevision:

@@ -89,9 +89,9 @@ func (v *View) BackupStored() (stored int64, ok bool) {
 }
 
 func backupStored(noted *kvdpb.NoteBackup, settings *kvdpb.ClusterSettings, floor int64) (stored int64, ok bool) {
-	// Always count the host cluster's backup, because a tenant's state does not show when that
-	// backup is turned off. After it is turned off, the tenant keeps its history one last time, for
-	// maxBackupHold.
+	// A tenant may be included in its host cluster's backup. Always count that backup, because the
+	// tenant's state does not show whether it has been turned off. If it has, the tenant keeps its
+	// history unnecessarily, but only once and only for maxBackupHold.
 	all := []int64{noted.GetIncluded().GetStored()}
 	if settings.GetBackupTarget() != "" {
 		all = append(all, noted.GetStored())

@@ -22,8 +22,8 @@ const (
 	// maxAlarms limits the number of active alarms, because a client can raise one for any member
 	// ID.
 	maxAlarms = 1024
-	// forcedWindow is the minimum number of reserved but unused revisions that --force-new-cluster
-	// assumes when it computes how many revisions to skip.
+	// forcedWindow is used by --force-new-cluster, which skips a multiple of the revisions that the
+	// lost sequencer had reserved but not used. It assumes at least this many such revisions.
 	forcedWindow = 256
 	// momentsInBlock is the number of revision timestamps in one storage record, not counting the
 	// record's first timestamp. maxTimeBlocks limits the number of such records.

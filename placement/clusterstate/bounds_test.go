@@ -60,7 +60,7 @@ func TestCheckProposalValidatesOnlyChangedSettings(t *testing.T) {
 
 // A member that runs kvd's first release does not know the setting raise-level, but preserves it as
 // an unknown protobuf field.
-func TestRaiseLevelSettingSurvivesAsUnknownFieldInOlderRelease(t *testing.T) {
+func TestOlderReleasePreservesUnknownRaiseLevelSetting(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "raise-level", "off", false)
 	require.NoError(t, err)
 	b, err := proto.Marshal(next)

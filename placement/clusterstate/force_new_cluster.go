@@ -11,11 +11,14 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// forcedWindows determines how many revisions --force-new-cluster skips, as a multiple of the
-// revisions that were reserved but unused. The lost sequencer may have extended its reservation
-// (the revision window) once more than the surviving log shows, by at most four times the window's
-// size. Those revisions must not be reused. Like the limits in bounds.go, this constant determines
-// the effect of a log entry and must never change.
+// forcedWindows determines how many revisions --force-new-cluster skips. It is a multiple of the
+// revision window, the revisions that the sequencer had reserved but not used.
+//
+// The lost sequencer may have made one more reservation than the surviving log shows, of at most
+// four times the window's size. Those revisions must not be reused.
+//
+// Like the limits in bounds.go, this constant determines the effect of a log entry and must never
+// change.
 const forcedWindows = 4
 
 // forceNewCluster removes all members except the surviving member. That member's replicas become
@@ -47,9 +50,9 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	for _, d := range s.Shards {
 		s.setShard(Alone(d, me.Id))
 	}
-	// Activate the children of unfinished splits last, because the descriptors of their parent
-	// shards are final only now. No two of these children have the same parent, so the order does
-	// not matter.
+	// Hand key ranges to the new shards (children) of unfinished splits. This step comes last,
+	// because the steps above still change the descriptors of the parent shards. The map order does
+	// not matter, because no two of these children have the same parent.
 	for _, d := range s.Shards {
 		s.activateChild(d)
 	}
@@ -81,8 +84,9 @@ func emptyOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	}
 }
 
-// abortCopies aborts the merges in which the left shard has or may get a copy of the right shard.
-// The copy may hold writes that the right shard's only surviving replica never received.
+// abortCopies aborts the shard merges that are still copying the right shard's data into the left
+// shard. It is part of --force-new-cluster. Such a copy may hold writes that the right shard's only
+// surviving replica never received.
 func (s *State) abortCopies() {
 	for _, id := range slices.Sorted(maps.Keys(s.Shards)) {
 		if m := s.Shards[id].Merge; m.GetLeft() == id && m.GetPhase() == kvdpb.Merge_COPYING {

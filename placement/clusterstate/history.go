@@ -54,12 +54,12 @@ const (
 )
 
 // NextFloor returns the next value for the history floor, the oldest revision that replicas keep.
-// It returns HistoryFloor if the floor should not rise.
+// It returns the current floor if the floor should not rise.
 //
-// The age of a revision is the sum of the intervals between the timestamps after it, so setting a
-// clock back does not change the age. Setting a clock forward makes all earlier history look old.
-// However, the floor rises only in limited steps, so most of that history is still kept for about
-// the normal time.
+// The floor depends on the age of revisions. That age is the sum of the intervals between all later
+// revision timestamps, so setting the clock back does not change it. Setting the clock forward
+// makes all earlier history look old. Most of that history is still kept for about the normal time,
+// because the floor rises only in limited steps.
 func (v *View) NextFloor(now time.Time) int64 {
 	floor := v.HistoryFloor()
 	if floor >= v.CompactRevision {

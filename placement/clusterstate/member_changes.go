@@ -78,7 +78,8 @@ func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 	return false
 }
 
-// elasticMeta copies s.Elastic into the state's metadata record.
+// elasticMeta copies the departing and removed members, the next replica ID and the cluster
+// settings into p, the state's metadata record.
 func (s *State) elasticMeta(p *kvdpb.PlacementState) {
 	for _, id := range slices.Sorted(maps.Keys(s.Elastic.departing)) {
 		p.Departing = append(p.Departing, s.Elastic.departing[id])
@@ -100,8 +101,9 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 	s.Elastic.Settings, s.Elastic.settingsVersion = p.GetSettings(), p.GetSettingsVersion()
 }
 
-// replicaID returns the placement group replica ID for the next member. Below compatibility level
-// 1, a removed member may have had the same ID: see spent_replica_ids.go in package placement.
+// replicaID returns the ID that the next new member's replica of the placement group gets. Below
+// compatibility level 1, this may be the ID of a removed member's replica, which raft rejects. See
+// spent_replica_ids.go in package placement for the workaround.
 func (s *State) replicaID() uint64 {
 	next := max(s.Elastic.NextReplica, 1)
 	for _, all := range []map[uint64]*kvdpb.Member{s.Members, s.Elastic.departing} {

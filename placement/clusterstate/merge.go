@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A merge of two neighbors is a state machine whose phase is in both descriptors. Package shard
-// describes what happens in their logs. The cluster state records these phases:
+// A merge of two adjacent shards goes through several phases. The descriptors of both shards store
+// the current phase. Package shard describes the entries in the shards' raft logs. The phases are:
 //
 //	COPYING      BeginMerge applied. The left shard copies the right shard's data. Both
 //	             keep serving their keys until the right shard freezes.

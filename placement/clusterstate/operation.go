@@ -49,8 +49,8 @@ func Doing(m *Map, d *kvdpb.Descriptor) Operation {
 	return ""
 }
 
-// Words returns a description of the operation and its phase, to be shown to operators. The
-// function name formats a member ID.
+// Words returns a description of the operation and its phase, to be shown to operators. It calls
+// name(id) to format each member ID.
 func (o Operation) Words(d *kvdpb.Descriptor, name func(member uint64) string) string {
 	r := d.Changing()
 	switch o {

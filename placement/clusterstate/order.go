@@ -15,9 +15,10 @@ type order struct {
 	// live is the sorted list, or nil before the first call of inOrder. It is never modified in
 	// place, because views share it.
 	live []*kvdpb.Descriptor
-	// count is the number of descriptors, live or not, at the last call of inOrder. set holds the
-	// IDs of the shards whose descriptors were modified since then, including every descriptor that
-	// is written to storage.
+	// count is the total number of descriptors at the last call of [State.inOrder], including those
+	// of shards that do not serve keys yet. The field "set" holds the IDs of the shards whose
+	// descriptors were modified after that call. Every descriptor that is written to storage counts
+	// as modified.
 	count int
 	set   map[uint64]struct{}
 }

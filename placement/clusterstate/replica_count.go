@@ -3,8 +3,8 @@ package clusterstate
 import "github.com/kvd-io/kvd/internal/replication"
 
 // WantedReplicas returns the replication factor, limited by the number of members that can hold a
-// replica. A member that has not published its name yet counts only if it already has a replica, as
-// a tenant's initial members do.
+// replica. A member that has never started (it has no name yet) counts only if it was already
+// assigned a replica. That is the case for a tenant's initial members.
 func (v *View) WantedReplicas() int {
 	places, voters := 0, 0
 	for _, m := range v.Members {
@@ -22,9 +22,11 @@ func (v *View) WantedReplicas() int {
 }
 
 // defaultReplicas returns the default number of replicas per shard, given the number of voters in
-// the placement group. The default follows that number, because shards gain nothing by surviving
-// more failures than the placement group does. Also, if members were denied votes to keep the zones
-// balanced, five replicas would put a majority into one zone.
+// the placement group. The default follows the number of voters, not of members, for two reasons:
+//
+//   - Shards gain nothing by surviving more failures than the placement group does.
+//   - Some members may be non-voting because their zone would otherwise hold a majority. Five
+//     replicas per shard would then put a majority into that zone.
 func (v *View) defaultReplicas(voters int) int {
 	if voters <= DefaultReplicas {
 		return DefaultReplicas
@@ -38,8 +40,9 @@ func (v *View) defaultReplicas(voters int) int {
 	case len(v.Departing)+len(v.removed) == 0:
 		return DefaultReplicas
 	}
-	// A cluster that has shrunk to four voters keeps four replicas. Otherwise, replacing one of
-	// five members would delete an intact replica of every shard and then copy it again.
+	// A cluster that has shrunk from five voters to four keeps four replicas per shard. If it
+	// dropped to three, replacing one of five members would delete an intact replica of every shard
+	// and then copy it again.
 	kept := 0
 	for _, r := range first.Replicas {
 		if r.Rebuild || !r.Joining && !r.Leaving {

@@ -30,12 +30,13 @@ const (
 	// rebuilt elsewhere. It is longer than a restart takes, even on a new machine, because the
 	// rebuild is wasted if the member returns.
 	defaultRepairAfter = 30 * 60
-	// defaultMergeAfter is in seconds.
+	// defaultMergeAfter is how long, in seconds, neighboring shards must be idle before they are
+	// merged.
 	defaultMergeAfter = 10 * 60
 	defaultMergeBytes = 16 << 20
 	defaultMaxMerges  = 2
 	defaultKeepDays   = 30
-	// defaultHistory is in seconds.
+	// defaultHistory is how long, in seconds, compacted history stays readable.
 	defaultHistory = 60 * 60
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A standby copies the history of another cluster, its source, with the same revisions. Its window
-// is empty and ends just after the revision that it has reached, so the sequencer assigns nothing
-// and reports that revision. A StandbyCommand takes one of these steps:
+// A standby copies the history of another cluster, its source, with the same revisions. Its
+// sequencer reserves and assigns no revisions. As the current revision, the sequencer reports the
+// last revision that was copied, which is WindowEnd - 1. A StandbyCommand takes one of these steps:
 //
 //	follow      Makes the cluster a standby, if it has never assigned a revision. On a
 //	            standby, it starts a new session and invalidates the previous one.
@@ -26,8 +26,9 @@ import (
 //	open        Cuts over: the cluster stops being a standby and continues with the next
 //	            revision.
 //
-// A shard's last revision shows how much of the source it has (package shard). So shards may split
-// but not merge, because the merged shard would have the larger of both last revisions.
+// A shard's last revision shows up to where the shard has copied the source (see package shard).
+// A standby's shards may therefore split but not merge. A merged shard would take the larger of the
+// two last revisions, and so claim writes that one of the two shards has not copied yet.
 
 // applyStandby applies a StandbyCommand, which performs one step of a migration from a source
 // cluster.
@@ -166,8 +167,8 @@ func (s *State) advanceStandby(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult {
 	s.WindowEnd = c.To + 1
 	s.dirty.meta = true
 	if copied && !s.copying(s.standby) {
-		// The initial copy is now complete. The source had compacted the revisions below Exact, so
-		// they are not readable on the standby either.
+		// The initial copy is now complete. The source had compacted all revisions below
+		// s.standby.Exact, so mark them as compacted on the standby too.
 		s.compactRevision = max(s.compactRevision, s.standby.Exact)
 		s.setStandby(s.standby)
 	}

@@ -108,7 +108,7 @@ func TestStandbyProgressesFromInitialCopyToCutover(t *testing.T) {
 }
 
 // A replication process that was replaced by another one cannot resume automatically.
-func TestReplacedStandbyReplicationProcessCannotResume(t *testing.T) {
+func TestStandbyRejectsResumeByReplicatorThatWasReplaced(t *testing.T) {
 	s := freshState(t)
 	from := func(feeder uint64, again bool) *kvdpb.StandbyCommand {
 		return &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: &kvdpb.StandbyFollow{Source: 5, Feeder: feeder, Again: again}}}
@@ -168,7 +168,7 @@ func TestStandbyCopiesUsersAndRoles(t *testing.T) {
 }
 
 // After --force-new-cluster, the surviving member may lack revisions that the standby had reached.
-func TestStandbyIsIncompleteAfterForceNewCluster(t *testing.T) {
+func TestStandbyCannotResumeOrCutOverAfterForceNewCluster(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, follow(5)))
 	want(t, none, do(s, advance(1, 1, 20)))

@@ -140,9 +140,9 @@ func (s *State) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	case *kvdpb.PlacementCommand_ForceNewCluster:
 		return s.forceNewCluster(c.ForceNewCluster)
 	}
-	// All other commands are proposed by the serving owner on behalf of some member, and must carry
-	// the current epoch. This check prevents a former owner from committing a change that the new
-	// sequencer's responses do not reflect.
+	// All other commands are proposed by the sequencer on behalf of some member, and must carry the
+	// current sequencer's epoch. Otherwise a former sequencer could still commit a change, and the
+	// new sequencer might send responses that ignore that change.
 	if r := s.Own.CheckServing(cmd.GetEpoch()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_DEPOSED, "proposed in epoch %d: %v", cmd.GetEpoch(), r)
 	}

@@ -115,8 +115,9 @@ func (t Times) with(m Moment) (Times, *kvdpb.RevisionTimes) {
 	return Times{next}, b
 }
 
-// from drops the blocks that are not needed for revisions from floor on, and the oldest blocks
-// beyond maxTimeBlocks. It returns the remaining times and the dropped blocks.
+// from drops the blocks of timestamps that only cover revisions below floor. If more than
+// maxTimeBlocks blocks remain, it also drops the oldest of them. It returns the remaining
+// timestamps and the dropped blocks.
 func (t Times) from(floor int64) (rest Times, gone []*kvdpb.RevisionTimes) {
 	n := 0
 	for n+1 < len(t.blocks) && (t.blocks[n+1].Revision <= floor || len(t.blocks)-n > maxTimeBlocks) {

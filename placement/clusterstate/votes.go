@@ -15,9 +15,9 @@ import (
 // there are fewer than MaxVoters, and exceeding MaxVoters. Zones exist from compatibility level 4
 // on.
 
-// maxZoneVoters is the maximum number of placement group voters when extra voters are added because
-// one zone has too many. It is enough for the other zones to outvote MaxVoters voters in one zone.
-// [State.Apply] uses it, so it must never change (see bounds.go).
+// maxZoneVoters is the maximum number of voters in the placement group. The group grows beyond
+// MaxVoters (five) only if one zone has too many voters. Eleven lets six voters in other zones
+// outvote five in one zone. [State.Apply] uses this limit, so it must never change (see bounds.go).
 const maxZoneVoters = 11
 
 // assignVotes makes members voters of the placement group while the group has room for more voters.
@@ -55,15 +55,18 @@ func (s *State) zoned() bool {
 	return false
 }
 
-// chooseByZone returns the members in waiting that should become voters of the placement group. It
-// picks each from a zone with the fewest voters. It aims for the largest set of at most MaxVoters
-// voters that keeps a quorum when any one zone is lost. If there is no such set, it aims for the
-// smallest larger set that does. If that does not exist either, it fills the group up to MaxVoters.
+// chooseByZone returns the non-voting members (from the list "waiting") that should become voters
+// of the placement group. It picks each from a zone with the fewest voters. It aims for the first
+// of these that is possible:
+//
+//   - the largest group of at most MaxVoters voters that keeps a quorum when any one zone is lost;
+//   - the smallest group of more than MaxVoters voters that keeps such a quorum;
+//   - a group that is filled up to MaxVoters.
 func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
 	// Skip members that were never started, because they have not published their zone.
 	waiting = slices.DeleteFunc(slices.Clone(waiting), func(m *kvdpb.Member) bool { return m.Name == "" })
-	// The map in counts the voters of each zone, and most is the largest count. A member without a
-	// zone counts as its own zone.
+	// Count the voters of each zone (variable "in"), and track the largest count ("most"). A member
+	// without a zone counts as its own zone.
 	in, most := map[string]int{}, 1
 	count := func(m *kvdpb.Member) {
 		if m.Zone != "" {
