@@ -63,9 +63,10 @@ const (
 	// maxIncoming limits how many replicas one member receives concurrently, because the member
 	// must download and write a copy of each shard.
 	maxIncoming = 4
-	// changesMembers scales the limit on concurrent replica changes: Settings.MaxChanges is allowed
-	// for every changesMembers members. Changes on different members are independent, and a fixed
-	// limit would make a rebuild slower the larger the cluster is.
+	// changesMembers scales the limit on concurrent replica changes with the cluster's size. For
+	// every eight members, Settings.MaxChanges changes may run at a time. Changes on different
+	// members are independent, and a fixed limit would make a rebuild slower the larger the cluster
+	// is.
 	changesMembers = 8
 )
 
@@ -102,7 +103,9 @@ type Plan struct {
 	commands  []*kvdpb.PlacementCommand
 }
 
-// NewPlan builds a Plan from a snapshot of the cluster state. For alive and gone, see Schedule.
+// NewPlan builds a Plan from a snapshot of the cluster state. alive(id) reports whether a member is
+// connected. gone(id) reports whether a member has been disconnected for so long that its replicas
+// should be rebuilt elsewhere.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing))}
 	for _, m := range v.Departing {

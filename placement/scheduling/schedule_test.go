@@ -97,7 +97,7 @@ func carryOut(s *clusterstate.State, d *kvdpb.Descriptor) {
 
 // A tenant's initial members have no name until they have started and published it. The scheduler
 // must not remove their replicas meanwhile.
-func TestInitialTenantMembersKeepTheirReplicas(t *testing.T) {
+func TestSchedulerKeepsReplicasOfTenantMembersThatHaveNotStarted(t *testing.T) {
 	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 9, Founders: 3}, nil)
 	require.NoError(t, err)
 	for _, m := range birth.Members {
