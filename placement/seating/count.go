@@ -25,10 +25,11 @@ func (p *Plan) Wanted() int {
 	return min(Seats, len(p.hosts))
 }
 
-// bounds returns the range for a tenant's member count. A tenant with fewer than low members grows,
-// and a tenant with more than high members shrinks. Four members tolerate no more failures than
-// three, so a fourth member is kept while a host is being replaced, but a tenant never grows to
-// four.
+// bounds returns the allowed range for a tenant's member count. A tenant with fewer members than
+// the lower bound grows, and a tenant with more members than the upper bound shrinks.
+//
+// A tenant never grows to four members, because four tolerate no more failures than three. However,
+// a tenant that already has a fourth member keeps it while a host is being replaced.
 func (p *Plan) bounds(t *kvdpb.Tenant) (low, high int) {
 	if !p.scales && t.Founders <= Seats {
 		return min(Seats, len(p.hosts)), Seats

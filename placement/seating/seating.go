@@ -35,8 +35,8 @@ type Plan struct {
 	tenants []*kvdpb.Tenant
 	// load counts the tenant members on each host, without the members that are leaving.
 	load map[uint64]int
-	// replicas is the host cluster's replica count. scales is set if its default replica count
-	// grows with the cluster (see package replication).
+	// replicas is the number of replicas per shard in the host cluster. scales is true if the
+	// default for that number rises as the host cluster gains members (see package replication).
 	replicas int
 	scales   bool
 }
@@ -54,10 +54,11 @@ func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
 	return p
 }
 
-// Founders chooses the hosts for a new tenant's initial members. It prefers running hosts. If there
-// are too few and all is set, it also uses hosts that are down. The first member in the result will
-// be the tenant's leader, so the order is rotated by the tenant's number to spread the leaders over
-// the hosts.
+// Founders chooses the hosts for a new tenant's initial members. It prefers running hosts. If too
+// few hosts are running and the parameter "all" is true, it also uses hosts that are down.
+//
+// The first member in the result will be the tenant's leader. To spread the leaders over the hosts,
+// Founders rotates the result by the tenant's number.
 func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	var chosen []Host
 	choose := func(may func(Host) bool) {
@@ -123,9 +124,9 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	}
 	for _, step := range []func(*kvdpb.Tenant) *kvdpb.Tenant{p.repair, func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) }} {
 		for _, t := range p.tenants {
-			// Apply the concurrency limit only to a change that is new and can make progress. A
-			// tenant that is already changing may continue, and a tenant without quorum does not
-			// count.
+			// The limit maxConcurrentChanges applies only to a change that is new and can make
+			// progress. So it does not apply to a tenant whose members are already changing, or to
+			// a tenant without quorum.
 			counts := !changes(t) && p.runs(t)
 			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) ||
 				slices.ContainsFunc(next, func(n *kvdpb.Tenant) bool { return n.Number == t.Number }) {
@@ -146,7 +147,8 @@ func changes(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
 }
 
-// runs reports whether a tenant may have quorum. Hosts that are being removed count as running.
+// runs reports whether the tenant may have quorum, that is, whether a majority of its members is on
+// hosts that are not known to be down. Hosts that are being removed count as running.
 func (p *Plan) runs(t *kvdpb.Tenant) bool {
 	seats, down := 0, 0
 	for _, seat := range clusterstate.Seats(t) {
@@ -170,9 +172,10 @@ func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	})
 }
 
-// vacates reports whether one of the tenant's members is leaving a running host. That host will
-// then be free to replace a member on a lost host. The tenant does not remove a running member
-// while another member is lost, so the caller must remove the lost member first.
+// vacates reports whether one of the tenant's members is being removed from a running host.
+// Afterward, that host can take over from a lost host (one that has been down for too long).
+// However, the tenant does not remove a running member while it still has a member on a lost host.
+// So the caller must remove the member on the lost host first.
 func (p *Plan) vacates(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool {
 		h, known := p.host(s.Host)

@@ -51,7 +51,7 @@ func words(seats []*kvdpb.Seat) string {
 	return strings.Join(all, " ")
 }
 
-func TestDecideRepairsAndBalancesTenantMembers(t *testing.T) {
+func TestTenantMembersAreReplacedAndBalancedAsHostsChange(t *testing.T) {
 	for _, row := range []struct{ why, hosts, seats, want string }{
 		{"all is well", "1 2 3 4", "1 2 3", ""},
 		{"hosts have come", "1 2 3", "1", "1 +2 +3"},
