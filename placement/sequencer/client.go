@@ -91,7 +91,7 @@ type Client struct {
 
 type laneState struct {
 	queue []*waiter
-	// inFlight holds the callers of the message in progress, in order.
+	// inFlight holds the callers that wait for the response to the current message, in order.
 	inFlight []*waiter
 	busy     bool
 	ask      Ask
@@ -201,9 +201,10 @@ func (c *Client) newWaiter(n int64, auth uint64) *waiter {
 	return w
 }
 
-// countLocked adds n to c.Waiting if l is the main lane. A caller stops counting as soon as its
-// response is delivered, even if its goroutine has not run yet. Otherwise Waiting would never reach
-// zero under heavy load, which would permanently disable the local fast path.
+// countLocked adds n to c.Waiting, the number of waiting callers, if l is the main lane. A caller
+// is subtracted as soon as its response is delivered, even if its goroutine has not run yet.
+// Otherwise c.Waiting would never reach zero under heavy load, and callers may call a local
+// sequencer directly only while it is zero.
 func (c *Client) countLocked(l Lane, n int) {
 	if l == MainLane {
 		c.Waiting.Add(int64(n))
@@ -299,9 +300,10 @@ func (c *Client) drive(l Lane) {
 	}
 }
 
-// probeRetryFactor multiplies RetryAfter for probes (requests for the sequencer's clock). A retried
-// probe gets a new number, so the response to the earlier attempt is discarded. With a short
-// timeout, a slow sequencer could never respond in time.
+// probeRetryFactor multiplies the retry timeout (Client.RetryAfter) for probes, which are requests
+// for the sequencer's clock. Probes need a longer timeout, because a retry discards the response to
+// the earlier attempt. With a short timeout, every response from a slow sequencer would be
+// discarded.
 const probeRetryFactor = 4
 
 func (c *Client) retryAfter(l Lane) time.Duration {
@@ -359,7 +361,7 @@ func (c *Client) armLocked(l Lane, d time.Duration) {
 	ls.timer.Reset(d)
 }
 
-// resend sends the message in progress once more.
+// resend sends the unanswered message on lane l to the sequencer again, if there is one.
 func (c *Client) resend(l Lane) {
 	select {
 	case <-c.Closed:
@@ -384,8 +386,9 @@ func (c *Client) prepareResendLocked(l Lane) bool {
 	c.Stats.Resent.Add(1)
 	ls.resent = true
 	if l == ProbeLane {
-		// A probe assigns no revisions, so it can take on more callers. Add the callers that have
-		// queued up since, and give the message a new number.
+		// A probe only reads the sequencer's clock and assigns no revisions, so its retry can serve
+		// more callers. Add the callers that were queued after the previous attempt, and give the
+		// message a new number.
 		ls.ask.Number++
 		ls.inFlight = append(ls.inFlight, ls.queue...)
 		clear(ls.queue)
@@ -394,7 +397,8 @@ func (c *Client) prepareResendLocked(l Lane) bool {
 	return true
 }
 
-// Kick resends waiting messages after the sequencer has changed.
+// Kick resends the unanswered messages without waiting for their retry timers. Call it when the
+// sequencer may have changed.
 func (c *Client) Kick() {
 	target, epoch := c.target()
 	defer c.stopReadingsIf(func(m, e uint64) bool { return m != target || e != epoch })
@@ -414,8 +418,11 @@ func (c *Client) Kick() {
 }
 
 // PeerDown schedules a resend of the messages that were in flight to a member whose connection was
-// lost. It must back off instead of resending immediately. A host bounces each message for a tenant
-// member that is not running, and each bounced message causes another call of PeerDown.
+// lost.
+//
+// It backs off, because resending immediately could cause a busy loop. If the destination is a
+// tenant member that is not running, its host returns each message as undeliverable, and each
+// returned message causes another call of PeerDown.
 func (c *Client) PeerDown(member uint64) {
 	defer c.stopReadingsIf(func(m, _ uint64) bool { return m == member })
 	c.mu.Lock()
@@ -439,8 +446,9 @@ func (c *Client) Answer(a *Answer) {
 	}
 }
 
-// answerFrom processes a response and reports whether there is a message to send now. known is the
-// epoch in which the current target is known to be the sequencer.
+// answerFrom processes a response from the sequencer, and reports whether the client has a message
+// to send now. The parameter "known" is the newest sequencer epoch that the client knows. A
+// redirect is followed immediately only if it names a later epoch.
 func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]
@@ -492,7 +500,8 @@ func (a *Answer) outcomeFor(w *waiter) outcome {
 	case a.verdict == refused && w.n > 0:
 		return outcome{err: ownership.ErrOldAuth}
 	case a.verdict == refused:
-		// The whole batch got no revisions, so the caller's offset does not apply.
+		// The sequencer assigned no revisions to this batch of callers. So do not add w.offset, the
+		// position of this caller's revisions within the batch.
 		g.First = a.first
 	}
 	if w.n == 0 {

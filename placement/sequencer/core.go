@@ -105,9 +105,9 @@ func (c *SequencerCore) Retreat() (cmd *kvdpb.PlacementCommand, ok, mayShrink bo
 	return clusterstate.Command(w), ok, c.seq.Watchful()
 }
 
-// WindowEnd must be called after a command from Extension or Retreat has been applied and passed to
-// Observe. It reports whether to call Extension again immediately, and whether to call Retreat
-// later.
+// WindowEnd finishes a change of the reserved revisions. Call it after the command from
+// [SequencerCore.Extension] or [SequencerCore.Retreat] has been applied and passed to Observe. The
+// result "again" tells the caller to call Extension immediately, and "later" to call Retreat later.
 func (c *SequencerCore) WindowEnd(cmd *kvdpb.PlacementCommand) (again, later bool) {
 	return c.seq.WindowEnd(cmd.GetExtendWindow(), false)
 }

@@ -50,7 +50,7 @@ type Ask struct {
 type verdict uint8
 
 const (
-	// answered means success. The fields first and stamp are valid.
+	// answered means success. Answer.first and Answer.stamp are valid.
 	answered verdict = iota
 	// notServing means that the responding member has claimed the sequencer role, in the epoch
 	// stamp.SeqEpoch, but is not serving yet.
@@ -59,8 +59,8 @@ const (
 	// sequencer.
 	notSequencer
 	// refused means that no revisions were assigned, because the request's auth version is outdated
-	// or the cluster is a standby. first and stamp are still valid for callers that only requested
-	// the current revision.
+	// or the cluster is a standby. Callers that only requested the current revision can still use
+	// Answer.first and Answer.stamp.
 	refused
 	verdicts
 )

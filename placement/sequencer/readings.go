@@ -8,7 +8,8 @@ import (
 // readings pipelines requests for the current revision to a remote sequencer. Each such message is
 // called a reading. Readings assign no revisions, so several can be in flight, and they need no
 // order among themselves or with the main lane (the client's ordered message stream). On the wire
-// they are probes, which every kvd release answers with the current revision.
+// they are probes: requests for the sequencer's clock, which normally use the client's second
+// message stream (the probe lane). Every kvd release answers a probe with the current revision too.
 //
 // Rules:
 //
@@ -46,9 +47,9 @@ type reading struct {
 }
 
 const (
-	// firstReading is the base for the message numbers of pipelined current-revision requests.
-	// These requests are sent as probes, and the high base keeps their numbers apart from those of
-	// ordinary probes.
+	// firstReading is where the message numbers of pipelined current-revision requests start. On
+	// the wire, these requests look like requests for the sequencer's clock (probes). The high
+	// numbers tell the two kinds apart.
 	firstReading = 1 << 62
 	// maxReadings limits the pipelined current-revision requests in flight. They are sent at even
 	// intervals over one round-trip time.
@@ -58,8 +59,9 @@ const (
 	minReadingInterval = 500 * time.Microsecond
 )
 
-// slot returns a number that differs among all the messages that one member can have in flight at
-// the same time. The sequencer queues at most one request per member and slot.
+// slot returns the message's place in the sequencer's queue, which holds at most one request per
+// member and slot. Messages that one member can have in flight at the same time get different
+// slots, so that they do not replace each other.
 func (a *Ask) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
 		return uint64(lanes) + a.Number%maxReadings
@@ -207,8 +209,8 @@ func (c *Client) stopReadingsIf(obsolete func(member, epoch uint64) bool) {
 }
 
 // allowReadingsLocked is called when a message on [MainLane] has been answered. If a remote
-// sequencer answered without a retry, it enables pipelined current-revision requests to that
-// sequencer (see rule 3 at readings).
+// sequencer answered without a retry, allowReadingsLocked lets the client send that sequencer
+// several current-revision requests at a time. See rule 3 in the comment of type [readings].
 func (c *Client) allowReadingsLocked() {
 	r, main := &c.mu.readings, &c.mu.lanes[MainLane]
 	if r.target == 0 && main.target != c.Me && !main.resent {

@@ -19,9 +19,9 @@ const DriftMargin = ownership.LeaseDuration / driftShare
 
 const driftShare = 8
 
-// maxRenewAfter is the maximum age of the sequencer's lease before a request triggers its renewal.
-// Package placement uses these renewals to notice that new revisions were assigned, and expects a
-// renewal within a second.
+// maxRenewAfter is the age at which the next request renews the sequencer's lease, at the latest.
+// It must stay below one second, because package placement takes renewals as a sign that revisions
+// were assigned, and expects that sign within a second.
 const maxRenewAfter = 500 * time.Millisecond
 
 // Identity names one run of one member.
@@ -83,7 +83,8 @@ type Sequencer struct {
 		sync.Mutex
 		phase Phase
 		epoch uint64
-		// owner is the member that owns the epoch, or zero if it has released the epoch.
+		// owner is the member that is the sequencer in this epoch, or zero if that member has given
+		// up the role.
 		owner uint64
 		// readyAt is the time at which the predecessor's lease has certainly expired, so that the
 		// claimed epoch may start serving.
@@ -94,22 +95,25 @@ type Sequencer struct {
 		inherited int64
 		// used is true once the epoch has assigned a revision.
 		used bool
-		// leased is true if the sequencer has obtained a lease in this epoch. The lease started at
-		// the time begin and has the duration lease.
+		// leased is true if the sequencer has obtained a lease in this epoch. The fields "begin"
+		// and "lease" hold the lease's start time and duration.
 		leased       bool
 		begin, lease time.Duration
 
 		answers map[uint64]lastAnswer
 		parked  []parked
-		// arrivals is the sequence number of the request that was most recently added to parked.
+		// arrivals counts the requests that have been queued in the field "parked". Each queued
+		// request gets the new count as its arrival number.
 		arrivals  uint64
 		renewing  bool
 		extending bool
 
 		window window
-		// shrinking is true while a proposal to lower the end of the revision window to shrinkEnd
-		// may still be applied. The sequencer respects the lower end from before the proposal until
-		// an entry with the sequence number shrinkSeq is applied.
+		// shrinking is true while a proposal to give back reserved revisions may still be applied.
+		// shrinkEnd is the proposed lower end of the reserved revisions, and shrinkSeq is the
+		// proposal's sequence number. Meanwhile, the sequencer assigns only revisions below
+		// shrinkEnd. The flag is set before proposing, and cleared when an entry with that sequence
+		// number is applied.
 		shrinking bool
 		shrinkSeq uint64
 		shrinkEnd int64
@@ -131,7 +135,8 @@ type Sequencer struct {
 type Phase uint8
 
 const (
-	// Idle means that another process owns the group, or that the group has no owner.
+	// Idle means that this process is not the sequencer: another process owns the placement group,
+	// or the group has no owner.
 	Idle Phase = iota
 	// Claimed means that this process's ownership claim is applied, but it does not assign
 	// revisions yet, because its Serving command is not applied.
@@ -142,8 +147,9 @@ const (
 	Closed
 )
 
-// lastAnswer is the last response to a member's request on [MainLane]. It is kept so that a retry
-// gets the same revisions. A count below the requested count means that the request was refused.
+// lastAnswer is the sequencer's last response to a member's request for revisions. It is kept so
+// that a retry gets the same revisions. If the field count is below the number of revisions that
+// the member requested, the request was refused.
 type lastAnswer struct {
 	incarnation, number uint64
 	first, count        int64
@@ -417,8 +423,8 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	return out, true
 }
 
-// parkLocked queues a request until it can be answered. A newer request replaces a queued request
-// with the same member and [Ask.slot], which bounds the queue.
+// parkLocked queues a request until it can be answered. To bound the queue, the request replaces
+// any older queued request from the same member that has the same slot number (see [Ask.slot]).
 func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	s.mu.arrivals++
 	i := slices.IndexFunc(s.mu.parked, func(p parked) bool { return p.from == from && p.ask.slot() == a.slot() })
@@ -460,8 +466,9 @@ func (s *Sequencer) needLocked() (n int64) {
 	return n
 }
 
-// serveLocked answers the queued requests with arrival numbers up to upTo, if the lease is valid.
-// With quorum reads it does nothing, because in that mode only RenewEnd may answer requests.
+// serveLocked answers queued requests if the sequencer's lease is valid. It skips requests that
+// arrived after request number upTo. With quorum reads it does nothing, because in that mode a
+// request may be answered only after a ReadIndex (see RenewEnd).
 func (s *Sequencer) serveLocked(now time.Duration, upTo uint64) (out []outgoing) {
 	if len(s.mu.parked) == 0 || s.Quorum || !s.leasedLocked(now) {
 		return nil
@@ -545,9 +552,9 @@ func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 		out = s.answerParkedLocked(now, upTo)
 	}
 	if s.Quorum {
-		// Renew again only for requests that this ReadIndex did not cover. Requests that only wait
-		// for more revisions to be reserved get another ReadIndex after the reservation (see
-		// WindowEnd).
+		// Request another ReadIndex only if a queued request still needs one: the request arrived
+		// after this ReadIndex began, or this ReadIndex failed. Other queued requests wait for more
+		// revisions to be reserved, and Sequencer.WindowEnd triggers their ReadIndex afterward.
 		again = slices.ContainsFunc(s.mu.parked, func(p parked) bool { return p.arrival > r.upTo || !proven })
 	} else {
 		again = len(s.mu.parked) > 0 && !s.leasedLocked(now)
@@ -616,10 +623,12 @@ func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 	return &kvdpb.ExtendWindow{Epoch: s.mu.epoch, Seq: s.mu.seq, End: s.mu.shrinkEnd}, true
 }
 
-// WindowEnd must be called when the proposal of a command from Extension or Retreat has finished.
-// never is true if the command was certainly not appended to the raft log. again reports whether to
-// call Extension immediately. later reports whether the revision window is large enough that
-// Retreat should be called later.
+// WindowEnd must be called when a proposal to extend or shrink the reserved revisions has finished.
+// cmd is the proposed command, from [Sequencer.Extension] or [Sequencer.Retreat]. The parameter
+// "never" is true if cmd was certainly not appended to the raft log.
+//
+// The result "again" tells the caller to call Extension immediately. The result "later" tells the
+// caller to call Retreat later, because many revisions are reserved.
 func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later bool) {
 	s.mu.Lock()
 	var out []outgoing
