@@ -20,9 +20,9 @@ func (co *courier) conn(member uint64) (*grpc.ClientConn, error) {
 }
 
 // callOwner makes one attempt at a call to a shard's owner. It is for calls whose response message
-// carries the shard's error in a Failure field. If this member owns the shard, callOwner runs the
-// function here with the local replica. Otherwise it runs the function there with a connection to
-// the owner. A nil descriptor means that the key has no route.
+// carries the shard's error in a Failure field. If this member owns the shard, callOwner calls
+// here(replica) with the local replica. Otherwise it calls there(conn) with a connection to the
+// owner. A nil descriptor d means that no shard is known for the key.
 func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *courier, d *kvdpb.Descriptor, attempt int,
 	here func(Replica) (A, error), there func(*grpc.ClientConn) (A, error),
 ) (none A, err error) {

@@ -13,8 +13,8 @@ import (
 // collectedPoll is how often a physical compaction checks whether garbage collection has finished.
 const collectedPoll = 20 * time.Millisecond
 
-// Compact raises the compaction revision of the cluster. With Physical it waits
-// until this member's replicas have removed what was compacted and freed its disk space.
+// Compact raises the compaction revision of the cluster. If req.Physical is set, it waits until
+// this member's replicas have removed the compacted versions and freed their disk space.
 func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	m, err := r.compact(ctx, req)
 	return m, clientError(err)

@@ -39,9 +39,9 @@ const (
 	// leftMost is the longest time for which this member sends no requests to a peer that has
 	// announced its shutdown. It applies if the connections to the peer stay open.
 	leftMost = 20 * time.Second
-	// leftAfter is how long this member continues to avoid a peer that has announced its shutdown,
-	// once one of the connections to that peer has closed. The connection in the other direction
-	// closes at about the same time.
+	// leftAfter is how long this member still avoids a peer that is shutting down, after one of the
+	// two connections to that peer has closed. A short time is enough, because the connection in
+	// the other direction closes at about the same time.
 	leftAfter = 100 * time.Millisecond
 )
 
@@ -116,9 +116,12 @@ func (l *link) accepted() {
 }
 
 // left handles the peer's announcement that it has drained and is shutting down (the farewell
-// frame). The peer did not execute the outstanding requests that were sent after its current
-// connection was accepted, so they fail with a retryable error. Older requests fail when the
-// connections close.
+// frame).
+//
+// Some requests to the peer may still have no reply. If such a request was sent after this member
+// accepted the peer's current connection, the peer did not execute it, so left fails it with a
+// retryable error. An older request may have been executed, and fails only when the connections
+// close.
 func (l *link) left() {
 	l.closedUntil.Store(monotime.After(leftMost))
 	var calls []*call

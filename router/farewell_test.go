@@ -113,7 +113,7 @@ func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 
 // If the peer's shutdown announcement arrives on a new connection, a reply may have been lost with
 // the old connection. The request's outcome is then unknown.
-func TestWriteOutcomeIsUnknownIfOwnerDrainsAfterReconnect(t *testing.T) {
+func TestWriteOutcomeIsUnknownIfReplyIsLostBeforeOwnerShutsDown(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	var lost atomic.Int64
@@ -165,7 +165,7 @@ func TestUndeliveredWriteIsRetried(t *testing.T) {
 
 // A member that has dropped a reply must not send its shutdown announcement, because the
 // announcement tells the gateway that requests without a reply were not executed.
-func TestDrainFailsAfterDroppedReply(t *testing.T) {
+func TestShutdownIsNotAnnouncedToPeerIfReplyToItWasDropped(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	l := owner.router.links.to(2)
@@ -186,7 +186,7 @@ func TestDrainFailsAfterDroppedReply(t *testing.T) {
 }
 
 // A drain waits for a request that is still executing, even if its connection has broken.
-func TestDrainWaitsForRequestOfBrokenConnection(t *testing.T) {
+func TestDrainWaitsForRunningRequestEvenIfItsConnectionBroke(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	hold := make(chan struct{})

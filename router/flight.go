@@ -42,11 +42,14 @@ const maxRedirects = 3
 // out before the owner does.
 const ownerGrace = 500 * time.Millisecond
 
-// flight holds the state of one request across all its attempts. Flights are pooled. A flight,
-// including any span that points into its buf, belongs to one goroutine from takeFlight until
-// putFlight. For each attempt, that goroutine hands the flight's call to a local replica or to a
-// link. If the call may still be completed after the goroutine has stopped waiting, the goroutine
-// replaces it with a new call.
+// flight holds the state of one request across all its attempts.
+//
+// Flights are pooled. A flight belongs to one goroutine from takeFlight until putFlight, and so
+// does any key span that points into its buffer.
+//
+// For each attempt, that goroutine passes the flight's [call] to a local replica or to the [link]
+// to another member, which completes the call. If the goroutine stops waiting while the call may
+// still be completed, it gives the flight a new call.
 type flight struct {
 	call  *call
 	timer *time.Timer
@@ -208,8 +211,8 @@ func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descripto
 	return res, err
 }
 
-// owner returns the last known owner of a shard. It also returns the local replica, and sets here,
-// if this member has one.
+// owner returns the last known owner of a shard. If this member has a replica of the shard, owner
+// also returns that replica and true.
 func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) {
 	if rep, here = co.cfg.Replicas.Replica(shard); here {
 		own.member, own.epoch = rep.Owner()
@@ -229,9 +232,10 @@ func (co *courier) answered(shard, member uint64) {
 	}
 }
 
-// target chooses the destination of an attempt: the local replica if this member owns the shard,
-// and otherwise another member. Even attempts go to the known owner, and odd attempts to the other
-// replicas. It avoids members that have drained and, on retries, members that are disconnected.
+// target chooses where to send an attempt of a request: to the local replica if this member owns
+// the shard, and otherwise to another member. Even-numbered attempts go to the known owner, and
+// odd-numbered attempts to the other replicas. target avoids members that have announced their
+// shutdown. On retries, it also avoids disconnected members.
 func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
 	own, rep, here := co.owner(d.Shard)
 	switch {

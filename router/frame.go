@@ -191,10 +191,10 @@ func decodeRequestFrame(b []byte) (f requestFrame, err error) {
 	return f, r.err("request")
 }
 
-// replyFrame answers a requestFrame.
+// replyFrame is the owner's response to a forwarded request (a requestFrame). Its format is:
 //
 //	kind[1] id[8] status[1] OK: revision applied generation body
-//	                        else: what the error carries
+//	                        else: the error's fields
 type replyFrame struct {
 	id  uint64
 	err error
@@ -290,11 +290,11 @@ type resolved struct {
 	err error
 }
 
-// appendResolveReply encodes
+// appendResolveReply encodes the reply to a query for resolved revisions, in this format:
 //
 //	kind[1] id[8] more[1] n (shard status (generation start end applied revision | error))...
 //
-// more says that further answers to the question will follow.
+// The flag "more" is set if further replies to the same query will follow.
 func appendResolveReply(b []byte, id uint64, answers []resolved, more bool) []byte {
 	b = append(b, frameResolveReply)
 	b = binary.LittleEndian.AppendUint64(b, id)

@@ -23,10 +23,10 @@ const EmptySum = 1084519789
 // Hash is a checksum of the state of the whole key space at a revision.
 type Hash struct {
 	Sum uint32
-	// Revision is the hashed revision, and CompactRevision is the compaction revision. If the hash
-	// was requested exactly at the compaction revision, CompactRevision is the compaction revision
-	// before that. So, as in etcd, compacting to a revision does not change the response for that
-	// revision.
+	// Revision is the hashed revision, and CompactRevision is the compaction revision. There is one
+	// exception: if Revision is the current compaction revision, CompactRevision is the previous
+	// compaction revision. So, as in etcd, compacting to a revision does not change the hash
+	// response for that revision.
 	Revision, CompactRevision int64
 	// Current is the cluster's revision.
 	Current int64
@@ -103,10 +103,14 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 }
 
 // matchMap returns ErrStaleView unless every owner reports exactly the key range and generation
-// that the range map has for its shard. The check ensures that each key is hashed exactly once. The
-// map's ranges cover each key once, but a shard applies a split or merge at a different time than
-// the map does. Checking the owners is enough, because a replica is hashed only if it is at the
-// owner's generation, which determines its range.
+// that the range map has for its shard.
+//
+// The check ensures that each key is hashed exactly once. The map's ranges cover each key once, but
+// a shard's actual range can differ, because the shard and the map apply a split or merge at
+// different times.
+//
+// The other replicas need no check. A replica is hashed only if it has the owner's generation, and
+// therefore the owner's key range.
 func matchMap(m *clusterstate.Map, owners []shard.Resolved) error {
 	for _, res := range owners {
 		d := m.ByID(res.Shard)

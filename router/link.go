@@ -74,15 +74,16 @@ type link struct {
 		bytes int
 		// served holds the peer's requests that this member is executing.
 		served map[uint64]*served
-		// session is canceled, through hangUp, when a connection to the peer is lost.
+		// session is a context that ends when a connection to the peer is lost. hangUp is its
+		// cancel function.
 		session context.Context
 		hangUp  context.CancelFunc
 		// refuses is set once this member is draining for shutdown. The link then rejects the
 		// peer's new requests.
 		refuses bool
-		// firstOnConn is the first call ID that was issued after the peer's current connection was
-		// accepted. The reply to this call or a later call always arrives before the peer's
-		// shutdown announcement (see farewell.go).
+		// firstOnConn is the ID of the first call that was sent after this member accepted the
+		// peer's current connection. If the peer replies to this call or a later call, the reply
+		// arrives before the peer's shutdown announcement (see farewell.go).
 		firstOnConn uint64
 	}
 	// unsent counts the replies that are being sent. dropped is set once a reply was discarded.
@@ -110,8 +111,8 @@ func newLink(member, first uint64, cfg *Config, t *tasks) *link {
 	return l
 }
 
-// frames is a pool of buffers for outgoing frames. A buffer belongs to the sending goroutine until
-// putFrame. The mesh copies a frame before Send returns.
+// frames is a pool of buffers for outgoing messages (frames). The sending goroutine owns a buffer
+// until it calls putFrame. The buffer can be reused right after Mesh.Send, because Send copies it.
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
 // maxKeptFrame is the size of the largest buffer that is returned to the pool.

@@ -20,10 +20,12 @@ const (
 	copyWait = 50 * time.Millisecond
 )
 
-// readPiece reads a range within one shard. It reads the local replica if the range may be large
-// and the owner is remote, and otherwise reads from the owner. It returns errTooLarge to make the
-// caller stream the range instead, either because the response is large or because another member
-// in this zone can serve it.
+// readPiece reads a range within one shard. If the range may be large and the owner is remote, it
+// reads the local replica. Otherwise it reads from the owner.
+//
+// The error errTooLarge tells the caller to stream the range instead. readPiece returns it if the
+// response is large. It also returns it, whatever the size, if the range should be streamed from
+// another member in this member's zone.
 func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	rep, near := r.copyFor(q)
 	if near {
@@ -67,8 +69,9 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	case here && !r.cfg.Fenced(d.Shard):
 		return rep, false
 	case q.span.IsKey() || q.rng.SortTarget != pb.RangeRequest_KEY || eval.HasRevisionFilters(q.rng):
-		// Let the owner serve this range. Streaming from a replica in this zone transfers all keys,
-		// which is far more than the owner's sorted or filtered response.
+		// Let the owner serve this range. The owner sorts and filters the keys before it responds.
+		// Streaming from a replica in this member's zone would transfer all keys, which is far more
+		// data.
 		return nil, false
 	}
 	return nil, r.near.instead(d, owner.member) != 0

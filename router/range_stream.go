@@ -18,10 +18,12 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// RangeStream serves a range in key order, as a sequence of responses of about 512 KiB, all at one
-// revision. Only the last response has Header, More and Count. The request must not have another
-// sort order or revision filters. As in etcd, a sort target other than the key sorts the result
-// even without a sort order, so such a request gets a single response.
+// RangeStream serves a range in ascending key order, as a sequence of responses of about 512 KiB,
+// all at one revision. Only the last response has Header, More and Count. The request must not ask
+// for another sort order or have revision filters.
+//
+// A request with a sort target other than the key gets a single response. As in etcd, its result is
+// sorted by that target even if the request sets no sort order.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	if req.CountOnly || len(req.RangeEnd) == 0 || req.SortTarget != pb.RangeRequest_KEY {
 		m, err := r.Range(ctx, req)
@@ -50,8 +52,8 @@ func noLimit(limit int64) int64 {
 func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint, revision int64, send func(*pb.RangeResponse) error) error {
 	span, limit := keyspace.UserSpan(req.Key, req.RangeEnd), noLimit(req.Limit)
 	var count int64
-	// held delays each chunk until the next one arrives, because the last response must also carry
-	// the header.
+	// held is the latest batch of keys. It is sent only when the next batch arrives, because the
+	// last batch must be sent together with the header.
 	var held []*mvccpb.KeyValue
 	end, err := r.scan(ctx, scanSpec{span: span, keysOnly: req.KeysOnly, limit: limit}, p, func(kvs []*mvccpb.KeyValue) error {
 		count += int64(len(kvs))

@@ -52,8 +52,9 @@ func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, a
 	g.ask(shards, 0)
 	g.leave()
 	<-g.over
-	// Report an error for the shards that still have no result. This happens if an empty replica
-	// runs an earlier release, because its response does not name its shard.
+	// Report an error for the shards that still have no result. This happens if a replica that has
+	// no descriptor yet runs an earlier kvd release, because that replica's response lacks the
+	// shard ID.
 	for id := range g.open {
 		answer(resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
 	}

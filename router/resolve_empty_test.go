@@ -22,7 +22,7 @@ func (emptyReplica) Resolve(context.Context, int64) (shard.Resolved, error) {
 
 // The error of an empty replica must carry its shard ID. Otherwise the query would drop the result
 // and would not try another member.
-func TestResolvedRevisionErrorOfEmptyReplicaIncludesShardID(t *testing.T) {
+func TestErrorFromReplicaWithoutDescriptorIncludesShardID(t *testing.T) {
 	var got resolved
 	resolveLocal(t.Context(), 1, []askedReplica{{7, emptyReplica{}}}, func(a resolved) { got = a })
 	require.Error(t, got.err)

@@ -20,23 +20,26 @@ var errNotResolved = status.Error(codes.Unavailable, "kvd: no local replica can 
 // replica has every write up to its resolved revision. Without the cache, serializable reads of an
 // idle shard would stay at the revision of the shard's last write.
 //
-// A query costs the owner a Raft round trip unless the owner has other readers, so members must not
-// query a thousand unused shards every second. Shards with a serializable read within
-// recentReadWindow are refreshed on every tick, and the other shards every idleTicks ticks. This
-// bounds how stale the cache is at the moment when a member is partitioned. The first read of an
-// idle shard waits up to firstReadTimeout for a refresh. An idle cluster sends no queries at all
-// (see staleReader.settled).
+// Refreshing an entry costs the shard's owner a Raft round trip, unless the owner has other
+// readers. So members must not refresh a thousand unused shards every second:
+//
+//   - A shard that had a serializable read within recentReadWindow is refreshed on every tick of
+//     the refresh loop.
+//   - Any other shard is refreshed every idleTicks ticks. This bounds how stale its entry is if
+//     this member becomes partitioned. The first read of such a shard waits up to firstReadTimeout
+//     for a refresh.
+//   - In an idle cluster, nothing is refreshed (see staleReader.settled).
 type resolvedTable struct {
 	mu     sync.RWMutex
 	shards map[uint64]shard.Resolved
-	// wanted holds the time of each shard's last serializable read, in nanoseconds since began on
-	// the monotonic clock.
+	// wanted holds the time of each shard's last serializable read. Times are in nanoseconds after
+	// the time in the field "began", on the monotonic clock.
 	wanted map[uint64]*atomic.Int64
 	began  time.Time
 
 	// asking is a semaphore that lets one read at a time refresh idle shards.
 	asking chan struct{}
-	// read is signaled when an idle shard is read.
+	// read is signaled when a serializable read arrives for a shard that has had no recent reads.
 	read chan struct{}
 }
 
@@ -74,8 +77,8 @@ func (t *resolvedTable) learn(rs []shard.Resolved, live func(shard uint64) bool)
 	}
 }
 
-// at returns the highest revision at which the view is known to be complete: it contains every
-// write to its span up to that revision.
+// at returns the highest revision up to which the replica snapshot v is known to contain every
+// write to its key range. id is the shard's ID.
 func (t *resolvedTable) at(id uint64, v View) int64 {
 	rev := v.Revision()
 	t.mu.RLock()

@@ -500,7 +500,7 @@ func TestSerializableRangeIsServedByLocalReplicas(t *testing.T) {
 
 // A member that is partitioned right after its first start has never learned up to which revision
 // its replicas are complete. It can still serve the empty state at revision 1.
-func TestNewPartitionedMemberServesEmptySerializableRange(t *testing.T) {
+func TestSerializableReadSucceedsOnMemberPartitionedSinceFirstStart(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	w.rev = 0 // no shard has applied a write
 	w.member(2).setDown(1, true)

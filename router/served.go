@@ -28,8 +28,8 @@ const (
 	// channel between members. A larger response would delay the frames behind it, so it is
 	// streamed over gRPC instead.
 	maxReply = 1 << 20
-	// maxTxnReply is the corresponding size limit for the responses of transactions and range
-	// deletes. It is large enough for one value of the default maximum size.
+	// maxTxnReply is the size limit for the response to a forwarded transaction or range delete. It
+	// is large enough for one value of the default maximum size.
 	maxTxnReply = 2 << 20
 	// inlineReply is the size of the largest response that is encoded on the goroutine that
 	// finished the request. Larger responses are encoded on a new goroutine.
@@ -45,11 +45,12 @@ type served struct {
 	kind opKind
 	ctx  remoteContext
 	req  shard.Request
-	// limit is the limit on the response size, which ctx.room points to. Storing it here saves an
-	// allocation.
+	// limit caps the size of the response. The field s.ctx.room points to it. Storing the limit in
+	// this struct saves an allocation.
 	limit room.Limit
-	// admitted and replica are set for a tenant's request. Admission control may make such a
-	// request wait, and then run it on the replica again.
+	// admitted tracks the request in admission control, and replica is the replica that executes
+	// the request. Both are set only for a tenant's request. Admission control may interrupt such a
+	// request, make it wait, and then run it on the replica again.
 	admitted room.Admitted
 	replica  Replica
 }
@@ -110,8 +111,8 @@ func (s *served) decode(body []byte) error {
 		s.req.Range = &pb.RangeRequest{}
 		err := wire.Unmarshal(body, s.req.Range)
 		if s.req.Range.SortTarget == pb.RangeRequest_KEY && !eval.HasRevisionFilters(s.req.Range) {
-			// Every key that is read is also returned, so stop reading as soon as the response is
-			// too large.
+			// The request has no sort target or revision filter, so every key that is read is also
+			// returned. The read can therefore stop as soon as the response is too large.
 			s.limit.Bytes, s.limit.Err = maxReply, errTooLarge
 			s.ctx.room = &s.limit
 		}

@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// admit starts the admission of a tenant's forwarded request, of size bytes.
+// admit registers a tenant's forwarded request with admission control, which may later make the
+// request wait. size is the request's size in bytes.
 func (s *served) admit(replica Replica, size int) {
 	var m proto.Message
 	switch {
@@ -30,8 +31,9 @@ func (s *served) admit(replica Replica, size int) {
 	s.limit.Next = s.admitted
 }
 
-// runsAgain ends an attempt, and reports whether the request will be rerun once admission control
-// gives the tenant a turn.
+// runsAgain tells admission control that an attempt of the request has ended with err. If admission
+// control interrupted the attempt, runsAgain returns true. It then waits in the background until
+// the request is admitted, and runs the request again.
 func (s *served) runsAgain(err error) bool {
 	if s.admitted == nil || !s.admitted.Done(err) {
 		return false

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// largeRevision is the size, in bytes, from which a single revision of the source cluster is
-	// sent in a request of its own. The owner can then log the revision's deletions as bulk
-	// deletes.
+	// largeRevision is a size in bytes. If the events of one revision of the source cluster are at
+	// least this large, they are sent in a request of their own. The shard's owner can then write
+	// the revision's deletions to its raft log as bulk deletes, which do not list each key.
 	largeRevision = 4 << 20
 	// historyPart is the size of the messages in which a large request is streamed to another
 	// member.

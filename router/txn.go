@@ -22,8 +22,8 @@ type transactions struct {
 	tasks   *tasks
 }
 
-// Settle tells all participants of a transaction its outcome. It returns nil once
-// each of them has applied it.
+// Settle sends the outcome of a cross-shard transaction to all participating shards. It returns nil
+// once each shard has applied the outcome.
 func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
 	return r.txns.settle(ctx, record)
 }

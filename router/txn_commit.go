@@ -107,7 +107,8 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 		reply, err := a.x.inquire(ctx, record, true)
 		switch outcome := reply.GetOutcome(); {
 		case outcome == kvdpb.PartReply_ABORTED && (reply.Horizon == nil || reply.GetHorizon() > a.anchor().floor):
-			// The transaction may have committed and been forgotten since. Sending an abort is safe
+			// The anchor (the shard that decides the commit) has no record of a commit, but may
+			// have discarded the record. So the outcome is unknown. Sending an abort is safe
 			// anyway: if the transaction committed, all participants have applied it and ignore the
 			// abort.
 			a.abort(record)

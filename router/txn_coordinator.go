@@ -333,8 +333,8 @@ func (a *coordinator) narrow() {
 	if len(used) > 0 {
 		a.parts = used
 	} else {
-		// Nothing was read or written. Keep one shard, which is enough to confirm the revision of
-		// the response.
+		// The transaction read and wrote nothing. Keep the latches in one shard anyway, so that one
+		// owner can confirm the revision of the response (see coordinator.confirm).
 		a.parts, unused = unused[:1], unused[1:]
 	}
 	a.mu.Unlock()
@@ -367,9 +367,9 @@ func (a *coordinator) abandon() {
 	a.release(a.parts)
 }
 
-// confirm finishes a transaction that writes nothing, and returns its revision. It gets the current
-// revision while the latches are held. Each shard's owner then confirms that no other owner had
-// taken over by that time, and releases its latches.
+// confirm finishes a cross-shard transaction that writes nothing, and returns its revision. It
+// first gets the current revision while the latches are held. Each shard's owner then confirms that
+// it had not been replaced when that revision was obtained, and releases the latches.
 func (a *coordinator) confirm(ctx context.Context) (int64, error) {
 	g, err := a.x.courier.current(ctx)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 // If one member owns all shards of a transaction, the gateway sends the whole transaction to that
 // member once. The gateway falls back to coordinating a two-phase commit only if that attempt
 // certainly wrote nothing.
-func TestParallelCommitFallsBackOnlyIfNothingWasWritten(t *testing.T) {
+func TestFastCommitFallsBackToTwoPhaseCommitOnlyIfNothingWasWritten(t *testing.T) {
 	const parallel, anchored = 7, 11
 	for _, c := range []struct {
 		name       string

@@ -17,19 +17,23 @@ import (
 const maxBackoff = 200 * time.Millisecond
 
 // backOff delays the retry of a transaction that is rejected repeatedly, for example by a shard
-// that lacks quorum or is blocked. The wait in courier.pause is not enough, because any successful
-// request ends that wait, even the release of the transaction's own latches.
+// that lacks quorum or is blocked. The normal retry wait (courier.pause) is not enough, because any
+// successful request to the shard ends that wait early. Even the request that releases the
+// transaction's own latches would end it.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
 		pause.For(ctx, backoff.Delay(minProbeDelay, maxBackoff, attempt))
 	}
 }
 
-// awaitOwners runs before any latch is taken. It waits until each of the transaction's shards that
-// seems to lack quorum has a serving owner. Otherwise the transaction would wait for such a shard
-// while it holds latches in healthy shards, and the latch of a range delete can cover a whole
-// shard. This member's connections only decide which shards to query. They prove nothing about
-// quorum, because this member may be the one that is partitioned.
+// awaitOwners runs before the transaction takes any latch. It finds the transaction's shards that
+// seem to lack quorum, and waits until each has a serving owner. Otherwise the transaction would
+// wait for such a shard while its latches block healthy shards. The latch of a range delete can
+// block a whole shard.
+//
+// A shard seems to lack quorum if this member is not connected to a majority of the shard's voters.
+// That is only a hint, because this member itself may be partitioned. So awaitOwners asks the
+// owner.
 func (a *coordinator) awaitOwners(ctx context.Context) error {
 	co := a.x.courier
 	connected := func(member uint64) bool { return member == co.cfg.Member || co.cfg.Connected(member) }

@@ -64,7 +64,8 @@ func (h *txnSpan) add(key, rangeEnd []byte) {
 	h.any = true
 }
 
-// below reports whether the span ends before the given end.
+// below reports whether the span ends before the given end. If isKey is true, that end is
+// inclusive.
 func (h *txnSpan) below(end []byte, isKey bool) bool {
 	c := bytes.Compare(h.end, end)
 	if c == 0 {

@@ -77,7 +77,7 @@ func TestTxnSpanCoversAllTouchedKeys(t *testing.T) {
 	})
 }
 
-func TestTxnSpanDoesNotAllocate(t *testing.T) {
+func TestComputingKeyRangeOfTransactionDoesNotAllocate(t *testing.T) {
 	k := []byte("key")
 	txn := &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: k}},
