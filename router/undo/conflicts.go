@@ -15,10 +15,12 @@ const (
 	valuesAtATime = 16
 )
 
-// unchanged rereads a batch of keys after its write has failed a compare, and returns the keys that
-// have not changed since Request.Until. It records each changed key as done if the key already has
-// the desired value, and otherwise as skipped. If lost is set, an earlier attempt whose response
-// was lost may have written the desired value.
+// unchanged rereads a batch of keys after the transaction that writes them has failed a compare. It
+// returns the keys that have not changed since the revision Request.Until.
+//
+// A changed key is recorded as done if it already has the desired value, and otherwise as skipped.
+// If the parameter "lost" is true, an earlier attempt got no response and may have written that
+// value.
 func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (same []*Difference, err error) {
 	heads, _, err := w.present(ctx, part, headsAtATime, true)
 	if err != nil {
@@ -58,8 +60,9 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	case written > w.begun:
 		return same, w.wrote(written, written, counted(done))
 	}
-	// The attempt whose response was lost only deleted keys. A read does not show when a key was
-	// deleted, so report the widest possible revision range.
+	// The earlier attempt, whose response was lost, only deleted keys. A read does not show at
+	// which revision a key was deleted. So report all revisions since the undo began as possibly
+	// written.
 	return same, w.wrote(w.begun+1, newest, counted(done))
 }
 

@@ -43,7 +43,7 @@ func TestUndoWriteWithLostResponseIsNotAppliedTwice(t *testing.T) {
 	require.Len(t, left, 1)
 }
 
-func TestReversingUndoKeepsConcurrentWrites(t *testing.T) {
+func TestRevertingAnUndoKeepsWritesOfOtherClients(t *testing.T) {
 	m := undotest.New()
 	var puts []*pb.RequestOp
 	var keys []string

@@ -57,10 +57,13 @@ func (w *writer) part(ctx context.Context, part []*Difference) error {
 	return nil
 }
 
-// notDeletedSince filters a batch before it is retried after a lost response. It skips the keys to
-// be recreated that another client has deleted after Request.Until. The lost attempt may have
-// created such a key. The key is now missing again, so its compare would pass and the retry would
-// revert the other client's deletion.
+// notDeletedSince filters a batch of keys before its write is retried after a lost response. It
+// skips each key that the undo would recreate, if another client has deleted that key after the
+// revision Request.Until.
+//
+// The attempt whose response was lost may have recreated the key before the other client deleted
+// it. The key is then missing again, so the retry's compare would pass and the retry would revert
+// the other client's deletion.
 func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest []*Difference, err error) {
 	var deleted []*Difference
 	for _, d := range part {

@@ -36,7 +36,8 @@ func Look(ctx context.Context, store Store, req Request) (*kvdpb.UndoPlan, error
 	return s.plan(), nil
 }
 
-// Differences calls tell, in key order, for every key that Look counts or reports as skipped.
+// Differences calls tell(d), in key order, for every key in the undo's plan (see [Look]). That
+// includes the keys that the undo would skip.
 func Differences(ctx context.Context, store Store, req Request, tell func(*Difference) error) error {
 	newest, err := req.begin(ctx, store)
 	if err != nil {
@@ -59,9 +60,9 @@ type survey struct {
 	*comparison
 	ownerGraph  *ownerGraph
 	directories *directories
-	// keys and bytes count the keys that are not Kubernetes objects. parts is the number of
-	// transactions that these keys need if they do not fit in one transaction. objects counts the
-	// Kubernetes objects, which get one revision each.
+	// The fields "keys" and "bytes" hold the number and total size of the keys that are not
+	// Kubernetes objects. "parts" is the number of transactions that these keys need if they do not
+	// fit in one. "objects" is the number of Kubernetes objects, which get one revision each.
 	keys, bytes, parts, objects int64
 	last                        partSize
 	// values is the total size of the restored values.

@@ -189,7 +189,7 @@ func TestOnlyLargeUndoIsSplitIntoSeveralRevisions(t *testing.T) {
 	}
 }
 
-func TestUndoSkipsKeysExcludedByDeletedOnlyOrChangedAfterUntil(t *testing.T) {
+func TestUndoHonorsDeletedOnlyOptionAndSkipsKeysChangedLater(t *testing.T) {
 	m := undotest.New()
 	m.Put("a/changed", "1", 0)
 	to := m.Put("a/deleted", "1", 0)

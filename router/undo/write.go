@@ -26,8 +26,8 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	if err != nil {
 		return err
 	}
-	// Leave comparison.newest unset. The compares in each write transaction already detect the keys
-	// that have changed since req.Until.
+	// Do not read the keys at the current revision too (comparison.newest stays zero). The compares
+	// in each write transaction already detect the keys that have changed since req.Until.
 	s := newSurvey(&comparison{store: store, req: req})
 	if err := s.run(ctx); err != nil {
 		return err
