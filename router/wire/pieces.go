@@ -17,8 +17,8 @@ type pieces struct {
 }
 
 // Pieces encodes a large response, without its header, as a list of byte slices. It clears the
-// elements of m.Kvs as it goes, so that they can be freed. A value whose length is at least the
-// argument shared is referenced instead of copied.
+// elements of m.Kvs as it goes, so that they can be freed. Large values are referenced instead of
+// copied. The parameter "shared" is the smallest size, in bytes, that counts as large.
 func Pieces(m *pb.RangeResponse, shared int) [][]byte {
 	var p pieces
 	for i, kv := range m.Kvs {
