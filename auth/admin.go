@@ -127,8 +127,8 @@ func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswo
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_ChangePassword{ChangePassword: u}})
 }
 
-// Look reads the users and roles linearizably and, if check permits the caller, passes them to the
-// callback look.
+// Look reads the users and roles linearizably, and passes them to the given callback. It first runs
+// the permission check, and fails if that rejects the caller.
 func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.State) error) error {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()

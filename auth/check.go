@@ -157,9 +157,9 @@ func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) e
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-// checkCurrentRevision rejects a token whose auth revision is not the current one. As in etcd, only
-// reads make this check. Writes and watches also accept a token with a future revision. Such a
-// token can only come from another issuer that has the signing key.
+// checkCurrentRevision rejects a token whose auth revision is older or newer than the current one.
+// As in etcd, only reads make this check. Writes and watches reject only older revisions. A token
+// with a newer revision can only come from another issuer that has the signing key.
 func (c *Caller) checkCurrentRevision() error {
 	if c.revision != 0 && c.revision != c.rules.state.Revision() {
 		return rpctypes.ErrGRPCAuthOldRevision

@@ -27,8 +27,8 @@ func newContact() *contact {
 	return c
 }
 
-// responded records that the sequencer responded to a request that was sent at the time started.
-// current is true if the sequencer had the same auth version as this member.
+// responded records that the sequencer responded to a request that was sent at the given time. The
+// parameter "current" is true if the sequencer had the same auth version as this member.
 func (c *contact) responded(started time.Time, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 )
 
 // A key file that is not valid PEM is rejected with an error that describes its actual format.
-func TestNonPEMKeyFileErrorNamesFormat(t *testing.T) {
+func TestKeyFileThatIsNotPEMIsRejectedWithItsActualFormat(t *testing.T) {
 	private, public := keyFiles(t, "ES")
 	for _, path := range []string{private, public} {
 		good, err := os.ReadFile(path)

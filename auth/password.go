@@ -39,10 +39,14 @@ func newHasher(cost int) (*hasher, error) {
 	return &hasher{cost: cost, slots: make(chan struct{}, cap(cores)), waiting: make(chan struct{}, maxPendingHashes), decoy: decoy.([]byte)}, nil
 }
 
-// All tenants in a process share these variables. decoys caches the dummy hash (hasher.decoy) for
-// each bcrypt cost. cores is a semaphore that limits the CPU cores used for hashing. A computation
-// waits for a core only after it has a slot of its own tenant's hasher, so no tenant queues behind
-// another tenant's backlog.
+// All tenants in a process share these variables.
+//
+// decoys caches, for each bcrypt cost, the dummy hash that unknown users' passwords are compared
+// with.
+//
+// cores is a semaphore that limits the CPU cores used for hashing. Each tenant has its own limit on
+// concurrent hashes, which a request must pass before it waits for a core. One tenant's backlog
+// therefore cannot queue ahead of other tenants.
 var (
 	decoys sync.Map
 	cores  = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))

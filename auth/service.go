@@ -67,7 +67,8 @@ type Config struct {
 	// outdated.
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
-	// Now is the clock for tokens and confirmations. The default is time.Now.
+	// Now returns the current time. It is used for token expiry, and to track when the sequencer
+	// last confirmed this member's users and roles. The default is time.Now.
 	Now func() time.Time
 }
 
@@ -162,8 +163,8 @@ func (s *Service) Rules() *Rules {
 		return r
 	}
 	next := NewRules(state)
-	// Use compare-and-swap, so that a slower goroutine cannot restore older rules, which would have
-	// to be rebuilt.
+	// Cache the new rules with compare-and-swap. Otherwise a slower goroutine could overwrite newer
+	// rules with older ones, and the newer rules would have to be built again.
 	s.known.CompareAndSwap(r, next)
 	return next
 }
@@ -255,7 +256,7 @@ func (s *Service) permit(ctx context.Context, rules *Rules, check Check) (user s
 	return c.name, check(c)
 }
 
-// await blocks until the channel changed signals new users or roles, or until the duration wait has
+// await blocks until the given channel signals new users or roles, or until the given duration has
 // passed.
 func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.Duration) error {
 	timer := time.NewTimer(wait)

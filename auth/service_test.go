@@ -40,7 +40,7 @@ func (w *fixture) ask(ctx context.Context, check Check) (version uint64, err err
 
 // A member that has not applied a permission change yet must not allow or deny any request based on
 // the old permissions.
-func TestRequestsAreNotAllowedOrDeniedByStalePermissions(t *testing.T) {
+func TestStalePermissionsNeverDecideARequest(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	alice := w.token("alice", "alicepw")
@@ -84,7 +84,7 @@ func TestEnablingAuthTakesEffectImmediately(t *testing.T) {
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 }
 
-func TestDisabledAuthNeedsNoSequencer(t *testing.T) {
+func TestRequestsSucceedWithoutSequencerWhileAuthIsDisabled(t *testing.T) {
 	w := newFixture(t, nil)
 	require.NoError(t, w.s.Run(context.Background(), (*Caller).Root, func(context.Context) error { return nil }))
 	require.Zero(t, w.f.mu.asked)
@@ -95,7 +95,7 @@ func TestDisabledAuthNeedsNoSequencer(t *testing.T) {
 
 // A member keeps serving serializable reads and watches while the sequencer is unreachable. It
 // rejects them if the sequencer is reachable and has newer users or roles.
-func TestLocalReadsAreRejectedOnlyIfPermissionsAreKnownStale(t *testing.T) {
+func TestSerializableReadsFailOnlyIfMemberKnowsItsPermissionsAreStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
 		defer w.s.Close()
