@@ -25,10 +25,10 @@ func (s *Saver) shardLacksQuorum() bool {
 	return slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !member.HasQuorum(d.Shard) })
 }
 
-// pinLocalReplicas pins (freezes a view of) this member's own replicas at their applied state, for
-// a snapshot without quorum. These replicas may be the only copy of the data, so writes are left
-// out only where that keeps a transaction atomic. As a result, one shard may include its newest
-// single-shard writes while another shard lacks them.
+// pinLocalReplicas takes a fixed view (pin) of each of this member's replicas, for a snapshot
+// without quorum. These replicas may be the only copy of the data. The snapshot therefore keeps
+// every applied write, unless that would leave a cross-shard transaction incomplete. As a result,
+// some shards in the snapshot may be more up to date than others.
 func (s *Saver) pinLocalReplicas(ctx context.Context) (*pinned, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -80,9 +80,9 @@ func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSou
 }
 
 // completeTxns adjusts the sources so that the snapshot contains each cross-shard transaction
-// entirely or not at all. That is impossible if it needs history that has been compacted. Even if
-// writes are left out, the snapshot keeps the highest revision number, so that a restored cluster
-// does not reuse a revision.
+// entirely or not at all. A partly received transaction cannot be left out if the history before it
+// has been compacted; the snapshot is then marked as defective. Even if writes are left out, the
+// snapshot keeps the highest revision number, so that a restored cluster does not reuse a revision.
 func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crossshard.Commit, resolved, dropped int64) (err error) {
 	shards := make([]*shardTxns, len(sources))
 	for i, src := range sources {

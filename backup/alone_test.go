@@ -238,7 +238,7 @@ func TestSaveWithoutQuorumOmitsAbortedTransactions(t *testing.T) {
 	require.Equal(t, want, s.saved())
 }
 
-func TestSaveWithoutQuorumFindsCommitsInTxnRecordsAfterRestart(t *testing.T) {
+func TestSnapshotWithoutQuorumIncludesCommittedTxnsAfterRestart(t *testing.T) {
 	s := newSurvivor(t)
 	s.commitAnchor()
 	s.ledger = &crossshard.Ledger{}
@@ -247,7 +247,7 @@ func TestSaveWithoutQuorumFindsCommitsInTxnRecordsAfterRestart(t *testing.T) {
 	require.Len(t, s.saved(), 7)
 }
 
-func TestSaveWithoutQuorumEndsBeforeAPartialTransaction(t *testing.T) {
+func TestSnapshotWithoutQuorumOmitsIncompleteTxnAndLaterWrites(t *testing.T) {
 	s := newSurvivor(t)
 	s.write(right, command.Txn{Revision: 3, Effects: []mvcc.Effect{creation("w")}})
 	before := s.saved()
@@ -270,7 +270,7 @@ func TestSaveWithoutQuorumEndsBeforeAPartialTransaction(t *testing.T) {
 }
 
 // With more members than replicas, a shard can lose quorum while the placement group keeps it.
-func TestSaveUsesLocalReplicasIfOnlyAShardLacksQuorum(t *testing.T) {
+func TestSnapshotUsesLocalReplicasIfOneShardLacksQuorum(t *testing.T) {
 	s := newSurvivor(t)
 	saver, err := New(Config{Member: 1, Dir: t.TempDir(), Cluster: s, Replicas: s, Alone: func() bool { return false }})
 	require.NoError(t, err)
@@ -287,7 +287,7 @@ func TestSaveUsesLocalReplicasIfOnlyAShardLacksQuorum(t *testing.T) {
 	})
 }
 
-func TestSaveEndsAtLaggingReplicaIfOlderCommitsAreUnknown(t *testing.T) {
+func TestSnapshotEndsAtLaggingReplicaRevisionIfCommitListIsIncomplete(t *testing.T) {
 	record := &kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants, Revision: 90}
 	x := decideTxns([]*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}, []crossshard.Commit{{Record: record, First: 90}})
 	require.EqualValues(t, 89, x.completeUpTo(0, 10))

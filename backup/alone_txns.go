@@ -87,9 +87,11 @@ func (x *localTxns) pending(s *shardTxns) (parts []pendingPart) {
 }
 
 // completeUpTo returns the last revision before the first committed cross-shard transaction whose
-// writes are missing from a local replica. It returns math.MaxInt64 if no writes are missing. Every
-// replica is known to have all writes up to the revision in resolved. The member's list of commits
-// (crossshard.Ledger) is complete above the revision in dropped.
+// writes are missing from a local replica. It returns math.MaxInt64 if no writes are missing.
+//
+// The parameter "resolved" is a revision up to which every replica is known to have all writes. The
+// parameter "dropped" is the revision up to which the member's list of commits (crossshard.Ledger)
+// may lack entries.
 func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for id, c := range x.commits {
@@ -98,8 +100,9 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 			switch applied := max(s.revision, resolved, 1); {
 			case applied >= c.Record.Revision || s.Prepared[id] != nil:
 			case applied < dropped:
-				// The list of commits is incomplete up to dropped, so the replica may also lack
-				// earlier transactions that are not listed.
+				// The replica is so far behind that the member's list of commits may not reach back
+				// to it. The replica may also lack unlisted transactions, so trust only the
+				// revisions that it has applied.
 				limit = min(limit, applied)
 			default:
 				limit = min(limit, max(applied, c.First-1))
@@ -109,10 +112,10 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	return limit
 }
 
-// checkedUpTo returns the last revision up to which cross-shard transactions could be checked for
-// missing writes. After it, a lagging replica may lack a transaction that is no longer in the
-// member's list of commits (crossshard.Ledger). It returns math.MaxInt64 if no replica lags that
-// far.
+// checkedUpTo returns the last revision up to which the local replicas can be checked for
+// incomplete cross-shard transactions. The check uses the member's list of recent commits
+// (crossshard.Ledger). It is impossible beyond the revision of a replica that lags further than the
+// list reaches back. checkedUpTo returns math.MaxInt64 if no replica lags that far.
 func (x *localTxns) checkedUpTo(resolved, dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for _, s := range x.shards {

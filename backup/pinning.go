@@ -89,7 +89,8 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	// The barrier ensures that the file includes all earlier changes to users and roles.
+	// Wait until this member has applied all earlier changes to users and roles, so that the
+	// snapshot includes them.
 	if err := s.cfg.Cluster.Barrier(attempt); err != nil {
 		return nil, fmt.Errorf("get the latest members, users and roles: %w", err)
 	}
@@ -179,7 +180,8 @@ func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRe
 	stop := context.AfterFunc(attempt, cancel)
 	src, err := s.openRemote(life, member, w, start)
 	if !stop() && err == nil {
-		// The attempt ended just as the stream opened, which canceled the stream.
+		// The context "attempt" ended just as the stream opened. That canceled the stream, so treat
+		// the call as failed.
 		src.close()
 		err = attempt.Err()
 	}

@@ -206,8 +206,9 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	// Include the checksum, so that restoring a different file gives a different cluster ID.
 	token := fmt.Sprintf("%s\x00restored %x %d", c.InitialClusterToken, sum, c.BumpRevision)
 	if c.ShardBytes == DefaultShardBytes && s.bytes > legacyShardBytes {
-		// Given the same flags, an earlier release chooses different shard boundaries. Change the
-		// token, and with it the cluster ID, so that members restored by that release cannot join.
+		// Earlier releases had a smaller default shard size, so they split this store at different
+		// keys. Change the cluster token, and with it the cluster ID, so that members restored by
+		// such a release cannot join this cluster.
 		token += fmt.Sprint(" ", c.ShardBytes)
 	}
 	cluster, err := clusterstate.Bootstrap(c.InitialCluster, token, s.splits)

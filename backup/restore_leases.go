@@ -24,7 +24,7 @@ type restoredLease struct {
 
 // attach records that a key in the given shard was attached to the lease.
 func (l *restoredLease) attach(shard int) {
-	// The index fits, because there are at most maxShards shards.
+	// The shard's index fits in a uint16, because there are at most maxShards shards.
 	n := uint16(shard)
 	if i, found := slices.BinarySearch(l.shards, n); !found {
 		l.shards = slices.Insert(l.shards, i, n)

@@ -76,14 +76,14 @@ func takeItem(b []byte, it *item) (rest []byte, err error) {
 	return b[k+v:], nil
 }
 
-// filter selects the rows that belong in a snapshot that is compacted at revision compact: all
-// newer rows, and each key's version at that revision. Rows must arrive in key order, with each
+// filter selects the rows that belong in a snapshot. It keeps all rows above the compaction
+// revision, and each key's version as of that revision. Rows must arrive in key order, with each
 // key's newest version first. The filter also skips rows that arrive twice after a failover to
 // another replica.
 type filter struct {
 	compact, upto int64
-	// key, rev and sub identify the previous row. base is set once the key's version at the
-	// compaction revision has been seen.
+	// key, rev and sub are the key, revision and sub-revision of the previous row. The flag "base"
+	// is set once the filter has seen that key's version as of the compaction revision.
 	key      []byte
 	rev, sub int64
 	base     bool

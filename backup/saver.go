@@ -230,7 +230,8 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 	}
 }
 
-// reopen finds another replica that covers the unread span and still has the required history.
+// reopen finds another replica from which to read the rest of a shard, after the first replica has
+// failed. The new replica must cover the unread key range, and still have the required history.
 func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span) (source, error) {
 	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -239,7 +240,8 @@ func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span
 	if d == nil || d.Shard != w.shard {
 		return nil, fmt.Errorf("shard %d was merged during the snapshot; save it again", w.shard)
 	}
-	// Accept a replica at any descriptor generation, because all replicas have the same Raft log.
+	// Accept a replica with any version (generation) of the shard's descriptor. All replicas apply
+	// the same Raft log, so the required Raft index is valid for each of them.
 	w.generation = 0
 	var errs []error
 	for _, r := range d.Replicas {

@@ -61,8 +61,8 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	return sendAll(ctx, src, req.Start, max(src.compacted(), min(req.CompactRevision, req.Revision)), stream.Send)
 }
 
-// sendAll sends the leases of src and its history since revision compact, in chunks. It begins at
-// the key start.
+// sendAll sends the leases and key versions of src in chunks. It begins at the given start key, and
+// omits the history before the given compaction revision.
 func sendAll(ctx context.Context, src source, start []byte, compact int64, send func(*kvdpb.RowsChunk) error) error {
 	var buf []byte
 	var leases []*kvdpb.LeaseRecord

@@ -22,9 +22,9 @@ type source interface {
 	span() keyspace.Span
 	// compacted returns the first revision for which the source has complete history.
 	compacted() int64
-	// read passes the shard's leases to the sink, followed by the versions of all keys from the key
-	// start on. The history begins at revision compact, which must not be below compacted(). read
-	// is called only once.
+	// read passes the shard's leases to the sink, followed by the versions of all keys from the
+	// given start key on. It omits the history before the given compaction revision, which must not
+	// be below the result of compacted. read is called only once.
 	read(ctx context.Context, start []byte, compact int64, to *sink) error
 	close()
 }
@@ -42,9 +42,10 @@ type sink struct {
 // continue from another replica.
 var errSourceLost = errors.New("the replica that was being read became unavailable")
 
-// pinRequest describes the state that a replica must reach before a snapshot reads it: it must have
-// all writes up to revision. That is the case once it has applied the Raft index in applied and its
-// descriptor has the given generation. Generation 0 matches any descriptor.
+// pinRequest describes the state that a replica must reach before a snapshot reads it. The replica
+// must have all writes up to the requested revision. That is the case once it has applied the Raft
+// index in the field "applied", and its descriptor has the requested generation. Generation 0
+// matches any descriptor.
 type pinRequest struct {
 	shard               uint64
 	generation, applied uint64

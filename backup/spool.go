@@ -39,9 +39,10 @@ func (s *spool) add(it *item) error {
 }
 
 // revisionMarker returns the key of an empty row that raises the file's revision to the snapshot's
-// revision. It returns nil if the newest row already has that revision. The row is needed because
-// the newest revisions may belong to no write after a shard's owner has failed, and the file's
-// revision must not be lower than any that clients have seen.
+// revision. It returns nil if the newest row already has that revision.
+//
+// If a shard's owner fails, revisions may be assigned but never used by a write, so they have no
+// rows. Clients may have seen those revisions, so the file's revision must not be lower.
 func (s *spool) revisionMarker() []byte {
 	if s.newest >= s.revision {
 		return nil

@@ -98,8 +98,8 @@ func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*sur
 // revisionPuts tracks the keys that the current revision puts. Revisions must arrive in order.
 type revisionPuts struct {
 	rev int64
-	// one is the first key that the revision puts. Most revisions put only one key, so the set in
-	// more is allocated only for a second key.
+	// one is the first key that the revision puts. Most revisions put only one key, so the key set
+	// p.more is allocated only when a second key is put.
 	one  []byte
 	any  bool
 	more *etcdfile.KeySet
@@ -134,8 +134,8 @@ func (p *revisionPuts) has(rev int64, key []byte) bool {
 }
 
 // sampler estimates how data is distributed over the keys, in bounded memory. It samples one key
-// for about every step bytes of data, and weights each sample by the bytes since the previous
-// sample.
+// each time that about s.step bytes of data have passed. Each sample's weight is the number of
+// bytes since the previous sample.
 type sampler struct {
 	step, left int64
 	kept       []sample
