@@ -80,10 +80,12 @@ func IsTenantTarget(url string) bool {
 var ErrNoConfig = errors.New("the backup has no record of settings and tenants at that time")
 
 // ReadConfig returns the settings, rate limits and tenants that the cluster had at the time w.At.
-// It returns the next later record instead in two cases: w.At is before the first record, or w.At
-// is between a base snapshot and the next record and the log before that snapshot is corrupt or
-// missing. The result is marked as uncertain if the configuration may have changed without being
-// recorded.
+// In two cases it returns the first configuration that was recorded after w.At instead:
+//   - No configuration was recorded before w.At.
+//   - None was recorded between the last base snapshot and w.At, and the log before that snapshot
+//     is corrupt or missing.
+//
+// The result is marked as uncertain if the configuration may have changed without being recorded.
 func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err error) {
 	logs := w.Catalog.inOrder()
 	last := slices.IndexFunc(logs, func(l Log) bool { return l.To >= w.Revision && !l.Time.Before(w.At) })
@@ -91,9 +93,10 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		last = len(logs) - 1
 	}
 	at := w.At.UnixMilli()
-	// resumed is the configuration that a backup writer recorded when it started, if that was after
-	// w.At. It is used only if the log part that holds it begins before the requested point. If it
-	// differs from the result, the result is marked as uncertain.
+	// resumed is the configuration that a backup writer recorded when it started after w.At. It
+	// counts only if that writer's log begins before the requested point. If it differs from the
+	// configuration found for w.At, the time of the change is unknown, so the result is marked as
+	// uncertain.
 	var resumed *kvdpb.ArchiveConfig
 	read := func(l Log) error {
 		var inFile *kvdpb.ArchiveConfig
@@ -158,7 +161,7 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 	return found, nil
 }
 
-// supersedes reports whether a base snapshot taken at or before the time at already contains the
+// supersedes reports whether a base snapshot taken at or before the given time already contains the
 // changes to keys, users and leases in log file l.
 func (c *Catalog) supersedes(l Log, at time.Time) bool {
 	return slices.ContainsFunc(c.Bases, func(b Base) bool {

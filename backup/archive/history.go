@@ -35,7 +35,8 @@ func (p Place) lostState(err error) error {
 type listener struct {
 	// row receives a version of a key, with its revision and sub-revision.
 	row func(etcdfile.Revision, *etcdfile.KeyValue) error
-	// frame receives every frame, after row has received the frame's changes. It may be nil.
+	// frame is called with every record (frame) of a log file, after the callback "row" has
+	// received the key changes in that record. It may be nil.
 	frame func(Log, *kvdpb.ArchiveFrame) error
 	// reached is called from time to time with a revision, when all changes up to that revision and
 	// no later ones have been delivered. It may be nil.

@@ -20,9 +20,9 @@ const (
 	mergedSpan = time.Hour
 )
 
-// MergedRun is the Run value in the name of a log file that was merged from a group returned by
-// Mergeable. Backup writers never use this value as their own. Only a file with this value can
-// replace log files that have no revisions.
+// MergedRun marks a log file that was merged from a group returned by Mergeable. It takes the place
+// of the writer's random ID (Log.Run) in the file's name, and no backup writer uses it as its ID.
+// Only a file with this mark can replace log files that have no revisions.
 const MergedRun = math.MaxUint32
 
 // Mergeable returns groups of log files that can each be merged into one file. A group consists of
@@ -30,8 +30,9 @@ const MergedRun = math.MaxUint32
 // order, and stop at the first failure.
 func (c *Catalog) Mergeable(before time.Time) (groups [][]Log) {
 	all := c.inOrder()
-	// loose holds the log files without revisions that are not in any group yet. A group is skipped
-	// if the name of its merged file would wrongly imply that it contains such a file.
+	// loose holds the log files that have no revisions and are not in any group to be merged yet. A
+	// merged file's name implies which of these files it contains. A group is therefore skipped if
+	// its name would cover such a file that is not in the group.
 	loose := slices.DeleteFunc(slices.Clone(all), func(l Log) bool { return !l.Empty() })
 	var group []Log
 	size := int64(0)
@@ -70,8 +71,8 @@ func mergedName(group []Log, run uint32) Log {
 	return Log{From: group[0].From, To: last.To, Time: last.Time, Run: run}
 }
 
-// contains reports whether the merged log file l includes empty, a log file without revisions. It
-// decides from the file names alone.
+// contains reports whether the merged log file l includes the given log file, which must have no
+// revisions. It decides from the file names alone.
 func (l Log) contains(empty Log) bool {
 	return empty.Run != MergedRun && l.From <= empty.From && empty.To <= l.To && sameSpan(l, empty) && !empty.Time.After(l.Time)
 }

@@ -24,8 +24,9 @@ type observations struct {
 
 	auth   *kvdpb.ArchiveAuth
 	authAt Moment
-	// resumed holds the users and roles that a backup writer recorded when it started, if that was
-	// after the restore point. If they differ from the restored ones, the restore warns.
+	// resumed holds the users and roles that a backup writer recorded when it started after the
+	// restore point. If they differ from the restored users and roles, the change may have happened
+	// before the restore point, so the restore warns.
 	resumed   *kvdpb.ArchiveAuth
 	resumedAt time.Time
 
@@ -110,9 +111,10 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	}
 }
 
-// mayPrecede reports whether a change that was observed after the restore point may have been made
-// before it. An uncertainty of up to a second is ignored, because times are only that accurate
-// anyway. The first observation after a backup writer starts can include changes of any age.
+// mayPrecede reports whether a change may have been made before the restore point, although the
+// backup writer observed it only afterward. An uncertainty of up to a second is ignored, because
+// recorded times are no more accurate than that. A change in a writer's first observation after it
+// starts may have been made at any earlier time.
 func (o *observations) mayPrecede(seen *kvdpb.ArchiveObserved) bool {
 	at := o.point.Time
 	if at.IsZero() || seen == nil {

@@ -8,9 +8,9 @@ import (
 // This file decides which backup files have expired. It reuses the restore planning in windows.go:
 // a file expires when no restore to a point in the retention period would read it.
 
-// Obsolete returns the names of the files that are not needed to restore any time at or after
-// since. It always keeps the newest least+1 base snapshots and their log files. One snapshot is
-// taken per day, so this prevents a clock that runs ahead from emptying the backup.
+// Obsolete returns the names of the files that are not needed to restore the given time or any
+// later time. Regardless of their age, it keeps the newest least+1 base snapshots, which are taken
+// daily, and their log files. That way a clock that runs ahead cannot make the whole backup expire.
 func (c *Catalog) Obsolete(since time.Time, least int) []string {
 	return c.ObsoleteAvoiding(func(string) bool { return false }, since, least)
 }
@@ -34,9 +34,9 @@ func (c *Catalog) ObsoleteAvoiding(corrupt func(name string) bool, since time.Ti
 	return names
 }
 
-// firstNeeded returns the base snapshot that is needed to restore the earliest restorable point at
-// or after since. If the backup ends before since, it returns the snapshot needed for the newest
-// point. The catalog must have a base snapshot.
+// firstNeeded returns the oldest base snapshot that is needed to restore the given time or any
+// later time. If the backup ends before that time, it returns the snapshot that is needed to
+// restore the backup's newest state. The catalog must have a base snapshot.
 func (c *Catalog) firstNeeded(since time.Time) Base {
 	windows := c.Windows()
 	i := slices.IndexFunc(windows, func(w Window) bool { return !w.To.Time.Before(since) })
@@ -44,7 +44,7 @@ func (c *Catalog) firstNeeded(since time.Time) Base {
 		i = len(windows) - 1
 	}
 	w := windows[i]
-	// Find a lower bound for the cluster's revision at the time since: the revision of the last
+	// Find a lower bound for the cluster's revision at the given time: the revision of the last
 	// base snapshot before that time.
 	point := Moment{w.From.Revision, later(w.From.Time, since)}
 	for _, b := range c.Bases {
@@ -60,9 +60,10 @@ func (c *Catalog) firstNeeded(since time.Time) Base {
 	return p.base
 }
 
-// Superseded reports whether c, a timeline that is no longer written, has expired. That requires
-// that c ended before since, and that the timeline current has stored more than least base
-// snapshots after c ended. The second condition guards against a clock that runs ahead.
+// Superseded reports whether c, a timeline that is no longer written, has expired. Two conditions
+// must hold. First, c ended before the given time. Second, the current timeline has stored more
+// base snapshots since then than the parameter "least". The second condition keeps a clock that
+// runs ahead from expiring c early.
 func (c *Catalog) Superseded(current *Catalog, since time.Time, least int) bool {
 	end, newer := c.Latest(), 0
 	for _, b := range current.Bases {

@@ -78,7 +78,8 @@ func (r *Reader) Next() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// begin opens the next part and returns its head frame.
+// begin opens the log file's next checksummed section (part), and returns the section's header
+// record.
 func (r *Reader) begin() (*kvdpb.ArchiveFrame, error) {
 	p, err := r.next()
 	if err != nil {
@@ -119,7 +120,7 @@ func (r *Reader) open(content io.Reader) (io.Reader, error) {
 	return plain, nil
 }
 
-// frame reads the next frame.
+// frame reads the log file's next length-prefixed record (frame).
 func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 	var head [frameHeader]byte
 	if _, err := io.ReadFull(r.frames, head[:]); err != nil {

@@ -99,8 +99,9 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 }
 
 // revisionAt returns the revision that was current at the given time, like [Catalog.At]. The
-// difference is that within one second after a base snapshot, it returns at least the snapshot's
-// revision. That is needed because the cluster records the time of a revision up to a second late.
+// cluster records the time of a revision up to a second late, so At may return too low a revision
+// right after a base snapshot. For a time within one second after a snapshot, revisionAt therefore
+// returns at least the snapshot's revision.
 func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int64, error) {
 	moments, err := c.momentsAround(ctx, from, at)
 	if err != nil {

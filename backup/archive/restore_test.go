@@ -263,7 +263,7 @@ func TestPruningKeepsFilesNeededForRetentionPeriod(t *testing.T) {
 
 // Pruning keeps the older files that a restore needs in order to avoid a corrupt file. It does not
 // keep a base snapshot whose following log file is corrupt.
-func TestPruningKeepsFallbacksForCorruptFiles(t *testing.T) {
+func TestPruningKeepsOlderBackupFilesIfNewerOnesAreCorrupt(t *testing.T) {
 	c := dailyCatalog(6)
 	since := day(3).Add(time.Hour)
 	is := func(bad string) func(string) bool { return func(name string) bool { return name == bad } }

@@ -28,7 +28,8 @@ const (
 // UnclearError means that the backup cannot determine which revision was current at the time At.
 type UnclearError struct {
 	At time.Time
-	// Between lists the intervals that contain At, as consecutive pairs of start and end.
+	// Between lists the intervals of the backup's history that contain the requested time. Each
+	// interval takes two elements: its start, followed by its end.
 	Between []Moment
 }
 
@@ -56,8 +57,9 @@ func (c *Catalog) At(ctx context.Context, from Place, at time.Time) (int64, erro
 // complete reports whether the log has every revision in (after, to].
 func (c *Catalog) complete(after, to int64) bool { return c.Reach(after+1) >= to }
 
-// momentsAround returns (revision, time) pairs for looking up the time at. It takes one pair from
-// each file name, and more precise pairs from the content of the log files near that time.
+// momentsAround returns the (revision, time) pairs that are needed to find the revision at the
+// given time. It takes one pair from each file name, and more precise pairs from the content of the
+// log files near that time.
 func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) ([]Moment, error) {
 	var moments []Moment
 	for _, b := range c.Bases {
@@ -88,8 +90,8 @@ func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) (
 	return moments, nil
 }
 
-// findRevision returns the revision that was current at the given time. whole reports whether the
-// backup has every revision in (after, to].
+// findRevision returns the revision that was current at the given time. The callback "whole" must
+// report whether the backup has every revision in the range (after, to].
 func findRevision(moments []Moment, at time.Time, whole func(after, to int64) bool) (int64, error) {
 	if len(moments) == 0 {
 		return 0, fmt.Errorf("the backup is empty")

@@ -18,7 +18,8 @@ import (
 const (
 	// frameHeader is the size of a frame's header, which holds a length and a checksum.
 	frameHeader = 8
-	// blockBytes is the approximate uncompressed size of a block.
+	// blockBytes is the approximate uncompressed size of a block, which is a group of changes that
+	// is compressed together in a log file.
 	blockBytes = 1 << 20
 	// momentBytes is the approximate encoded size of an ArchiveMoment.
 	momentBytes = 16
@@ -137,9 +138,10 @@ func (w *Writer) Config(config *kvdpb.ArchiveConfig) error {
 	return w.flush()
 }
 
-// Link sets two timestamps that let a restore detect a missing state file, which is a log file
-// without revisions that changes users, roles or leases. stateMs is the time in this file's name,
-// if this is a state file. previousStateMs is the same for the previous file. See kvdpb.ArchiveEnd.
+// Link records two timestamps that let a restore detect a missing state file. A state file is a log
+// file that has no revisions but changes users, roles or leases. If this file is a state file,
+// stateMs is the time in its name. If the last file that was stored and kept is a state file,
+// previousStateMs is the time in that file's name. See kvdpb.ArchiveEnd.
 func (w *Writer) Link(stateMs, previousStateMs int64) {
 	w.stateMs, w.previousStateMs = stateMs, previousStateMs
 }
