@@ -90,7 +90,7 @@ func (d *Dir) clear() error {
 		return err
 	}
 	for _, e := range entries {
-		// Leave other files alone.
+		// Remove only the files and subdirectories that hold a member's data.
 		if slices.Contains(own, strings.TrimSuffix(e.Name(), ".tmp")) {
 			if err := os.RemoveAll(d.Join(e.Name())); err != nil {
 				return err
