@@ -40,7 +40,7 @@ func (m *KeyMap[V]) Each(fn func(V)) {
 	}
 }
 
-// KeySet is a set of keys; see KeyMap.
+// KeySet is a set of keys. Like KeyMap, it stores only a hash of each key, to save memory.
 type KeySet struct{ keys *KeyMap[struct{}] }
 
 // NewKeySet returns an empty set.

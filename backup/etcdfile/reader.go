@@ -31,8 +31,9 @@ type namedBucket struct {
 }
 
 const (
-	// sectorLen is a divisor of every database's size. As in etcd, a file whose size modulo
-	// sectorLen equals the length of a SHA-256 has a checksum appended.
+	// sectorLen is used to detect whether a file ends in a checksum, as in etcd. A database's size
+	// is always a multiple of sectorLen. If the file is 32 bytes longer than such a multiple, those
+	// bytes are a SHA-256 checksum.
 	sectorLen = 512
 	// maxBuckets limits the number of buckets in a file. etcd has ten.
 	maxBuckets = 64

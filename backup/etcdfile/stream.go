@@ -12,7 +12,8 @@ import (
 type Source interface {
 	// Rows lists the versions of keys in revision order, as Writer.Row takes them.
 	Rows(ctx context.Context, add func(rev, kv []byte) error) error
-	// RowSizes lists the same rows with the length of each encoded KeyValue.
+	// RowSizes lists the same rows as the method Rows, but passes only the length of each encoded
+	// KeyValue instead of its bytes.
 	RowSizes(ctx context.Context, add func(rev []byte, size int) error) error
 	// Leases lists the leases in the order of their IDs as unsigned numbers.
 	Leases(ctx context.Context, add func(Lease) error) error

@@ -43,7 +43,8 @@ type element struct {
 // node is a leaf or branch that has not been written yet.
 type node struct {
 	elements []element
-	// data holds the elements' keys and values in order. A dry run leaves the values out.
+	// data holds the elements' keys and values in order. The values are left out if the pages are
+	// only being counted, not written (a dry run).
 	data []byte
 	// size is the encoded size without the page header.
 	size int
@@ -57,7 +58,7 @@ func (n *node) add(e element, key, value []byte) {
 
 func (n *node) reset() { *n = node{elements: n.elements[:0], data: n.data[:0]} }
 
-// fits reports whether another element fits in the pages that the node already needs.
+// fits reports whether the B+tree node can take another element without needing an additional page.
 func (n *node) fits(e element) bool {
 	return pageCount(n.size+elementLen+e.keyLen+e.valueLen) == pageCount(n.size)
 }
@@ -102,7 +103,8 @@ func (p *pageWriter) write(n *node, kind uint16) (uint64, error) {
 type tree struct {
 	pages *pageWriter
 	leaf  node
-	// branches are the open nodes above the leaf, from the bottom up.
+	// branches holds the B+tree's unfinished branch nodes, one per level, from the leaf's parent
+	// upward.
 	branches []*node
 	last     []byte
 }
@@ -111,7 +113,8 @@ func (t *tree) put(key, value []byte) error {
 	return t.add(element{keyLen: len(key), valueLen: len(value)}, key, value)
 }
 
-// add adds a row. The bytes are copied. In a dry run, value is ignored in favor of e.valueLen.
+// add adds a row to the B+tree, and copies its bytes. If the pages are only being counted, not
+// written, it ignores the value and uses only its length, e.valueLen.
 func (t *tree) add(e element, key, value []byte) error {
 	switch {
 	case len(key) == 0:
@@ -136,7 +139,8 @@ func (t *tree) add(e element, key, value []byte) error {
 	return nil
 }
 
-// close writes a node, empties it, and adds it to the branch at index parent.
+// close writes a finished B+tree node, adds it as a child to t.branches[parent], and empties it for
+// reuse.
 func (t *tree) close(n *node, kind uint16, parent int) error {
 	id, err := t.pages.write(n, kind)
 	if err != nil {
@@ -163,7 +167,7 @@ func (t *tree) close(n *node, kind uint16, parent int) error {
 	return nil
 }
 
-// finish writes the open nodes and returns the page of the root.
+// finish writes the B+tree's remaining unwritten nodes, and returns the ID of the root page.
 func (t *tree) finish() (uint64, error) {
 	n, kind := &t.leaf, uint16(flagLeaf)
 	for parent := 0; parent < len(t.branches); parent++ {
