@@ -40,12 +40,12 @@ const (
 // Sorter takes rows in any order and returns them sorted by key. It is not safe for concurrent use.
 type Sorter struct {
 	opts Options
-	// Add appends rows to filling, while a background goroutine writes spilling to the file as a
-	// sorted run.
+	// filling is the buffer to which Add appends rows. spilling is the buffer that a background
+	// goroutine is writing to the file in sorted order.
 	filling, spilling buffer
-	// spilled receives the result of the background goroutine that writes a run, and is nil if no
-	// such goroutine is running. Until the result is received, that goroutine owns spilling, file
-	// and runs.
+	// spilled receives the result of the background goroutine that writes a sorted buffer to the
+	// file. It is nil if no such goroutine is running. Until the result is received, only that
+	// goroutine may use s.spilling, s.file and s.runs.
 	spilled chan error
 	// err is the first error from writing a sorted run to the file.
 	err error
