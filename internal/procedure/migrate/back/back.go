@@ -68,8 +68,9 @@ type replicator struct {
 	leases  *replay.Leases
 	// there reads from the destination etcd.
 	there *source.Source
-	// reached is the etcd's revision. skipped counts the filler writes for revisions that kvd
-	// skipped. The goroutine that runs send owns both fields.
+	// reached is the etcd's revision. skipped counts the dummy writes that advanced the etcd past
+	// revision numbers that kvd never used. Only the goroutine that runs replicator.send may access
+	// these fields.
 	reached int64
 	skipped int64
 	// planned is the last revision that was added to the send queue. current is kvd's current
@@ -251,7 +252,7 @@ func (c *replicator) take(ctx context.Context, batch *source.Batch) error {
 	return c.queue.put(ctx, nil)
 }
 
-// plan queues the next revision.
+// plan adds the next kvd revision to the queue of revisions to send to the etcd.
 func (c *replicator) plan(ctx context.Context, next *step) error {
 	c.planned = next.number
 	return c.queue.put(ctx, next)
@@ -268,8 +269,8 @@ func (c *replicator) fill(ctx context.Context, to int64) error {
 	return nil
 }
 
-// many is the number of events in one revision at which single-key deletes start to be merged into
-// range deletes, to stay within etcd's request size limit.
+// many is the number of events from which a revision counts as large. In a large revision,
+// single-key deletes are merged into range deletes, to stay within etcd's request size limit.
 const many = 1000
 
 // ops converts a revision's events to operations. In a large revision, consecutive deletions become

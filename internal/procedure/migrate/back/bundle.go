@@ -23,8 +23,8 @@ type step struct {
 	number int64
 	events []*mvccpb.Event
 	bytes  int
-	// skipped is set if kvd skipped this revision number, in which case the step only writes the
-	// filler key Scratch.
+	// skipped is set if kvd never used this revision number. The step then writes only a filler key
+	// (the constant Scratch), so that the etcd's revision advances too.
 	skipped bool
 }
 
@@ -38,8 +38,8 @@ func (s *step) joins(maxOps int) bool { return len(s.events) <= min(joinedEvents
 // reordered or repeated.
 type bundle struct {
 	steps []*step
-	// touches maps each key to the steps that change it, in order. It is nil if the bundle has a
-	// single step.
+	// touches maps each key to the bundle's revisions (steps) that change it, in order. It is nil
+	// if the bundle has a single revision.
 	touches map[string][]touch
 	root    *fork
 }
@@ -51,8 +51,8 @@ type touch struct {
 }
 
 // fork is a node of the decision tree that determines how many of a bundle's revisions the etcd has
-// applied. An inner node evaluates the compare in ask and continues with yes or no. A leaf has no
-// compare, and its field has holds the number of applied revisions.
+// applied. An inner node has a compare (the field ask) and one child for each outcome. A leaf has
+// no compare. It stores the number of applied revisions in the field "has".
 type fork struct {
 	ask     *etcdserverpb.Compare
 	yes, no *fork
@@ -87,14 +87,15 @@ func newBundle(steps []*step) *bundle {
 	return b
 }
 
-// tell builds a decision tree that determines how many steps the etcd has applied, given that the
-// number is between least and most. It returns nil if compares cannot distinguish these cases.
+// tell builds a decision tree of etcd compares that determines how many of the bundle's revisions
+// the etcd has applied. That number must be known to lie in the range [least, most]. tell returns
+// nil if compares cannot distinguish all numbers in that range.
 func (b *bundle) tell(least, most int) *fork {
 	if least == most {
 		return &fork{has: least}
 	}
-	// The tree can split at any step that a compare can detect. Try the middle first, to keep the
-	// tree shallow.
+	// Look for a revision for which a compare can tell whether the etcd has applied it, and branch
+	// there. Try the middle of the range first, to keep the decision tree shallow.
 	middle := (least + most + 1) / 2
 	for away := 0; away <= most-least; away++ {
 		for _, at := range [2]int{middle - away, middle + away} {
@@ -113,9 +114,9 @@ func (b *bundle) tell(least, most int) *fork {
 	return nil
 }
 
-// asks returns a compare that is true if and only if the etcd has applied step number at, given
-// that the number of applied steps is between least and most. It returns nil if there is no such
-// compare.
+// asks returns an etcd compare that tests whether the etcd has applied b.steps[at-1], which is one
+// revision of the bundle. The compare is valid only while the number of applied revisions is in the
+// range [least, most]. asks returns nil if there is no such compare.
 func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 	s := b.steps[at-1]
 	for _, e := range s.events[:min(len(s.events), joinedEvents)] {
@@ -126,8 +127,9 @@ func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 			case t.step > at:
 				clear = clear && t.deletes == deletes
 			case deletes:
-				// A missing key proves that this delete was applied only if the key exists after
-				// each of the earlier steps.
+				// The compare would test that the deleted key is missing. That proves nothing if
+				// the key was also missing earlier in the bundle, because an earlier revision
+				// deletes or creates it.
 				clear = clear && !t.deletes && !t.creates
 			}
 		}
@@ -158,7 +160,8 @@ func absent(key []byte) *etcdserverpb.Compare {
 	}
 }
 
-// request returns the bundle's transaction. ops holds the operations of each step.
+// request returns the etcd transaction that applies the bundle's next unapplied revision. ops holds
+// the operations of each revision.
 func (b *bundle) request(ops [][]*etcdserverpb.RequestOp) *etcdserverpb.TxnRequest {
 	return b.root.request(ops)
 }

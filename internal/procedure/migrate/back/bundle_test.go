@@ -100,7 +100,7 @@ func story(random *rand.Rand, keys, length int) (steps []*step, history []string
 
 // Sending each bundle's transaction to a fake etcd must reproduce a random history exactly, even if
 // some requests are repeated.
-func TestBundledRevisionsApplyOnceDespiteRepeatedRequests(t *testing.T) {
+func TestBatchedRevisionsApplyOnceDespiteRepeatedRequests(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		steps, history := story(random, 2+random.IntN(8), 200)
@@ -125,7 +125,7 @@ func TestBundledRevisionsApplyOnceDespiteRepeatedRequests(t *testing.T) {
 
 // A bundle ends before the first revision for which no compare can tell whether the etcd has
 // applied it.
-func TestBundleEndsBeforeRevisionThatNoCompareCanDetect(t *testing.T) {
+func TestRevisionsAreBatchedOnlyIfComparesCanTellWhichWereApplied(t *testing.T) {
 	put := func(number int64, key string) *step {
 		return &step{number: number, events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: number, CreateRevision: number}}}}
 	}

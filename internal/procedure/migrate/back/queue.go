@@ -12,13 +12,14 @@ const (
 	queueBytes = 16 << 20
 )
 
-// sendQueue holds the revisions that wait to be sent, in order. A nil entry marks the end of a
-// batch, so that progress is reported even without changes.
+// sendQueue holds the kvd revisions that wait to be sent to the etcd, in order. A nil entry marks
+// the end of a batch that was read from kvd. It wakes the sender, so that progress is reported even
+// if the batch had no changes.
 type sendQueue struct {
 	steps    chan *step
 	capacity *semaphore.Weighted
-	// first is a revision that was already received from steps but did not fit in the previous
-	// bundle. The next call of take returns it first.
+	// first is a revision that was already received from the channel q.steps, but did not fit in
+	// the previous group of revisions to send. The next call of sendQueue.take returns it first.
 	first *step
 }
 
@@ -26,10 +27,10 @@ func newSendQueue() *sendQueue {
 	return &sendQueue{steps: make(chan *step, queueSteps), capacity: semaphore.NewWeighted(queueBytes)}
 }
 
-// weight returns how much of queueBytes a step uses.
+// weight returns the number of bytes that a queued revision counts toward the queue's size limit.
 func weight(s *step) int64 { return int64(min(s.bytes, queueBytes)) }
 
-// put adds a step, and waits while the queue is full.
+// put adds a revision to the send queue. It waits while the queue is full.
 func (q *sendQueue) put(ctx context.Context, s *step) error {
 	if s != nil {
 		if err := q.capacity.Acquire(ctx, weight(s)); err != nil {
@@ -44,9 +45,9 @@ func (q *sendQueue) put(ctx context.Context, s *step) error {
 	}
 }
 
-// take waits for the queue, and removes the revisions to send together in the next bundle. It
-// returns either up to most small revisions, or a single revision that is too large to be bundled.
-// The result may be empty.
+// take waits for an entry in the queue, and removes the revisions to send together next. It returns
+// either several small revisions, or a single revision that is too large to be combined with
+// others. The parameter "most" limits the number of revisions. The result may be empty.
 func (q *sendQueue) take(ctx context.Context, most, maxOps int) (some []*step, err error) {
 	next, bytes := q.first, 0
 	q.first = nil
@@ -73,7 +74,8 @@ func (q *sendQueue) take(ctx context.Context, most, maxOps int) (some []*step, e
 	}
 }
 
-// done releases the queue capacity of sent steps.
+// done frees the space that the given revisions took in the queue. Call it after they have been
+// sent.
 func (q *sendQueue) done(steps []*step) {
 	for _, s := range steps {
 		q.capacity.Release(weight(s))

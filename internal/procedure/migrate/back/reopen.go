@@ -16,9 +16,10 @@ import (
 // reopen makes the etcd that was the migration's source writable again by lifting its fence, and
 // keeps its leases alive.
 //
-// While the etcd is fenced, leases that expire are not deleted, and can no longer be renewed. Once
-// the fence is lifted, etcd would delete them immediately, using revisions that kvd has assigned to
-// other writes. A new leader resets all lease TTLs, so the leader is changed first.
+// A lease that expires while the etcd is fenced is not deleted, but can no longer be renewed. The
+// etcd would delete such leases as soon as the fence is lifted. Those deletes would use up revision
+// numbers that kvd has assigned to other writes. To prevent that, reopen first changes the etcd's
+// leader, because a new leader resets all lease TTLs.
 func (c *replicator) reopen(ctx context.Context) error {
 	if err := fence.Reserve(ctx, c.To); err != nil {
 		return err
@@ -86,8 +87,9 @@ func (c *replicator) changeLeader(ctx context.Context) error {
 		}
 		return nil
 	}
-	// Only the leader accepts this request, and each attempt goes to the next member. Skip a
-	// transfer to the current leader, for which etcd would report success.
+	// Only the leader accepts a leadership transfer, and each retry goes to the next member. Never
+	// choose the current leader as the target, because etcd would report success without changing
+	// the leader.
 	next := 0
 	return c.retrier.Do(ctx, "changing the etcd's leader", func(ctx context.Context) error {
 		status, err := pb.NewMaintenanceClient(c.To.ActiveConnection()).Status(ctx, &pb.StatusRequest{})

@@ -52,7 +52,7 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 		}
 		ops[i] = all
 	}
-	// All requests are identical, so marshal only once.
+	// The same transaction is sent once per revision, so marshal it only once.
 	message, err := proto.Marshal(b.request(ops))
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)
@@ -74,8 +74,8 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	return nil
 }
 
-// request sends a bundle's transaction to the etcd once, with retries, and checks that the etcd's
-// resulting revision is the expected one.
+// request sends one copy of a bundle's transaction to the etcd, and retries if that fails. It then
+// checks that the etcd's resulting revision is the expected one.
 func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
