@@ -131,7 +131,7 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 
 // Raise must reject a kvd source, because kvd's alarm does not block writes that are already in
 // flight.
-func TestRaisingEtcdFenceOnKvdSourceIsRejected(t *testing.T) {
+func TestEtcdWriteFenceRefusesToRunAgainstKvdCluster(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.kvd})

@@ -55,7 +55,7 @@ func values(all []*mvccpb.Event, prefix string) map[string][]string {
 
 // A prefix is copied from etcd to kvd by a process that is killed repeatedly. Each change arrives
 // once.
-func TestPrefixCopySurvivesKills(t *testing.T) {
+func TestKeyPrefixCopyResumesAfterBeingKilled(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.etcd})

@@ -14,7 +14,7 @@ import (
 )
 
 // etcd 3.4 has no AuthStatus call.
-func TestPreflightDetectsAuthWithoutAuthStatus(t *testing.T) {
+func TestPreflightDetectsEnabledAuthOnEtcdThatLacksAuthStatusCall(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})

@@ -146,7 +146,7 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 
 // Clients work through proxies during a migration from etcd to kvd and back. They get no errors,
 // and see a history that is consistent with a single cluster.
-func TestProxyHidesCutoverAndRollback(t *testing.T) {
+func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
