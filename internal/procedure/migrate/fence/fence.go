@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Notice is the minimum time between fencing the source (Raise) and opening the new cluster. For
-// that long, a proxy may keep sending reads to the source without checking for the fence again.
+// Notice is the minimum time between blocking the source's writes (Raise) and allowing writes on
+// the new cluster. It gives proxies time to notice the fence. Until they do, they may keep sending
+// reads to the source.
 const Notice = time.Second
 
 // Held describes a source cluster whose writes are blocked by the fence.
@@ -28,7 +29,8 @@ type Held struct {
 	ClusterID uint64
 }
 
-// ErrKvd means that the source is kvd, which must be fenced with Hold instead of Raise.
+// ErrKvd means that the source is a kvd cluster. To block its writes, call the function Hold
+// instead of Raise.
 var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
 
 // CorruptError means that members of the source already have a real CORRUPT alarm, as opposed to
