@@ -21,8 +21,9 @@ import (
 const (
 	// pollInterval is how often the source is polled for new, expired and revoked leases.
 	pollInterval = time.Second
-	// orphan is the TTL for the copy of a lease that had already expired or been revoked at the
-	// source when it was first needed. The copy is revoked as soon as its keys are deleted.
+	// orphan is the TTL of a placeholder lease in the destination. A placeholder is granted if a
+	// copied key refers to a lease that has already expired or been revoked at the source. It is
+	// revoked as soon as its keys are deleted.
 	orphan = time.Hour
 	// grants limits the number of concurrent LeaseGrant requests.
 	grants = 16
@@ -114,7 +115,8 @@ func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
 	return calls.Wait()
 }
 
-// keep renews a lease until Reached removes it. The client uses one stream for all keep-alives.
+// keep sends keep-alives for a lease to the destination, until Leases.Reached revokes the lease.
+// The etcd client shares one stream among the keep-alives of all leases.
 func (l *Leases) keep(id int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

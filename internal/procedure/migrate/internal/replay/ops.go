@@ -38,9 +38,9 @@ func Delete(key []byte) *etcdserverpb.RequestOp {
 	}}
 }
 
-// Nest groups operations into nested transactions with the same effect and order. The result has at
-// most width operations, and is valid on a server whose --max-txn-ops is budget. width must not
-// exceed budget.
+// Nest groups operations into nested transactions with the same effect and order. The parameter
+// "budget" is the server's --max-txn-ops, which the result stays within. The parameter "width"
+// limits the number of top-level operations in the result, and must not exceed the budget.
 func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.RequestOp, error) {
 	if len(ops) <= width {
 		return ops, nil
@@ -64,8 +64,8 @@ func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.Req
 	return nil, fmt.Errorf("%d operations do not fit into one transaction: the server allows %d", len(ops), budget)
 }
 
-// nest builds a tree of nested transactions. The root has at most width children, and the parameter
-// each limits the children of all other nodes.
+// nest builds a tree of nested transactions. The parameter "width" limits the number of top-level
+// operations. The parameter "each" limits the number of operations in every nested transaction.
 func nest(ops []*etcdserverpb.RequestOp, width, each int) []*etcdserverpb.RequestOp {
 	if len(ops) <= width {
 		return ops
