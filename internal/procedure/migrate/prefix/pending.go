@@ -49,7 +49,7 @@ func (p *pending) add(key []byte, op *etcdserverpb.RequestOp) {
 	p.bytes += sizeOf(op)
 }
 
-// take returns the operations and starts a new transaction.
+// take returns the operations collected so far, and empties p for the next transaction.
 func (p *pending) take() []*etcdserverpb.RequestOp {
 	ops := p.ops
 	*p = pending{after: p.after}

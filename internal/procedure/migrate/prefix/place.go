@@ -128,7 +128,7 @@ func (c *copier) withoutEnded(ctx context.Context, ops []*etcdserverpb.RequestOp
 	return errLeaseEnded
 }
 
-// forget deletes the checkpoint.
+// forget deletes the key in the destination that stores the copy's progress (the checkpoint).
 func (c *copier) forget(ctx context.Context) error {
 	return c.retrier.Do(ctx, "finishing the copy", func(ctx context.Context) error {
 		_, err := c.kv().DeleteRange(ctx, &etcdserverpb.DeleteRangeRequest{Key: c.place.key()})

@@ -32,7 +32,7 @@ type Config struct {
 	Finish bool
 	// MaxTxnOps is the destination's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
-	// OnProgress, if set, is called after each step.
+	// OnProgress, if set, is called with the copy's current progress as the copy advances.
 	OnProgress func(Progress)
 	Logger     *zap.Logger
 }
@@ -78,7 +78,8 @@ type copier struct {
 	Config
 	src, dst *source.Source
 	retrier  retry.Retrier
-	// leases is nil if the source and the destination are the same cluster.
+	// leases mirrors the source's leases in the destination. It is nil if the source and the
+	// destination are the same cluster.
 	leases *replay.Leases
 	same   bool
 	run    string
@@ -187,7 +188,8 @@ func (c *copier) lookForEnded(ctx context.Context) error {
 	return nil
 }
 
-// again resets the checkpoint, so that all keys are compared at the source's current revision.
+// again makes the copy start over. It resets the stored progress (checkpoint), so that all keys are
+// compared with the source's keys at its current revision.
 func (c *copier) again(ctx context.Context) error {
 	revision, err := c.src.Revision(ctx)
 	if err != nil {
@@ -360,8 +362,8 @@ func (c *copier) take(ctx context.Context, batch *source.Batch) error {
 	return nil
 }
 
-// apply adds a revision to the pending transaction. A revision that does not fit is written in its
-// own transactions.
+// apply adds the changes of one source revision to the pending transaction for the destination. A
+// revision that does not fit is written separately, in one or more transactions.
 func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 	if revision.Begins {
 		c.seen = 0
@@ -424,7 +426,8 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 	return nil
 }
 
-// flush commits the pending revisions.
+// flush commits the source revisions in the pending transaction to the destination, and updates the
+// copy's stored progress.
 func (c *copier) flush(ctx context.Context) error {
 	if c.pending.revision == 0 {
 		return nil
