@@ -88,7 +88,8 @@ func New(cfg Config) (*Proxy, error) {
 		}
 	}
 	p.pausedSince.Store(p.began.UnixNano())
-	// Without a destination there is no cutover to wait for.
+	// If a destination is configured, hold back requests until the proxy knows which cluster is
+	// active. Without a destination, forward them immediately.
 	p.routing.Store(&routing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
 	p.calls = grpc.NewServer(
 		grpc.ForceServerCodecV2(verbatim.Frames{}), grpc.UnknownServiceHandler(p.handle),

@@ -105,8 +105,9 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 			if up == nil || at != now.side {
 				cancel()
 				var streamCtx context.Context
-				// Cancel the stream when the proxy switches clusters. A fenced cluster never
-				// responds to a keep-alive for a lease that has expired there.
+				// Cancel the stream when the proxy switches clusters. Otherwise a keep-alive could
+				// wait forever, because a fenced cluster never responds to a keep-alive for an
+				// expired lease.
 				streamCtx, cancel = p.whileAt(ctx, now.side)
 				var err error
 				if up, err = now.side.stream(streamCtx, keepAliveMethod); err != nil {
@@ -159,8 +160,8 @@ func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// observeOn forwards an Observe stream from the cluster at, until the proxy switches to the other
-// cluster.
+// observeOn forwards an election's Observe stream from the given cluster to the client, until the
+// proxy switches to the other cluster.
 func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *verbatim.Frame, last **mvccpb.KeyValue) error {
 	ctx, cancel := p.whileAt(ctx, at)
 	defer cancel()

@@ -16,23 +16,24 @@ const (
 	// cutover.
 	checkInterval = 200 * time.Millisecond
 	checkTimeout  = 2 * time.Second
-	// checkValidity is how long the proxy keeps forwarding requests after a check found the active
-	// cluster unfenced. It is shorter than fence.Notice, so no cutover can complete within that
-	// time.
+	// checkValidity is how long the proxy keeps forwarding requests after a check found that the
+	// active cluster is not fenced. No cutover can complete within this time, because a cutover
+	// waits longer (fence.Notice) after it raises the fence.
 	checkValidity = 700 * time.Millisecond
 )
 
 // routing is the immutable state that says where requests go.
 type routing struct {
 	side *side
-	// paused makes requests wait.
+	// paused is set while the proxy holds back client requests for a cutover.
 	paused bool
-	// over is closed when the routing is replaced.
+	// over is closed when the proxy replaces this routing value with a new one.
 	over chan struct{}
 }
 
-// setRouting routes requests to the cluster to, or holds them back if paused is true. It does
-// nothing if another goroutine has already replaced the routing old.
+// setRouting routes requests to the given cluster, or holds them back if paused is true. The
+// parameter "old" is the routing that the caller last read. setRouting does nothing if another
+// goroutine has replaced that routing since.
 func (p *Proxy) setRouting(old *routing, to *side, paused bool) {
 	next := &routing{side: to, paused: paused, over: make(chan struct{})}
 	if !p.routing.CompareAndSwap(old, next) {
@@ -61,8 +62,8 @@ func (p *Proxy) turn(ctx context.Context) {
 	}
 }
 
-// lookAfter checks whether the active cluster is fenced. It skips the check if one that began after
-// since has already found the cluster unfenced.
+// lookAfter checks whether the active cluster is fenced. It skips the check if another check, which
+// began after the given time, has already found no fence.
 func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 	select {
 	case p.looking <- struct{}{}:
@@ -86,10 +87,10 @@ type looked struct {
 // lookOnce checks whether the active cluster is fenced. If so, it pauses requests, and switches to
 // the other cluster as soon as that cluster accepts writes.
 //
-// A cluster without a fence may still be outdated, because a rollback lifts the old source's fence
-// and marks it as reserved instead (fence.Reserve). lookOnce checks for that mark only if there was
-// no recent successful check. Regular checks cannot miss the fence, because the fence lasts longer
-// than the interval between them.
+// A cluster without a fence may still be outdated: a rollback lifts the old source's fence, and
+// instead marks it as not ready for clients (fence.Reserve). lookOnce looks for that mark only if
+// there was no recent successful check. With regular checks the proxy has already seen the fence,
+// because the fence lasts longer than the interval between two checks.
 func (p *Proxy) lookOnce(ctx context.Context) error {
 	now := p.routing.Load()
 	began := time.Now()
@@ -186,7 +187,7 @@ func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 // moved reports whether the proxy has switched from the given cluster to the other one.
 func (p *Proxy) moved(from *side) bool { return p.routing.Load().side != from }
 
-// whileAt returns a context that is canceled when the proxy switches from the cluster at to the
+// whileAt returns a context that is canceled when the proxy switches from the given cluster to the
 // other cluster.
 func (p *Proxy) whileAt(ctx context.Context, at *side) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)

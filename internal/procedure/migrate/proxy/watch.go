@@ -29,10 +29,10 @@ type watcher struct {
 	created, canceled bool
 	// next is the first revision that the client has not received completely.
 	next int64
-	// has and came prevent duplicate events when a stream breaks within a fragmented response. Both
-	// count events from revision next on: has counts those that the client has received, and came
-	// counts those that the current server stream has delivered. Only events beyond has are
-	// forwarded.
+	// These two counters prevent duplicate events when a server stream breaks within a fragmented
+	// response. Both count events from revision w.next on. w.has counts the events that the client
+	// has received. w.came counts the events that the current server stream has delivered. The
+	// first w.has events of a stream are not forwarded again.
 	has, came int
 }
 
@@ -97,7 +97,8 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// clientError ends the client's stream with err, instead of resuming it.
+// clientError wraps an error that must end the client's watch stream. After such an error, the
+// proxy does not resume the watches on a new server stream.
 type clientError struct{ err error }
 
 func (e *clientError) Error() string { return "the client's stream has ended" }
@@ -237,9 +238,9 @@ func (w *watching) resume() error {
 	return nil
 }
 
-// catchUp requests a progress notification from a cluster that is fenced for a cutover, to advance
-// the resume revision of all watches. Otherwise an idle watch would resume on the other cluster at
-// a revision that is already compacted.
+// catchUp requests a progress notification from a cluster that is fenced for a cutover. The
+// notification advances the revision at which each watch will resume on the other cluster. Without
+// it, an idle watch could resume at an old revision that is already compacted there.
 func (w *watching) catchUp(where *routing, side *side) {
 	if where.paused && where.side == side && len(w.watchers) > 0 {
 		w.outbox = append(w.outbox, progress)
@@ -375,9 +376,9 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	watcher.came += len(response.Events)
 	watcher.has = max(watcher.has, watcher.came)
 	if !response.Fragment {
-		// This response is complete, so advance the resume revision. An earlier stream may have
-		// split the events differently, so keep count of the later events that the client already
-		// has.
+		// This response is not a fragment, so the watch can now resume after its last revision. The
+		// client may already have some later events, from fragments of an earlier stream. Keep
+		// their count, so that they are not forwarded twice.
 		watcher.next, watcher.has, watcher.came = last+1, watcher.has-watcher.came, 0
 	}
 	if response.Events = response.Events[known:]; len(response.Events) == 0 {
