@@ -33,15 +33,16 @@ type assembler struct {
 	// held buffers the events of a revision that may be incomplete.
 	held      []*mvccpb.Event
 	heldBytes int
-	// parts identifies the revision that has been delivered only in part, with the number and hash
-	// of its delivered events.
+	// parts describes a large revision that has been only partly delivered to the caller. It holds
+	// the revision number, and the count and hash of the events delivered so far.
 	parts struct {
 		revision int64
 		events   int
 		hash     uint64
 	}
-	// again holds the number and hash of the already delivered events that the current stream has
-	// sent again after a reconnect. It is compared with parts.
+	// again holds the count and hash of the duplicate events that the source has resent after a
+	// reconnect. They are compared with the field a.parts, to verify that the same events arrived
+	// in the same order.
 	again struct {
 		events int
 		hash   uint64
@@ -59,8 +60,9 @@ func (a *assembler) resume() {
 }
 
 // take converts a watch response to a batch. It returns nil if the response has events but none can
-// be delivered yet. exact says that the source's requested progress notifications never overtake
-// events, so they can advance the revision.
+// be delivered yet. The parameter "exact" is true if the source sends a requested progress
+// notification only after all earlier events. Only then may such a notification advance the last
+// delivered revision.
 func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, error) {
 	if resp.CompactRevision > 0 {
 		return nil, retry.Final(&CompactedError{Needed: a.reached + 1, Compacted: resp.CompactRevision})

@@ -88,7 +88,7 @@ func TestEventsResentInDifferentOrderAfterReconnectAreRejected(t *testing.T) {
 
 // A progress notification advances the reached revision only if the source guarantees that it comes
 // after all earlier events.
-func TestOnlyReliableProgressNotificationsAdvanceRevision(t *testing.T) {
+func TestProgressNotificationIsIgnoredIfItMayOvertakeWatchEvents(t *testing.T) {
 	place := &assembler{reached: 4, limit: 1}
 	progress := &etcdserverpb.WatchResponse{Header: &etcdserverpb.ResponseHeader{Revision: 9}, WatchId: -1}
 	batch, err := place.take(progress, false)

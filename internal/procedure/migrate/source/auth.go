@@ -80,8 +80,8 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 }
 
 // FollowAuth polls the source's auth version at the given interval, until ctx ends or fn fails. It
-// calls fn with the users and roles whenever their version changes, starting from the version
-// after. dir is the temporary directory for Source.Auth.
+// calls fn with the users and roles whenever their version changes. The parameter "after" is the
+// version that the caller already has. dir is the temporary directory for Source.Auth.
 func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after AuthVersion, dir string, fn func(*etcdfile.Auth) error) error {
 	for range tick.Every(ctx, interval) {
 		version, err := s.AuthVersion(ctx)

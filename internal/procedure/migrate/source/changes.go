@@ -43,8 +43,9 @@ type Batch struct {
 	Reached int64
 	// Current is the revision of the responding member when it sent the batch.
 	Current int64
-	// Connected marks the first batch of each stream, which has no revisions. The source may have
-	// been restored from a backup since the previous batch.
+	// Connected is set in the first batch after each connect or reconnect of the watch stream. That
+	// batch has no revisions. It warns the caller that the source may have been restored from a
+	// backup since the previous batch.
 	Connected bool
 }
 
@@ -107,8 +108,8 @@ type following struct {
 	*Source
 	place assembler
 	fn    func(context.Context, *Batch) error
-	// told is an atomic copy of place.reached, the last revision that was completely delivered, for
-	// use by other goroutines.
+	// told is the last revision that was completely delivered to the caller. It is an atomic copy
+	// of f.place.reached, so that other goroutines can read it.
 	told atomic.Int64
 	// exact is set if the source's version guarantees that a requested progress notification is
 	// sent only after all earlier events.
@@ -192,7 +193,8 @@ func (f *following) watch(ctx context.Context) error {
 	}
 }
 
-// streamError returns the error that ended a stream. Send reports only io.EOF.
+// streamError returns the real error that ended a watch stream. gRPC's Send reports only io.EOF, so
+// the real error must be read with Recv.
 func streamError(stream etcdserverpb.Watch_WatchClient, err error) error {
 	if !errors.Is(err, io.EOF) {
 		return err
@@ -206,13 +208,13 @@ func streamError(stream etcdserverpb.Watch_WatchClient, err error) error {
 
 var errSilent = errors.New("the source has stopped responding")
 
-// pulse records the time of the last response.
+// pulse records when the watch stream last received a response, to detect a silent stream.
 type pulse struct{ last atomic.Int64 }
 
 func (p *pulse) beat() { p.last.Store(monotime.Now()) }
 
-// hold suspends the stream's idle timeout until the next call of beat. It is used while the
-// caller's callback runs, because nothing is received during that time.
+// hold suspends the watch stream's idle timeout until the next call of pulse.beat. It is used while
+// Follow's callback runs, because nothing is read from the stream during that time.
 func (p *pulse) hold() { p.last.Store(math.MaxInt64) }
 
 func (p *pulse) silent() time.Duration {
@@ -224,7 +226,7 @@ func (p *pulse) silent() time.Duration {
 }
 
 // keepAsking requests progress notifications while the watch stream is idle. It cancels the stream
-// if the source sends nothing for longer than the duration patient.
+// if the source sends nothing for longer than the given timeout.
 func (f *following) keepAsking(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
@@ -232,9 +234,9 @@ func (f *following) keepAsking(
 	for range tick.After(ctx, askInterval) {
 		switch silent := heard.silent(); {
 		case silent > patient:
-			// The silence may be harmless, because etcd reports no progress for a watch that starts
-			// after its current revision. Cancel the stream only if the source is unreachable or
-			// has newer revisions.
+			// A silent stream may still be healthy: etcd sends no progress notification to a watch
+			// whose start revision is in the future. Cancel the stream only if the source is
+			// unreachable, or has revisions that the stream has not delivered.
 			attempt, end := context.WithTimeout(ctx, 5*time.Second)
 			current, err := f.now(attempt)
 			end()

@@ -55,7 +55,7 @@ func (s *largeServer) Watch(stream etcdserverpb.Watch_WatchServer) error {
 }
 
 // After a response that is too large, Follow requests fragments until it has caught up.
-func TestFollowRequestsFragmentsAfterOversizedWatchResponse(t *testing.T) {
+func TestWatchEnablesFragmentationAfterOversizedResponse(t *testing.T) {
 	listen, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	large := &largeServer{asked: make(chan bool, 3)}

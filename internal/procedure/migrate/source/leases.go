@@ -65,7 +65,8 @@ func (s *Source) lease(ctx context.Context, id int64) (lease *Lease, err error) 
 		if err != nil {
 			return err
 		}
-		// An expired lease still exists until a revision deletes its keys.
+		// Return the lease even if its remaining TTL has run out. An expired lease still exists
+		// until the source has deleted its keys.
 		if resp.GrantedTTL > 0 {
 			lease = &Lease{ID: id, Granted: time.Duration(resp.GrantedTTL) * time.Second, Left: time.Duration(max(resp.TTL, 0)) * time.Second}
 		}

@@ -67,8 +67,8 @@ func Open(cfg Config) (*Source, error) {
 	return s, nil
 }
 
-// CompactedError means that the source has compacted history that was still needed. The copy must
-// restart at State.
+// CompactedError means that the source has compacted history that was still needed. The caller must
+// start its copy over, from the current revision that Source.State returns.
 type CompactedError struct {
 	// Needed is the first revision that was requested. Compacted is the oldest readable revision,
 	// or 0 if the source did not report it.

@@ -72,9 +72,9 @@ const (
 	maxPageKeys   = 32 << 10
 )
 
-// Keys passes the keys at a revision to fn, in key order and page by page. It starts behind the key
-// given in after, so a caller can resume from the last key that it got. If after is empty, it
-// starts at the first key. fn may keep the page.
+// Keys passes the keys at a revision to fn, in key order and page by page. To resume an earlier
+// call, pass the last key received as the parameter "after"; only greater keys are then read. If
+// that parameter is empty, Keys starts at the first key. fn may keep the page.
 func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func(page []*mvccpb.KeyValue) error) error {
 	from := s.key
 	if len(after) > 0 {
@@ -185,9 +185,9 @@ func (s *Source) page(ctx context.Context, revision int64, from, end []byte, lim
 	return page, err
 }
 
-// fitting returns the key limit for the next page: the number of key-value pairs with the average
-// size of kvs that fit in pageBytes. The limit grows at most fourfold per page, because later
-// values may be larger.
+// fitting returns how many keys to request in the next page, so that the page has about pageBytes
+// bytes. It estimates the size of a key and its value from kvs, the previous page. The result is at
+// most four times the previous limit, because later values may be larger.
 func fitting(kvs []*mvccpb.KeyValue, limit int64) int64 {
 	size := 0
 	for _, kv := range kvs {
