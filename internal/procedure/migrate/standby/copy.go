@@ -14,12 +14,13 @@ import (
 // partBytes is the target size of a message to the standby.
 const partBytes = 256 << 10
 
-// copy downloads a snapshot of the source and writes it to the standby. The snapshot's rows are in
-// revision order. The history that they form has gaps up to the source's compaction revision.
+// copy downloads a snapshot of the source and writes its key versions to the standby, in revision
+// order. Up to the source's compaction revision, the snapshot's history is incomplete.
 //
-// If the standby already has an earlier state, it may have keys whose deletes the source has since
-// compacted away. copy deletes such keys at the revision just before the compaction revision, which
-// clients cannot read.
+// A standby that already has older data may hold keys that the source has deleted since. If the
+// source has compacted those deletes, the snapshot does not contain them. copy then deletes the
+// keys itself. It does so at the revision just before the compaction revision, because clients
+// cannot read that revision.
 func (c *Replicator) copy(ctx context.Context) error {
 	path, remove, err := c.snapshot(ctx)
 	if err != nil {
@@ -163,17 +164,17 @@ func (x *copying) flush(upto int64) error {
 	return err
 }
 
-// sweep deletes the standby's keys that the source no longer has, at revision x.sweepAt. next is
-// the revision of the snapshot's next row. sweep acts only once, on the first call in which next is
-// above x.sweepAt.
+// sweep deletes the standby's keys that the source no longer has. The deletes get the revision
+// x.sweepAt. The parameter "next" is the revision of the snapshot's next row. sweep acts only once,
+// on the first call in which that revision is above x.sweepAt.
 func (x *copying) sweep(ctx context.Context, next int64) error {
 	if x.sweepAt == 0 || next <= x.sweepAt {
 		return nil
 	}
 	at, first := x.sweepAt, int64(0)
 	x.sweepAt = 0
-	// Do not send the buffered events of revision at yet, because the deletes must be appended to
-	// the same revision.
+	// Hold back the buffered events that have the same revision as the deletes. That revision is
+	// not complete until the deletes have been appended to it.
 	held := x.events
 	for i, e := range x.events {
 		if e.Revision == at {

@@ -92,9 +92,9 @@ func (f *following) forget() error {
 	return f.pipe.send(m)
 }
 
-// copyLeases copies every source lease to the standby, with its TTL. The periodic lease sync
-// compares only IDs, so it misses a lease that was granted again with another TTL while replication
-// was stopped.
+// copyLeases copies every source lease to the standby, with its TTL. This catches a lease that was
+// granted again with the same ID but another TTL while replication was stopped. The periodic lease
+// sync would miss that change, because it compares only IDs.
 func (c *Replicator) copyLeases(ctx context.Context) error {
 	leases, err := c.cfg.Source.Leases(ctx)
 	if err != nil {

@@ -29,8 +29,8 @@ type pipe struct {
 	mu struct {
 		sync.Mutex
 		reached int64
-		// news is closed and replaced when the standby reports a new revision in reached. It stays
-		// closed once the stream has ended.
+		// news is closed and replaced when the standby reports that it has reached a new revision.
+		// It stays closed once the stream has ended.
 		news  chan struct{}
 		ended bool
 		err   error
@@ -74,8 +74,9 @@ func (p *pipe) receive() {
 	}
 }
 
-// explainTooLarge converts gRPC's "message too large" error to an error that is not retried and
-// says how to fix it. Otherwise it would be retried, because an overload has the same gRPC code.
+// explainTooLarge converts gRPC's "message too large" error to a permanent error that says how to
+// fix the problem. The original error would be retried, because it has the same gRPC code
+// (ResourceExhausted) as a temporary overload.
 func explainTooLarge(err error) error {
 	if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max") {
 		return fmt.Errorf("the source has a value that is too large for the standby (%s): "+
@@ -124,7 +125,7 @@ func (p *pipe) sendOne(m *kvdpb.StandbyWrite) error {
 	return err
 }
 
-// end waits for the call to end and returns its error.
+// end waits for the Write stream to the standby to end, and returns the stream's error.
 func (p *pipe) end() error {
 	for {
 		p.mu.Lock()

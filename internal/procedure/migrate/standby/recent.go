@@ -23,8 +23,9 @@ const (
 	historyTimeout = 5 * time.Second
 )
 
-// checkRevision returns an error if the source's revision is below reached, which means that the
-// source has lost writes. reached must be a revision that the standby had before this call.
+// checkRevision returns an error if the source's revision is lower than the standby's, which means
+// that the source has lost writes. The parameter "reached" is the standby's revision, and must have
+// been read before this call.
 func checkRevision(ctx context.Context, from *source.Source, reached int64) error {
 	current, err := from.Revision(ctx)
 	if err != nil || current >= reached {
@@ -45,14 +46,15 @@ func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
 	defer cancel()
 	sourceAt, err := revision, c.compareRecent(ctx, revision)
 	if err != nil && !Diverged(err) {
-		// The comparison failed, for example because the source has compacted the revision. Compare
-		// with the source's current keys instead. Copying a new snapshot would not repair a
-		// difference, because the copy skips the revisions that the standby already has.
+		// The comparison could not be made, for example because the source has compacted the
+		// revision. Compare with the source's current keys instead. The check cannot simply be left
+		// out: even a new snapshot copy would not repair a difference, because it skips the
+		// revisions that the standby already has.
 		sourceAt, err = c.cfg.Source.Revision(ctx)
 	}
 	if err == nil {
-		// Also compare the keys that changed recently on the standby. If the source has lost a
-		// write, that key does not appear in the source's history.
+		// Also compare the keys that changed recently on the standby. The source's list of recent
+		// changes is not enough, because it does not include a write that the source has lost.
 		err = c.compareOwnRecent(ctx, revision, sourceAt)
 	}
 	if Diverged(err) {
@@ -122,8 +124,9 @@ func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt in
 func (c *Replicator) compareKeys(ctx context.Context, revision, sourceAt int64, keys map[string]bool) error {
 	c.replacingUsers.Lock()
 	defer c.replacingUsers.Unlock()
-	// Send one request before the concurrent ones. If the standby's users were just replaced, this
-	// renews the auth token with a single login.
+	// Send a single request before the concurrent ones. If the standby's users were just replaced,
+	// the auth token is invalid. This request renews it, so that the concurrent requests do not all
+	// log in.
 	if _, err := c.standby.Revision(ctx); err != nil {
 		return err
 	}

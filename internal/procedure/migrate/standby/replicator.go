@@ -84,8 +84,8 @@ type Replicator struct {
 	// number is a random ID by which the standby distinguishes this replicator from others.
 	number uint64
 	source uint64
-	// reporting is held while OnProgress runs. It also guards progress and began, which is the
-	// start time of the current phase.
+	// reporting is a mutex that is locked while the OnProgress callback runs. It also guards the
+	// two fields below: the current progress, and the start time of the current phase.
 	reporting sync.Mutex
 	progress  Progress
 	began     time.Time
@@ -95,9 +95,9 @@ type Replicator struct {
 	// connected is set once Run is replicating changes and has checked that the source's recent
 	// history matches the standby's.
 	connected atomic.Bool
-	// replacingUsers is held while the standby's users are replaced, and while keys are compared.
-	// Replacing the users invalidates the auth token, so each of a comparison's concurrent requests
-	// would log in again.
+	// replacingUsers keeps the standby's users from being replaced during a key comparison.
+	// Replacing the users invalidates the auth token. Each of the comparison's many concurrent
+	// requests would then log in again.
 	replacingUsers sync.Mutex
 
 	mu struct {
@@ -291,8 +291,8 @@ func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatu
 	return now, nil
 }
 
-// judge decides whether to retry after err. For a temporary error, it waits for delay and returns
-// nil. It returns a permanent error to the caller.
+// judge returns nil if the operation that failed with err should be retried, after sleeping for the
+// given delay. If the failure is permanent, it returns an error.
 func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -21,10 +21,12 @@ const (
 	maxSamples = 4096
 )
 
-// startReports starts a goroutine that reports the progress to the standby periodically until ctx
-// ends. It calls stop if a report shows that another replicator has taken over, which would
-// otherwise go unnoticed while the source is idle. The returned function switches to a phase and
-// reports it immediately, so that the standby knows the phase even if this process is killed.
+// startReports starts a goroutine that periodically reports the progress to the standby, until ctx
+// ends. The goroutine calls stop if the standby's response shows that another replicator has taken
+// over. Without the reports, a takeover would go unnoticed while the source is idle.
+//
+// The returned function starts a new phase and reports it immediately, so that the standby knows
+// the phase even if this process is killed.
 func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, stop func(error)) (enterPhase func(Phase)) {
 	lag := &lagMeter{current: time.Now()}
 	idle := make(chan struct{}, 1) // keeps an older report from overtaking a newer one
@@ -78,16 +80,17 @@ func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)
 		lag.reach(now.Reached)
 		return
 	}
-	// The report failed, and the next one will replace it. Stop only if another replicator has
-	// taken over. A rejection alone does not prove that, because this replicator may itself have
-	// started a new session.
+	// Ignore the failed report, because another one follows soon. Stop only if the standby's status
+	// shows that another replicator has taken over. A rejected report alone does not prove that:
+	// the standby also rejects it if this replicator has itself started a new session.
 	if now, err = c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && now.GetStandby().GetFeeder() != c.number {
 		stop(ErrTakenOver)
 	}
 }
 
-// lagMeter measures the replication lag in time. Its field current is the latest time at which the
-// source's revision was one that the standby has now reached.
+// lagMeter measures how far the standby lags behind the source, as a duration. It samples the
+// source's revision over time. The field m.current is the time of the newest sample whose revision
+// the standby has reached.
 type lagMeter struct {
 	current time.Time
 	// samples are the source's revisions that the standby has not reached, oldest first.
@@ -106,7 +109,8 @@ func (m *lagMeter) sample(revision int64, at time.Time) {
 	}
 }
 
-// reach records that the standby has reached a revision, and advances m.current accordingly.
+// reach records that the standby has reached a revision. It drops the samples up to that revision,
+// and sets m.current to the time of the newest dropped sample.
 func (m *lagMeter) reach(revision int64) {
 	for len(m.samples) > 0 && m.samples[0].revision <= revision {
 		m.current, m.samples = m.samples[0].at, m.samples[1:]

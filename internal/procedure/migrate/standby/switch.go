@@ -47,7 +47,8 @@ const (
 type Turn struct {
 	// Client is connected to the source.
 	Client *clientv3.Client
-	// MaxPause limits how long writes are blocked. For a kvd source, fence.Settling is added.
+	// MaxPause limits how long the cutover blocks writes. For a kvd source, the limit is extended
+	// by the time that writes in flight get to finish (fence.Settling).
 	MaxPause time.Duration
 	// Uncompared skips the full comparison of both clusters' keys, which normally runs before
 	// writes are blocked.
@@ -155,8 +156,8 @@ func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Dur
 	return turn.MaxPause + fence.Settling, err
 }
 
-// approach waits until the standby has the source's users and leases, and lags behind the source by
-// at most near revisions.
+// approach waits until the standby has the source's users and leases, and has almost caught up with
+// the source. The constant "near" is the allowed lag in revisions.
 func (c *Replicator) approach(ctx context.Context) error {
 	var reached int64
 	return c.await(ctx, func(now *kvdpb.StandbyStatus) bool {

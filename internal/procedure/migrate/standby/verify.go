@@ -82,7 +82,8 @@ func record(ctx context.Context, standby *clientv3.Client, done Compared, differ
 type Compared struct {
 	// Keys is the number of keys compared so far, and Total estimates the number of all keys.
 	Keys, Total int64
-	// First and Last are the revisions at which the first and the last page were compared.
+	// First and Last are the revisions at which the first and the last page of keys were compared.
+	// They can differ, because each page is read at the standby's revision at that moment.
 	First, Last int64
 }
 
@@ -98,10 +99,12 @@ const (
 )
 
 // Compare compares all keys of the source and the standby, one key range at a time. It reads each
-// range at the standby's revision at that moment, so it may run for any length of time and
-// tolerates compactions. share, between 0 and 1, throttles it: Compare works for that fraction of
-// the time and sleeps for the rest. It stops at the first *Difference or *BesideError. tell, if not
-// nil, receives the progress after each range.
+// range at the standby's revision at that moment, so compactions do not limit how long it may run.
+// It stops at the first difference, which it returns as a *Difference or *BesideError.
+//
+// The parameter "share", between 0 and 1, limits the load: Compare works for that fraction of the
+// time and sleeps for the rest. The callback tell, if not nil, receives the progress after each
+// range.
 func Compare(ctx context.Context, from, standby *source.Source, share float64, tell func(Compared)) (Compared, error) {
 	state, err := from.State(ctx)
 	if err != nil {
@@ -142,8 +145,8 @@ type span struct {
 	more bool
 }
 
-// compareSpan compares the next page of keys, which starts behind the key after, between the source
-// and the standby. It retries if the revision has been compacted.
+// compareSpan compares one page of keys between the source and the standby. The page holds the keys
+// that follow the given key. compareSpan retries if the revision that it reads has been compacted.
 func compareSpan(ctx context.Context, from, standby *source.Source, after []byte) (*span, error) {
 	for try := 1; ; try++ {
 		s, err := spanOnce(ctx, from, standby, after)
@@ -174,7 +177,8 @@ func spanOnce(ctx context.Context, from, standby *source.Source, after []byte) (
 	if more {
 		s.last = want[len(want)-1].Key
 	}
-	// On the last page s.last is nil, so that extra keys at the end of the standby are found too.
+	// Read the same key range from the standby. On the last page the range has no upper bound
+	// (s.last is nil), so that standby keys beyond the source's last key are found too.
 	var got []*mvccpb.KeyValue
 	for at, rest := after, true; rest && len(got) <= len(want); {
 		var page []*mvccpb.KeyValue
