@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	// RestoreBump is the amount by which a restore raises a tenant's revision. It is assumed to
-	// exceed the number of revisions that the old tenant writes during the restore, and the old
-	// tenant's whole revision if that is unknown.
+	// RestoreBump is the amount by which a restore raises a tenant's revision, so that the restored
+	// tenant is ahead of the tenant that it replaces. It is assumed to exceed the number of
+	// revisions that the old tenant writes during the restore. If the old tenant's revision is
+	// unknown, RestoreBump is assumed to exceed that revision too.
 	RestoreBump = 1_000_000_000
 	// chunkBytes is the upload's chunk size, small enough for any member's message size limit.
 	chunkBytes = 256 << 10
