@@ -40,9 +40,9 @@ type Backup struct {
 // Selection chooses which backup to read if a target holds several, and sets the options for
 // reading it.
 type Selection struct {
-	// Line selects one timeline by name. Otherwise, Cluster selects all timelines with one backup
-	// ID. If neither is set, the target must hold only one cluster's backup, unless Own resolves
-	// the ambiguity.
+	// Line selects one timeline by name. If Line is empty, Cluster selects all timelines with the
+	// given backup ID. If neither is set, the target must hold only one cluster's backup, unless
+	// the field Own selects one.
 	Line    string
 	Cluster uint64
 	// Own is the ID of the backup that the running cluster is writing. If PreferOwn is set, that

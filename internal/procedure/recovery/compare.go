@@ -27,16 +27,18 @@ var errOtherData = errors.New("it exists, and has other data than the backup")
 type tenantState struct {
 	config   *kvdpb.ArchiveConfig
 	revision int64
-	// restoredAt is the revision at which the tenant appears to have been restored from the
-	// requested backup state, or 0. It is inferred from the compaction revision, which a restore
-	// sets to the backup's revision plus a multiple of provision.RestoreBump. A match is not proof:
-	// `kvctl tenant restore` adds the bump to the revision of the tenant that it replaces, and
-	// users can change without a new revision.
+	// restoredAt is the tenant's revision right after it was restored from the requested backup
+	// state, or 0 if it shows no sign of such a restore.
+	//
+	// The value is inferred from the tenant's compaction revision. A restore sets that to the
+	// backup's revision plus a multiple of provision.RestoreBump. The inference can be wrong for
+	// two reasons. `kvctl tenant restore` adds RestoreBump to the revision of the replaced tenant
+	// instead, and users can change without a new revision.
 	restoredAt int64
-	// compacted is set instead of restoredAt if the tenant may have been restored from the
-	// requested backup state, but has been compacted since. It is set only if the backup's last
-	// revision was requested. Otherwise a restore of a later revision that only deleted keys would
-	// look the same.
+	// compacted is set if the tenant may have been restored from the requested backup state, but a
+	// later compaction has erased the evidence. The field restoredAt is then 0. compacted is set
+	// only if the backup's last revision was requested. For an earlier revision, the tenant could
+	// equally have been restored from a later one that differs only by deleted keys.
 	compacted bool
 	// unused is set if the tenant was created empty, has never had keys, users or roles, and has no
 	// leases.
@@ -79,9 +81,9 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 		}
 		err = fmt.Errorf("%w: %s, which keeps that data for seven days", err, advice)
 	}
-	// A restored tenant serves clients immediately, so it may have changed since an earlier run. In
-	// a full rebuild this is only a warning, because a failure would keep the cluster's backup from
-	// restarting. It is an error only if the tenant was named with --only.
+	// An earlier run of the rebuild may have restored this tenant, and clients may have written to
+	// it since. That is an error only if the tenant was named with --only. In a full rebuild it is
+	// a warning, because an error would keep the rebuild from restarting the cluster's backup.
 	if p.changed != "" && !p.named {
 		p.warn(p.changed + "; its data was kept. To go back, use --only with --replace")
 	}
@@ -155,8 +157,9 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 		case !gone && goneBefore:
 			s.restoredAt = start
 		case gone && !p.named && p.wanted.Revision >= p.wanted.Catalog.Last() && s.revision-start < provision.RestoreBump/2:
-			// A restore from the requested state skips the revisions between the backup's revision
-			// and start. Check that no key was modified at one of them.
+			// A restore makes the revision jump from the backup's revision to the one in the
+			// variable "start". If the tenant was restored from the requested state, no key has a
+			// mod revision in between. Check that.
 			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{
 				Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: p.wanted.Revision + 1, MaxModRevision: start, Limit: 1, KeysOnly: true,
 			})

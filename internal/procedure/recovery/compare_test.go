@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestRebuildDoesNotReplaceTenantWithOnlyUsersOrLeases(t *testing.T) {
+func TestRebuildKeepsExistingTenantThatHasUsersOrLeasesButNoKeys(t *testing.T) {
 	f := newFiles(t)
 	for _, c := range []fakeCluster{{authRev: 2}, {leases: []*pb.LeaseStatus{{ID: 1}}}} {
 		w, used := newWorld(t), newCluster("idle")
@@ -23,14 +23,14 @@ func TestRebuildDoesNotReplaceTenantWithOnlyUsersOrLeases(t *testing.T) {
 	}
 }
 
-func TestRebuildRejectsTenantRestoredFromALaterRevision(t *testing.T) {
+func TestRebuildFailsIfExistingTenantIsNewerThanRequestedTime(t *testing.T) {
 	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
 	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
 	require.Error(t, w.rebuild(f, Rebuild{At: at(0)}))
 	require.Contains(t, strings.Join(w.said, "\n"), "Tenant idle: FAILED: it exists, and has other data")
 }
 
-func TestRebuildWarnsIfTheHostWasNotRestored(t *testing.T) {
+func TestRebuildWarnsIfHostClusterKeysWereNotRestored(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	w.clusters[""].revision = 1
 	require.NoError(t, w.rebuild(f, Rebuild{}))

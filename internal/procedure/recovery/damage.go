@@ -73,9 +73,10 @@ func periodsAvoiding(c *archive.Catalog, corrupt map[string]bool) (periods []Per
 	for _, w := range usable.Windows() {
 		periods = append(periods, Period{w.From.Time, w.To.Time})
 	}
-	// A corrupt log file without revisions causes no gap in the revisions, so exclude its time
-	// range here. Restores need such a file for all times from the previous log file until the next
-	// base snapshot, unless a merged file has its content.
+	// Some log files have no revisions, and hold only changes such as those to users. If such a
+	// file is corrupt, the periods above show no gap, so exclude the affected times here. They
+	// extend from the previous log file to the next base snapshot. Nothing is excluded if a merged
+	// log file has the same content.
 	for _, l := range c.Logs {
 		if !corrupt[l.Name()] || !l.Empty() || l.Run == archive.MergedRun ||
 			slices.Contains(usable.With([]archive.Log{l}, nil).Covered(), l) {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/internal/damage"
 )
 
-func TestRestorablePeriodsExcludeTimesThatNeedCorruptFiles(t *testing.T) {
+func TestTimeIsNotListedAsRestorableIfItsBackupFileIsCorrupt(t *testing.T) {
 	mark := func(f *files, dir, name string, growth int64) {
 		require.NoError(t, f.List(t.Context(), dir+name, func(file store.File) error {
 			name = damage.Marker{Found: at(300), File: name, Size: file.Size + growth}.Name()

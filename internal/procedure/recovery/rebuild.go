@@ -190,8 +190,8 @@ func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.Arc
 }
 
 // resumed returns the request that restarts the continuous backup, or nil if none is to be started.
-// The request uses the newest recorded backup settings even when an earlier time is restored,
-// because encryption keys may have been retired since.
+// The request uses the newest recorded backup settings, even when an earlier time is restored. The
+// older settings may name encryption keys that must no longer be used.
 func (r *Rebuild) resumed(config, newest *kvdpb.ArchiveConfig, target string) *kvdpb.BackupChangeRequest {
 	req := backupOf(newest)
 	if r.NoBackup || target == "" && config.Settings[targetSetting] == "" {
@@ -201,10 +201,12 @@ func (r *Rebuild) resumed(config, newest *kvdpb.ArchiveConfig, target string) *k
 	return req
 }
 
-// retiredPorts returns the positions of all ports that tenants have used, so that no new tenant
-// gets one. It includes tenants that were created after the restore point, because their clients
-// may still connect. Older releases did not record retired ports, so for their backups the ports
-// are taken from the tenants that have backup files.
+// retiredPorts returns all ports that tenants have ever used, as positions in the tenant port
+// range. No new tenant may get one of these ports. The result includes the ports of tenants that
+// were created after the restore point, because their clients may still connect.
+//
+// Backups of older releases do not list these ports. For those, the ports are taken from the
+// tenants that have backup files.
 func (r *Rebuild) retiredPorts(ctx context.Context, config, newest *kvdpb.ArchiveConfig, stored []*Tenant) []uint32 {
 	all, records := slices.Concat(config.RetiredPorts, newest.RetiredPorts), slices.Concat(config.Tenants, newest.Tenants)
 	for _, t := range stored {

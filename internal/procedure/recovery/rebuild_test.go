@@ -80,7 +80,7 @@ func TestRepeatedRebuildFailsOnStorageError(t *testing.T) {
 	require.ErrorContains(t, w.rebuild(f, Rebuild{Keys: new("other")}), "use kvctl backup start")
 }
 
-func TestBackupLookupByNameFindsCurrentTenantAmongSameNames(t *testing.T) {
+func TestBackupLookupFindsCurrentTenantIfItsNameWasReused(t *testing.T) {
 	f := newFiles(t)
 	present := func() uint64 {
 		b, err := f.open(0)
@@ -97,7 +97,7 @@ func TestBackupLookupByNameFindsCurrentTenantAmongSameNames(t *testing.T) {
 
 // Older releases could store a base snapshot before the first log file, so a tenant's backup may
 // have no recorded settings.
-func TestRebuildFromSnapshotWithoutLogNeedsLossToBeAccepted(t *testing.T) {
+func TestRebuildWithoutLogFilesFailsUnlessOperatorAcceptsLostSettings(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	log := archive.Log{From: 2, To: 3, Time: at(250)}
 	require.NoError(t, f.Remove(t.Context(), "kvd-tenants/idle-0000000000000002/"+line.Prefix()+log.Name()))
@@ -119,7 +119,7 @@ var clientChanges = map[string]func(*fakeCluster){
 	"leases":         func(c *fakeCluster) { c.leases = []*pb.LeaseStatus{{ID: 1}} },
 }
 
-func TestRepeatedRebuildAppliesMissingLimitsAndKeepsClientChanges(t *testing.T) {
+func TestRebuildRerunRestoresRateLimitsAndKeepsClientChanges(t *testing.T) {
 	f := newFiles(t)
 	for what, change := range clientChanges {
 		for _, r := range []Rebuild{{Only: []string{"idle"}}, {NoBackup: true}} {
@@ -145,7 +145,7 @@ func TestRepeatedRebuildAppliesMissingLimitsAndKeepsClientChanges(t *testing.T) 
 	}
 }
 
-func TestRebuildDoesNotModifySameNamedTenantWithOtherData(t *testing.T) {
+func TestRebuildLeavesExistingTenantAloneIfItsDataDiffersFromBackup(t *testing.T) {
 	const start = 3 + provision.RestoreBump // the revision of a tenant that a rebuild has just restored
 	f := newFiles(t)
 	for name, c := range map[string]fakeCluster{
@@ -170,7 +170,7 @@ func TestRebuildDoesNotModifySameNamedTenantWithOtherData(t *testing.T) {
 
 // A restored tenant may be compacted before the rebuild is repeated. Kubernetes, for example,
 // compacts every five minutes.
-func TestRepeatedRebuildAppliesMissingLimitsToCompactedTenant(t *testing.T) {
+func TestRebuildRerunRestoresRateLimitsEvenIfTenantWasCompacted(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	require.NoError(t, w.rebuild(f, Rebuild{NoBackup: true}))
 	c := w.clusters["idle"]
@@ -250,7 +250,7 @@ func TestRebuildFromOldBackupReservesPortsOfFormerTenants(t *testing.T) {
 	require.Equal(t, []uint32{5}, w.retired)
 }
 
-func TestRebuildWaitsForCompatibilityLevelToReserveOldPorts(t *testing.T) {
+func TestRebuildReservesOldTenantPortsOnceClusterLevelAllowsIt(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	w.level = 2
 	require.NoError(t, w.rebuild(f, Rebuild{}))

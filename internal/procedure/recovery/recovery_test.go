@@ -101,7 +101,7 @@ func TestRebuildFailsUnlessAllTenantsMatchTheBackup(t *testing.T) {
 	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "not a newly restored one")
 }
 
-func TestRebuildPastIdleTenantsLastBackupRestoresItWithWarning(t *testing.T) {
+func TestRebuildWarnsIfIdleTenantBackupEndsBeforeRequestedTime(t *testing.T) {
 	w := newWorld(t)
 	require.NoError(t, w.rebuild(newFiles(t), Rebuild{At: at(290)}))
 	w.requireTenant(t, "idle", 2)
@@ -118,7 +118,7 @@ func TestSingleTenantRebuildRestoresPurgedTenant(t *testing.T) {
 	require.Len(t, w.clusters[""].settings, 1)
 }
 
-func TestFullyRestorablePeriodsExcludeTimesWithoutATenantBackup(t *testing.T) {
+func TestPeriodIsNotFullyRestorableIfATenantHasNoBackupForIt(t *testing.T) {
 	b, err := newFiles(t).open(0)
 	require.NoError(t, err)
 	o, err := b.Overview(t.Context())

@@ -113,7 +113,8 @@ func awaitBackup(ctx context.Context, f provision.Fleet, name suggest.Cluster, w
 			return err
 		}
 		w := s.writer(false)
-		// Older releases report neither Line nor StoredMs, so require StoredMs only if Line is set.
+		// The backup works once its writer reports when it last stored a file (StoredMs). Older
+		// releases do not report that. They are recognized by an empty timeline name (Line).
 		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && (w.StoredMs > 0 || w.Line == "")
 		switch late := time.Now().After(until); {
 		case stores && w.BaseRevision > 0:

@@ -71,8 +71,9 @@ type writer struct {
 	member string
 }
 
-// consider replaces w with the given member if that member is writing the backup and has less lag.
-// included selects the kind of backup, as in State.writer.
+// consider replaces w with the given member if that member is writing the backup, and lags less
+// than the member already in w. If included is true, it considers a tenant's part of the host
+// cluster's backup. Otherwise it considers the cluster's own backup.
 func (w *writer) consider(member string, r *kvdpb.ArchiverReport, included bool) {
 	for ; r != nil; r = r.AlsoIncluded {
 		if r.Writing && r.Included == included && (w.ArchiverReport == nil || r.BehindSeconds < w.BehindSeconds) {
@@ -81,8 +82,9 @@ func (w *writer) consider(member string, r *kvdpb.ArchiverReport, included bool)
 	}
 }
 
-// writer returns the member that is writing the cluster's own backup. If included is true, it
-// instead returns the member that is writing this tenant's part of the host cluster's backup.
+// writer returns the member that is writing the cluster's own backup. A tenant can also be backed
+// up as part of its host cluster's backup. If included is true, writer returns the member that is
+// writing that part instead.
 func (s *State) writer(included bool) (w writer) {
 	for _, m := range s.Members {
 		w.consider(m.Name, m.Report.GetArchiver(), included)

@@ -114,9 +114,9 @@ func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted
 	return w, warning, err
 }
 
-// Named returns the backup of the tenant that had the given name at the given time, or of the last
-// such tenant if the time is zero. It returns nil if b shows no sign of including tenants, because
-// b may then be that tenant's own backup.
+// Named returns the backup of the tenant that had the given name at the given time. If the time is
+// zero, it uses the last tenant with that name. It returns nil if b does not appear to be a host
+// cluster's backup that includes tenants. b may then be a backup that the tenant wrote by itself.
 func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant, error) {
 	all, err := b.Tenants(ctx, name)
 	if err != nil {
@@ -132,9 +132,10 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
 		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. List its tenants with: kvctl backup list", b.Where, name)
 	case record != nil && (!at.IsZero() || all[0].begin().UnixMilli() <= config.AtMs):
-		// Use the tenant that the host cluster's configuration names. It need not have the newest
-		// backup, because an older tenant may have been undeleted. The exception, handled below, is
-		// a tenant whose backup began after that configuration was recorded.
+		// Several tenants may have had this name. Use the one that the host cluster's recorded
+		// configuration lists. That is not always the one with the newest backup, because an older
+		// tenant may have been undeleted. If a tenant's backup began after the configuration was
+		// recorded, the code below this switch chooses instead.
 		return findTenant(all, record), nil
 	}
 	i := slices.IndexFunc(all, func(t *Tenant) bool { return at.IsZero() || !t.begin().After(at) })

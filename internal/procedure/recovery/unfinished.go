@@ -91,9 +91,10 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 var errUnclearRestore = errors.New("it lacks the last settings or rate limits of the tenant that it replaced, " +
 	"so its restore was either interrupted or went back to an earlier time")
 
-// ruleOutEarlierRestore returns an error if tenant t may lack settings on purpose, because it was
-// fully restored from an earlier state of source. The revision cannot distinguish that case from an
-// interrupted restore, because settings change without a new revision.
+// ruleOutEarlierRestore returns an error if tenant t may lack some settings on purpose, and not
+// because its restore was interrupted. That is the case if t may have been restored from an earlier
+// time in the source backup, before those settings existed. The revision cannot distinguish the two
+// cases, because settings change without a new revision.
 func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, config *kvdpb.ArchiveConfig) error {
 	for {
 		before := time.UnixMilli(config.AtMs - 1)
