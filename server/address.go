@@ -33,9 +33,9 @@ type address struct {
 	// listed holds the URLs in the member list, and own holds the URLs in this run's flags. former
 	// holds the URLs in the previous run's flags, if they are known.
 	listed, own, former []string
-	// reached holds this member's URLs that peers have dialed. "" stands for a peer that does not
-	// report the URL, and therefore uses the member list. alone is true if the cluster has no other
-	// members.
+	// reached holds the URLs at which other members have connected to this member. An empty string
+	// stands for a peer that does not report which URL it dialed; such a peer takes the URL from
+	// the member list. alone is true if the cluster has no other members.
 	reached []string
 	alone   bool
 }
@@ -64,8 +64,10 @@ func (a *address) verdict() addressVerdict {
 	return undecided
 }
 
-// confirmsList reports whether a peer that reached this member at url proves that the member list
-// is correct. A listed URL proves nothing if it is also among the newly configured URLs.
+// confirmsList reports whether a peer's connection to url proves that the member list has the
+// correct URLs for this member. That is the case if url is in the member list. The exception is a
+// URL that is also in this member's changed flags: it works with both the old and the new URLs, so
+// it proves nothing.
 func (a *address) confirmsList(url string) bool {
 	isNew := len(a.former) > 0 && slices.Contains(a.own, url)
 	return url == "" || slices.Contains(a.listed, url) && !isNew

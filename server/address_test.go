@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-func TestMemberDecidesWhetherToUpdateItsPeerURLs(t *testing.T) {
+func TestMemberUpdatesItsPeerURLsOnlyAfterAConfirmedAddressChange(t *testing.T) {
 	for _, row := range []struct {
 		what                         string
 		listed, own, former, reached string

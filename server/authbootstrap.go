@@ -23,9 +23,9 @@ const authBootstrapRetry = 100 * time.Millisecond
 // bootstrapAuth implements --auth-bootstrap: it creates the root user and enables authentication.
 // It must return before the client port is served.
 //
-// Several members may run it at once, and any of them may crash, so it chooses each step from the
-// current auth state alone. The commands carry auth version 0, so the cluster rejects them once
-// authentication is enabled.
+// Several members may run it at once, and any of them may crash. It therefore chooses each step
+// only from the current state of users and roles. The cluster rejects its commands once
+// authentication is enabled, because they carry no auth version (the version is 0).
 func (m *Member) bootstrapAuth(ctx context.Context) error {
 	c := m.cluster
 	// Once authentication is enabled, an unusable password file must not keep a member from

@@ -103,7 +103,7 @@ func TestRemovedMemberDrainsClients(t *testing.T) {
 }
 
 // A member that is asked to remove itself still responds to that request.
-func TestMemberRespondsToItsOwnRemoval(t *testing.T) {
+func TestMemberStillRespondsToTheRequestThatRemovesIt(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer func() { c.stop(0, 1, 2) }()

@@ -34,8 +34,8 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 		var again <-chan time.Time
 		if v.Departs(id.Member) {
 			if !m.hasShards() {
-				// The peers reject the probe whether or not the removal is complete. The reason for
-				// the rejection tells the two cases apart.
+				// Ask the peers whether the removal is complete. They reject the probe in either
+				// case, but the error is ErrRemoved only if the removal is complete.
 				_, err := joining.ProbePeers(ctx, m.host.Config, id.Cluster, id.Member, joining.PeersOf(v.Members))
 				if errors.Is(err, joining.ErrRemoved) {
 					m.cluster.Membership.MarkRemoved()
