@@ -107,7 +107,9 @@ type Included struct {
 	// Settings returns the backup target, the encryption keys and the retention period. The target
 	// is empty while the host cluster's backup does not include the tenant.
 	Settings func() *kvdpb.ClusterSettings
-	// Note and Claim are used for this backup instead of Config.Note and Config.Claim.
+	// Note records the progress of this backup in the cluster state. Claim records its backup ID
+	// and its number of timelines. They take the place of Config.Note and Config.Claim, which serve
+	// the tenant's own backup.
 	Note  func(ctx context.Context, stored, storing int64) (most int64, err error)
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
 }
@@ -131,9 +133,9 @@ type Archiver struct {
 	turn    turn
 	auth    authJournal
 	configs configJournal
-	// migrations is incremented when the cluster becomes the standby of a migration. timelineEnded
-	// is set once the backup's timeline has been ended for that migration; only the watchState
-	// goroutine uses it.
+	// migrations is incremented when the cluster becomes the standby (the destination) of a
+	// migration. Each migration must end the backup's current timeline, and timelineEnded is set
+	// once that is done. Only the watchState goroutine uses timelineEnded.
 	migrations    atomic.Int64
 	timelineEnded bool
 	// settings returns the settings of the backup that this archiver writes.
@@ -233,7 +235,8 @@ type destination struct {
 	// undecided is set if the operator has neither set encryption keys nor explicitly chosen an
 	// unencrypted backup.
 	undecided bool
-	// migrations is the value of Archiver.migrations. A migration changes it, so a backup job never
+	// migrations is a copy of the counter Archiver.migrations, which rises when the cluster becomes
+	// the standby of a migration. The destination then compares as changed, so a backup job never
 	// continues across a migration.
 	migrations int64
 }

@@ -265,7 +265,7 @@ func TestBackupCatchesUpAfterStorageOutage(t *testing.T) {
 	})
 }
 
-func TestCompactedHistoryLeavesGapInBackup(t *testing.T) {
+func TestBackupHasGapIfHistoryIsCompactedDuringStorageOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) {
@@ -327,7 +327,7 @@ func TestDivergedHistoryStartsNewBackupTimeline(t *testing.T) {
 
 // Members can resume an encrypted backup, merge its files and remove expired files, although they
 // cannot decrypt it.
-func TestEncryptedBackupIsMaintainedWithoutDecrypting(t *testing.T) {
+func TestEncryptedBackupIsResumedMergedAndPrunedWithoutDecrypting(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "key")

@@ -10,9 +10,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Base snapshots do not contain the cluster's configuration, so the backup log repeats it:
-//   - after configBusy, in the next file that has changes, so that a reader soon finds a copy
-//   - after configIdle, even if there are no changes
+// Base snapshots do not contain the cluster's configuration (settings, rate limits and tenants).
+// The configuration is therefore written to the backup's log files again, even if it is unchanged:
+//   - in the next file that has changes, once the last copy is older than configBusy, so that a
+//     reader of the backup soon finds a copy
+//   - once the last copy is older than configIdle, even if there are no changes
 //   - around each base snapshot, so that every restorable period starts with a copy
 const (
 	configBusy = time.Hour
@@ -40,8 +42,9 @@ type configEntry struct {
 	first bool
 }
 
-// observe records and returns the current configuration. Changes within one second are combined,
-// unless that would lose the only record of a tenant.
+// observe adds the current configuration to the journal, and returns that configuration. If several
+// changes happen within one second, the newest entry replaces the previous one. The previous entry
+// is kept, however, if it lists a tenant that the entries before and after it do not list.
 func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 	if current == nil {
 		return nil
@@ -91,9 +94,9 @@ func (a *Archiver) observeConfig() {
 	}
 }
 
-// after returns the entries whose number is greater than told, the number of the last stored entry.
-// If told is 0, the result begins with the entry that was in effect at start, or else with the
-// oldest entry.
+// after returns the journal entries that are not in the backup yet. The parameter told is the
+// number of the last stored entry, or 0 if none has been stored. In that case, the result begins
+// with the entry that was in effect at the given start time, or else with the oldest entry.
 func (j *configJournal) after(told int64, start time.Time) (entries []configEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -108,9 +111,12 @@ func (j *configJournal) after(told int64, start time.Time) (entries []configEntr
 	return entries
 }
 
-// configsDue returns the configurations to include in a log file that ends at time end. changes
-// says whether the file contains revisions. A reader looks for a configuration only in the files up
-// to the configuration's time, so a configuration may be stored early, but never late.
+// configsDue returns the cluster configurations to include in a log file that ends at the given
+// time. The parameter changes is true if the file contains revisions.
+//
+// A configuration may be stored in a file that ends before the configuration took effect, but never
+// in a later file. The reason is that a reader of the backup searches only the files up to the time
+// at which the configuration took effect.
 func (w *writer) configsDue(end time.Time, changes bool) []configEntry {
 	newest := w.a.cfg.Newest()
 	behind := newest.Revision > w.upto && newest.Time.Sub(end) > fileAfter

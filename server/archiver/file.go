@@ -23,8 +23,8 @@ type file struct {
 	// state is set for a "state file": a log file that has no revisions, but has changes to users,
 	// roles or leases.
 	state bool
-	// lastAuth is the last auth entry in the file, if any, and lastLease the number of its last
-	// lease entry.
+	// lastAuth is the last state of users and roles that was added to the file, if any. lastLease
+	// is the sequence number of the last entry of lease changes that was added to the file.
 	lastAuth  authEntry
 	lastLease int64
 	// config is the last configuration in the file, if any. configBase is the base snapshot that

@@ -29,7 +29,8 @@ type hashes struct {
 	}
 }
 
-// reach records that a log file ends at revision.
+// reach records the revision at which the newest log file ends. The next hash of the cluster's data
+// is computed at that revision.
 func (h *hashes) reach(revision int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -184,9 +184,12 @@ func (j *leaseJournal) knows(ids map[int64]bool) bool {
 	return true
 }
 
-// due returns the journal entries for a log file that ends at revision upto. used holds the leases
-// that are attached to keys in that file. If some of those leases are granted only by entries after
-// upto, due adds an extra entry with their TTLs, at revision math.MaxInt64.
+// due returns the pending lease changes that belong in a log file that ends at revision upto. The
+// parameter used holds the IDs of the leases that are attached to keys in that file.
+//
+// The grant of such a lease may have been observed only after revision upto. In that case, due
+// appends an extra entry with the TTLs of these leases. The revision of that entry is
+// math.MaxInt64.
 func (j *leaseJournal) due(upto int64, used map[int64]bool) (entries []leaseEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -392,7 +392,7 @@ func (m *month) requireRestores(lines []*archive.Catalog, p archive.Point, want 
 
 // Restoring a revision returns the users of the time when that revision was written, even after its
 // log file has been merged.
-func TestRestoredRevisionHasTheUsersOfItsTime(t *testing.T) {
+func TestRestoreToARevisionReturnsTheUsersThatExistedThen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMonth(t, 0)
 		m.change(func(s *state) { m.write(s, "k", "1", 0) })

@@ -165,9 +165,10 @@ func (j *authJournal) add(e authEntry, reset bool) {
 	j.entries[0].at = &kvdpb.ArchiveObserved{Revision: oldest.Revision, AtMs: oldest.AtMs, First: true}
 }
 
-// due returns the journal entries for a log file that covers the revisions [from, upto]. told is
-// the number of the last stored entry. If told is 0, the result starts with the users and roles
-// that were in effect before the file, or else with the oldest entry.
+// due returns the states of users and roles that belong in a log file with the revisions [from,
+// upto]. The parameter told is the number of the last journal entry that is already in the backup,
+// or 0 if there is none. In that case, the result starts with the state that was in effect before
+// the file's first revision, or else with the oldest entry.
 func (j *authJournal) due(told, from, upto int64) (entries []authEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

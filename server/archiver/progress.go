@@ -41,7 +41,9 @@ type progress struct {
 	incident   string
 	incidentAt time.Time
 
-	// These fields are derived from the stored backup files; see listed.
+	// line names the backup's timeline, and newest is its newest base snapshot. windows are the
+	// time ranges that can be restored, and gaps are the gaps in the backup. Archiver.listed
+	// computes these fields from the stored backup files.
 	line    string
 	newest  archive.Base
 	windows []archive.Window

@@ -15,7 +15,8 @@ import (
 
 // This file contains the requests that other members send to the member that writes the backup.
 
-// requestPause is the minimum time between two requests of the same kind.
+// requestPause is the minimum pause before the archiver repeats a request, for example when it
+// polls the member that writes the backup or lists the leases again.
 const requestPause = 200 * time.Millisecond
 
 // Report implements kvdpb.ArchiversServer.

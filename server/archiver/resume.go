@@ -31,8 +31,9 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if j.where.undecided && !a.turn.included && followsEncrypted(ctx, s, lines) {
 		return nil, errPlainText
 	}
-	// Read the recorded progress only after listing the files. Another member may still be writing,
-	// and its newest file must not appear to have revisions that the cluster never recorded.
+	// List the files first, and only then read the backup's progress from the cluster state.
+	// Another member may still be writing files. In the opposite order, its newest file could
+	// appear to have revisions that the cluster never recorded.
 	most, err := a.cfg.Note(ctx, 0, 0)
 	if err != nil {
 		return nil, fmt.Errorf("get the backup's progress from the cluster: %w", err)
@@ -106,8 +107,9 @@ func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
 	}
 }
 
-// awaitQuorum waits while the cluster has no sequencer. A log file must not cover a time during an
-// outage, because the revisions before the outage may not have timestamps yet.
+// awaitQuorum blocks while the cluster has no sequencer, so that no log file is written during such
+// an outage. The cluster may not have recorded the timestamps of the last revisions before the
+// outage yet, so a log file must not cover a time during the outage.
 func (a *Archiver) awaitQuorum(ctx context.Context) error {
 	if a.cfg.Sequencer() != 0 {
 		return nil
@@ -145,10 +147,12 @@ func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
 	return noted.GetId(), err
 }
 
-// chooseLine returns the timeline to write: the timeline that is recorded in the cluster state, or
-// else the newest stored timeline. most is the highest revision that the cluster has recorded for
-// its backup. If the timeline has later revisions, this cluster never wrote them, and chooseLine
-// starts a new timeline.
+// chooseLine returns the backup timeline to write to. That is the timeline that the cluster state
+// names, or else the newest timeline in the storage.
+//
+// The parameter most is the highest revision that the cluster has recorded for its backup. If the
+// chosen timeline has higher revisions, this cluster never wrote them, so chooseLine starts a new
+// timeline instead.
 func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
 	noted, err := a.claim(ctx, 0, 0)
 	if err != nil {

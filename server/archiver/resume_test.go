@@ -12,7 +12,7 @@ import (
 
 // Members that start together each store a base snapshot, and may all stop before they have stored
 // a log file. The log must then resume from the oldest snapshot whose later history still exists.
-func TestBackupResumesFromOldestSnapshotWithHistory(t *testing.T) {
+func TestBackupResumesFromOldestSnapshotWhoseLaterHistoryStillExists(t *testing.T) {
 	c := &archive.Catalog{Bases: []archive.Base{{Revision: 11}, {Revision: 20}, {Revision: 31}}}
 	for oldest, want := range map[int64]int64{0: 12, 12: 12, 13: 21, 32: 32} {
 		w := &writer{from: 100}

@@ -86,8 +86,9 @@ func (w *writer) merge(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// removeReplaced removes each log file that a merged file has covered for at least removeAfter.
-// since records when each file was first seen to be covered.
+// removeReplaced removes the log files whose content has also been in a larger, merged file for at
+// least removeAfter. The map since records when each log file was first found to be replaced in
+// this way.
 func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[archive.Log]time.Time) (err error) {
 	covered := map[archive.Log]bool{}
 	for _, l := range w.job.usable().Covered() {

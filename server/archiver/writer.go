@@ -154,10 +154,12 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 	}
 }
 
-// precedesFirstList reports whether the next log file must wait because it would end before the
-// revision at which this job first listed the leases. Such a file would extend the restorable
-// period while lacking the lease changes that the previous writer did not store. A full file never
-// waits.
+// precedesFirstList reports whether the next log file must be delayed until it can include this
+// job's first listing of all leases. That is the case while the file would end before the revision
+// of that listing. A file that has reached its maximum size is never delayed.
+//
+// The previous writer may have left lease changes unstored. A file without the listing would make
+// more time restorable, although those changes are missing.
 func (w *writer) precedesFirstList(ctx context.Context) bool {
 	j := &w.job.leases
 	if j.firstRevision() == 0 {
@@ -223,9 +225,10 @@ func (w *writer) flush(ctx context.Context) error {
 	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
 		return err
 	}
-	// Record the progress even for an empty (heartbeat) file. Success proves that the cluster had
-	// quorum at the file's time. It also writes to the Raft log, and after a crash the time of the
-	// last Raft log write is used as the timestamp of the final revisions.
+	// Record the backup's progress in the cluster state even if the file is empty, for two reasons.
+	// First, success proves that the cluster had quorum at the file's time. Second, the call writes
+	// to the Raft log. That matters after a crash, when the last revisions get the time of the last
+	// Raft log write as their timestamp.
 	if _, err := w.a.cfg.Note(ctx, w.from-1, f.log.To); err != nil {
 		return fmt.Errorf("note the backup's progress: %w", err)
 	}

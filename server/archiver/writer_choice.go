@@ -25,7 +25,8 @@ type turn struct {
 	cfg  *Config
 	last time.Time
 	is   bool
-	// included is set for a tenant's part of its host cluster's backup.
+	// included is set if the backup in question is a tenant's part of the host cluster's backup, as
+	// opposed to a backup that the cluster has configured for itself.
 	included bool
 }
 
