@@ -7,8 +7,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxClockSkew is how far the wall clocks of two members may differ. The reports that are compared
-// were made within gatherTimeout of each other.
+// maxClockSkew is how far the wall clocks of two members may differ before the status reports it.
+// The clocks are read when the members make their status reports, so the readings are up to
+// gatherTimeout apart.
 const maxClockSkew = time.Minute
 
 // clocks reports the members whose wall clock differs from that of most members.

@@ -114,7 +114,8 @@ func (j *problemFinder) shortage() {
 	}
 }
 
-// plural formats the number of shards and up to five of their IDs, followed by what.
+// plural returns a phrase such as "2 shards (4, 7)", with at most five shard IDs, followed by the
+// given text.
 func plural(l shardList, what string) string {
 	ids := make([]string, 0, 5)
 	for _, id := range l.ids[:min(len(l.ids), cap(ids))] {

@@ -88,8 +88,8 @@ func spareVoters(g safety.Group) (n uint32) {
 // up.
 type layout struct {
 	view *clusterstate.View
-	// members is the number of members that would be voters in etcd. voters is the number of voters
-	// in the placement group.
+	// members counts the members that have a name and are not learners. In etcd, all of them would
+	// vote. voters counts those of them that vote in the placement group.
 	members, voters int
 	// cluster is the number of voters in the cluster's smallest Raft group. tenants is the same for
 	// the smallest Raft group of any tenant.

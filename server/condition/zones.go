@@ -46,8 +46,8 @@ func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
 type risk struct {
 	// absent is set if replicas in other zones are down or lagging.
 	absent bool
-	// voters is set if one zone has at least half of the placement group's voters. shards is set if
-	// the same is true for a shard.
+	// The flag voters is set if one zone has at least half of the placement group's voters. The
+	// flag shards is set if one zone has at least half of the voters of some shard.
 	voters, shards bool
 }
 
@@ -77,8 +77,8 @@ func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command 
 			takers[m.Zone]++
 		}
 	}
-	// fits is how many replicas of a shard can be placed while every zone has fewer than half of
-	// them.
+	// Count, in the variable fits, how many replicas of a shard can be placed if each zone may hold
+	// only fewer than half of the wanted replicas.
 	wanted, fits := safety.Wanted(v), takers[""]
 	for zone, n := range takers {
 		if zone != "" {
