@@ -192,8 +192,9 @@ type Config struct {
 	LogLevel, LogFormat string
 	LogOutputs          []string
 
-	// CorruptCheckTime and CompactHashCheckTime are etcd's settings. CorruptCheckPeriod derives the
-	// effective interval from them.
+	// CorruptCheckTime and CompactHashCheckTime are etcd's --corrupt-check-time and
+	// --compact-hash-check-time. Config.CorruptCheckPeriod combines them into the interval at which
+	// the replicas of each shard are compared.
 	CorruptCheckTime, CompactHashCheckTime time.Duration
 
 	// Features holds etcd's feature gates.
@@ -221,7 +222,8 @@ type Config struct {
 	// derivedFrom maps each setting that Complete has derived to the settings that it was derived
 	// from.
 	derivedFrom map[string]string
-	// doubts holds the warnings that do not prevent startup but make `kvd check` fail; see Doubt.
+	// doubts holds the warnings about unknown keys that look like security settings. They do not
+	// prevent startup, but make `kvd check` fail; see Config.Doubt.
 	doubts map[Warning]*Problem
 	// former maps flag names to the values that kvd's first release parsed from the configuration
 	// file, where they differ from the values parsed now.

@@ -186,10 +186,11 @@ type entry struct {
 	respelled bool
 }
 
-// entries returns the entries of a YAML mapping, sorted by name. known lists the valid key names.
-// If a key appears in two spellings, the spelling closer to the canonical one wins, as in etcd; for
-// a security setting, this is recorded as a problem instead. entries returns an error if node is
-// not a mapping.
+// entries returns the entries of a YAML mapping, sorted by name, or an error if node is not a
+// mapping. The parameter known lists the valid key names.
+//
+// If a key appears in two spellings, the spelling closer to the canonical one wins, as in etcd. For
+// a security setting, two spellings are recorded as a configuration error instead.
 func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([]entry, error) {
 	lines := f.lines(table, node)
 	if lines == nil {

@@ -38,7 +38,7 @@ func TestDataDirIsKeptIfOldReleaseParsedNameDifferently(t *testing.T) {
 	}
 }
 
-func TestDirsAndTokenThatOldReleaseParsedAsNumbersAreKept(t *testing.T) {
+func TestUpgradeKeepsDirsAndClusterTokenThatYAMLOnceReadAsNumbers(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const text = "data-dir: 010\nwal-dir: 0x11\ninitial-cluster-token: 0123"
 	cfg, err := fromText(t, text)

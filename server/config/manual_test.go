@@ -198,7 +198,7 @@ func TestManual(t *testing.T) {
 	}
 }
 
-func TestManPageEscaping(t *testing.T) {
+func TestManPageEscapesRoffControlCharacters(t *testing.T) {
 	require.Equal(t, `\&.so it is`, roff(".so it is"))
 	require.Equal(t, `\&'lease'`, roff("'lease'"))
 	require.Equal(t, `\ex00 \-\-name`, roff(`\x00 --name`))
