@@ -133,7 +133,8 @@ func New(cfg Config) (*Budget, error) {
 	}
 	b := &Budget{cfg: cfg}
 	left := cfg.Limit - process - store*cfg.Stores - link*cfg.Others() - monitors - extraPeers - spares
-	// Tables are reopened on demand, so a small number is enough when descriptors are scarce.
+	// Pebble reopens SSTables on demand, so a low limit on open SSTables is enough when file
+	// descriptors are scarce.
 	b.Tables = min(max(left/8, left-2*maxTables, 8), maxTables)
 	b.LogTables = min(max(left/32, 4), maxLogTables)
 	b.Seeds = min(max(left/1024, 1), maxSeeds)

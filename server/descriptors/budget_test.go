@@ -188,7 +188,7 @@ func TestPeerConnectionsOverBudgetAreRejected(t *testing.T) {
 	require.Equal(t, 1, logs.Len())
 }
 
-func TestSpareFileDescriptorsAreReleasedToStores(t *testing.T) {
+func TestReservedFileDescriptorsAreReleasedWhenAStoreRunsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stores := 2
 		b, logs := newBudget(t, 1024, &stores, 0)

@@ -34,7 +34,8 @@ type listener struct {
 	share *share
 	most  func() int
 	who   string
-	// idle is nil if idle connections are not evicted.
+	// idle tracks the open connections, so that an idle one can be closed to make room for a new
+	// one. It is nil if this listener never does that.
 	idle *monitored
 }
 
