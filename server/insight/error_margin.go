@@ -4,8 +4,9 @@ import "math"
 
 // spread estimates the sampling error of a size that is extrapolated from samples. The key range is
 // divided into consecutive parts, and only the first keys of each part are read. Neighboring parts
-// are similar, so the difference between their estimates approximates the error of each. The error
-// is larger where the counted keys begin or end inside a part.
+// are similar, so the difference between their estimates approximates the error of each. A part
+// that is only partly filled with the keys being measured, such as those of one prefix, has a
+// larger error.
 type spread struct {
 	// variance is accumulated over the finished parts of the key range. here is the extrapolated
 	// size of the current part in bytes, and before is the size of the preceding part.

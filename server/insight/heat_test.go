@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestHeatMapSpreadsRequestsOverRowsAndMarksShards(t *testing.T) {
+func TestHeatMapDividesRequestsAmongKeyRangesAndMarksShardBoundaries(t *testing.T) {
 	spot := func(first, last string, reads, writes float64) *kvdpb.HeatSpot {
 		return &kvdpb.HeatSpot{First: []byte(first), Last: []byte(last), Reads: reads, Writes: writes}
 	}

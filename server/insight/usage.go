@@ -21,9 +21,9 @@ type usage struct {
 	limit           int
 	total           use
 	prefixes, kinds map[string]*use
-	// The sampled key ranges ("parts", see spread) are numbered consecutively across stores. part
-	// is the number of the current store's first part, and last is the number of the most recent
-	// part.
+	// Each store's keys are sampled in consecutive key ranges, called parts (see type spread). The
+	// parts are numbered across all stores. The field part is the number of the current store's
+	// first part. The field last is the number of the most recently sampled part.
 	part, last int
 }
 
@@ -62,8 +62,9 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	u.last = u.part + s.Part
 }
 
-// next must be called before the samples of another store are added. It skips a part number, so
-// that the error estimate (see spread) does not treat key ranges of different stores as neighbors.
+// next must be called before the samples of another store are added. The sampled key ranges are
+// numbered, and the error estimate (type spread) compares ranges with consecutive numbers. next
+// skips one number, so that ranges of different stores are not compared.
 func (u *usage) next() { u.part = u.last + 2 }
 
 func (u *use) add(o *use) {

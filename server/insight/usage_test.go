@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestKubernetesResourceOfKey(t *testing.T) {
+func TestKubernetesResourceKindIsDerivedFromKey(t *testing.T) {
 	for key, want := range map[string]string{
 		"/registry/pods/ns/a": "pods", "/registry/minions/a": "nodes",
 		"/registry/services/specs/ns/a": "services", "/registry/services/endpoints/ns/a": "endpoints",
