@@ -45,9 +45,9 @@ type Placement interface {
 	// Serving reports whether this member owns the group.
 	Serving() bool
 	Members() []*kvdpb.Member
-	// StateIndexes returns the raft indexes for which the replica still has its state. StateHash
-	// returns the checksum at the highest of the given indexes that it has, or index 0 if it has
-	// none of them.
+	// StateIndexes returns the Raft indexes at which this replica can still hash the cluster state.
+	// StateHash picks the highest of the given indexes at which it can do so, and returns that
+	// index and the hash. The index is 0 if there is none.
 	StateIndexes() []uint64
 	StateHash(indexes []uint64) (index, hash uint64, err error)
 }

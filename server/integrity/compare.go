@@ -22,7 +22,8 @@ type comparison struct {
 	// ids maps member IDs to replica IDs.
 	ids    map[uint64]uint64
 	hashes hashes
-	// leases holds the hashes of the lease records, for replicas with the same lease state as ours.
+	// leases holds each member's hash of its lease records. It includes only the replicas whose
+	// shard state equals that of the local replica, because other lease hashes are not comparable.
 	leases hashes
 }
 
@@ -31,7 +32,8 @@ type hashes map[uint64]uint64
 
 func hex(member uint64) string { return fmt.Sprintf("%016x", member) }
 
-// add records those of a member's hashes that are comparable to this member's.
+// add records another member's key hash and lease hash, as far as they can be compared with this
+// member's hashes.
 func (c *comparison) add(member uint64, other, own *kvdpb.HashAnswer) {
 	c.hashes[member] = uint64(other.Hash)
 	if c.revision == 0 {
