@@ -55,7 +55,8 @@ func (b *Backups) openArchiver() {
 	kvdpb.RegisterArchiversServer(b.c.Mesh.Registrar(), peerServer{Backups: b})
 }
 
-// claimBackup implements archiver.Config.Claim.
+// claimBackup records the backup's ID and its number of timelines in the cluster state. It
+// implements archiver.Config.Claim.
 func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 	if b.c.Placement.View().Level() < version.Level5 {
 		return nil, nil

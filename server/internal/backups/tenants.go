@@ -22,7 +22,8 @@ import (
 // target, with the same encryption keys and retention period. This does not affect a backup that a
 // tenant has configured for itself.
 
-// backupConfiguration implements archiver.Config.Configuration.
+// backupConfiguration implements archiver.Config.Configuration. The function that it returns
+// provides the cluster's current settings, rate limits and tenants for the backup.
 func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 	var mu sync.Mutex
 	var seen *clusterstate.View
@@ -66,7 +67,8 @@ func (b *Backups) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
 	return config
 }
 
-// includedSettings implements archiver.Included.Settings.
+// includedSettings returns the settings for this tenant's part of the host cluster's backup. It
+// implements archiver.Included.Settings.
 func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
@@ -100,7 +102,8 @@ func (b *Backups) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup
 	return res.GetBackup().GetIncluded(), err
 }
 
-// noteIncluded implements archiver.Included.Note.
+// noteIncluded records the progress of this tenant's part of the host cluster's backup. It
+// implements archiver.Included.Note.
 func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
 	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
 	return noted.GetStoring(), err
@@ -118,7 +121,8 @@ func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*k
 	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
 }
 
-// inclusionTimeout limits the wait in awaitInclusion.
+// inclusionTimeout limits how long awaitInclusion waits until a tenant can be included in the host
+// cluster's backup.
 const inclusionTimeout = 10 * time.Second
 
 // awaitInclusion waits until the host cluster has a backup ID and the tenant has reached
