@@ -26,7 +26,8 @@ const (
 	// drainTimeout limits each handover step of a shutdown: transferring this member's shards, and
 	// then the sequencer, to other members.
 	drainTimeout = 5 * time.Second
-	// farewellTimeout limits the wait for other members' requests to drain.
+	// farewellTimeout limits how long a stopping member waits for the requests that other members
+	// have sent to it to finish.
 	farewellTimeout = time.Second
 	// stopTimeout limits the wait for the replicas to stop. A cluster that may be reopened in the
 	// same process (a tenant) then waits up to lastStopTimeout more for replicas that are still

@@ -77,7 +77,8 @@ type LevelMark interface {
 // through that mesh.
 type Mesh interface {
 	router.Mesh
-	// Client returns a gRPC connection to a member. It is like Conn, but returns an interface type.
+	// Client returns a gRPC connection to a member. Unlike the Conn method of the mesh or tunnel,
+	// it returns an interface instead of a *grpc.ClientConn.
 	Client(to uint64) (grpc.ClientConnInterface, error)
 	Connected(to uint64, ch peer.Channel) (since time.Time, err error)
 	Alive(member uint64) bool

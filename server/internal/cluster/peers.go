@@ -51,9 +51,10 @@ func (c *Cluster) endCalls(member uint64) {
 	c.Calls.PeerDown(member)
 }
 
-// returned handles a frame that could not be delivered to a tenant member; head is the frame's
-// first bytes. The router fails only that frame's request, because the member may have accepted
-// others. The other components treat it as a lost connection.
+// returned handles a frame that could not be delivered to a tenant member. head holds the frame's
+// first bytes. The router fails only the request in that frame, because the member may have
+// accepted the router's other requests. All pending sequencer requests and peer calls to the member
+// fail, as if the connection were lost.
 func (c *Cluster) returned(member uint64, head []byte) {
 	c.Router.Undelivered(member, head)
 	c.endCalls(member)

@@ -34,9 +34,10 @@ func (r *resident) Home(shard, replica uint64) (host uint64, known bool) {
 	return host, err == nil
 }
 
-// memberOf looks up the member that holds a replica. If the view does not list a placement group
-// replica, known is always false: the local view may be outdated, and only that replica may be able
-// to update it.
+// memberOf returns the member that holds the given replica of a shard. For a replica of the
+// placement group that v does not list, it always returns (0, false), never (0, true), which would
+// make Raft drop the message. The reason is that v may be outdated, and the unlisted replica may be
+// the only one that can bring this member up to date.
 func (r *resident) memberOf(v *clusterstate.View, shard, replica uint64) (member uint64, known bool) {
 	if shard == placement.Shard {
 		members := v.Members

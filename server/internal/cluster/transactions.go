@@ -10,7 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// resolvedTimeout limits a serializable read that the local replicas cannot serve.
+// resolvedTimeout limits the serializable read in ResolvedRevision, in case the local replicas
+// cannot serve that read.
 const resolvedTimeout = time.Second
 
 // transactions provides the operations that replicas need for cross-shard transactions.
@@ -27,9 +28,10 @@ func (c *Cluster) HasQuorum(id uint64) bool {
 // Ledger implements crossshard.Member.
 func (c *Cluster) Ledger() *crossshard.Ledger { return &c.ledger }
 
-// ResolvedRevision implements crossshard.Member. It returns the revision at which the local
-// replicas serve a serializable read of all keys. It returns 0 if the read fails, or if there is a
-// sequencer, because the read may then have fallen back to other members.
+// ResolvedRevision implements crossshard.Member. It makes a serializable read of all keys, and
+// returns the revision at which the local replicas served that read. It returns 0 if the read
+// fails. It also returns 0 if the cluster has a sequencer, because other members may then have
+// served the read in place of the local replicas.
 func (c *Cluster) ResolvedRevision(ctx context.Context) int64 {
 	ctx, cancel := context.WithTimeout(ctx, resolvedTimeout)
 	defer cancel()
