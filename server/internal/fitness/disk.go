@@ -56,8 +56,9 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 		d.streak = 0
 	}
 	d.recent = !d.lastSlow.IsZero() && now.Sub(d.lastSlow) < recoveryTime
-	// A slow disk recovers only after a fast write has reset the streak. If it recovered with time
-	// alone, shards would return to an idle member whose disk is still slow.
+	// A slow disk counts as healthy again only after a fast write has reset d.streak, the count of
+	// consecutive slow writes. If the passing of time were enough, shards would return to an idle
+	// member whose disk is still slow.
 	d.slow = d.streak >= slowStreak || d.slow && d.recent
 }
 

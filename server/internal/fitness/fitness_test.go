@@ -41,7 +41,7 @@ func (d *testDisk) samples(n int, writes ...time.Duration) bool {
 	return isSlow
 }
 
-func TestDiskIsSlowAfterRepeatedSlowSyncsUntilFastWrites(t *testing.T) {
+func TestDiskCountsAsSlowAfterRepeatedSlowSyncsAndRecoversAfterFastOnes(t *testing.T) {
 	d := newTestDisk()
 	require.False(t, d.samples(100, fast, fast, fast, fast, slow), "outliers")
 	require.False(t, d.samples(2, slow))
@@ -82,7 +82,7 @@ func memberIn(link Link, slowSyncs int, other **Member) *Member {
 
 // No pair of member states makes a shard move back and forth, and a healthy member always takes
 // over from an impaired one.
-func TestOwnershipDoesNotOscillate(t *testing.T) {
+func TestShardOwnershipNeverMovesBackAndForthBetweenTwoMembers(t *testing.T) {
 	type state struct {
 		link      Link
 		slowSyncs int
@@ -110,7 +110,7 @@ func TestOwnershipDoesNotOscillate(t *testing.T) {
 	})
 }
 
-func TestBriefFailoverOrOldReleaseKeepsMemberFitToOwnShards(t *testing.T) {
+func TestMemberMayOwnShardsDuringBriefFailoverOrOnOldRelease(t *testing.T) {
 	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
 	began := time.Now()
 	m.Observe(began)

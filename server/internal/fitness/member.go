@@ -130,8 +130,8 @@ func (m *Member) AcceptsNow(ctx context.Context, member uint64) bool {
 }
 
 func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
-	// Accept a target with a slow disk if this member has had slow syncs too, because this member
-	// is then no better as an owner.
+	// A member with a slow disk is normally no target for a handover. Accept it anyway if this
+	// member's disk has had slow syncs too, because this member is then no better as an owner.
 	slow, recent := m.cfg.Disk.State()
 	return r != nil && !r.NoSequencer && r.OutOfInodes == "" && (!r.SlowDisk || slow || recent)
 }
