@@ -116,8 +116,8 @@ type plan struct {
 	tenant  string
 	dir     string
 	member  uint64
-	// placement is the log of the local placement replica. If replica is 0, replayPlacement
-	// searches for it.
+	// placement is the Raft log of this member's replica of the placement group, and replica is
+	// that replica's ID. If the ID is unknown (0), replayPlacement searches for it.
 	placement *multiraft.Log
 	replica   uint64
 	replayed  *placement.Foreseen
@@ -247,9 +247,9 @@ func (f *plan) surveyShards() error {
 	return nil
 }
 
-// replaceMissing decides what happens when this member has no data of some shards. A host cluster
-// that exists only to run tenants may continue without its one shard, because the tenants cannot be
-// recovered otherwise.
+// replaceMissing handles shards of which this member has no data. Normally it returns an error. The
+// exception is a host cluster that has a single shard and exists only to run tenants. Such a
+// cluster continues with an empty shard, because its tenants could not be recovered otherwise.
 func (f *plan) replaceMissing(missing []string) error {
 	lost := fmt.Sprintf("this member has no data of %d of the %d shards (%s)", len(missing), len(f.state.Shards),
 		strings.Join(missing, ", "))
@@ -301,9 +301,10 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	// If the store is still empty, the replica is usable only if its log has all the data. That
-	// requires a complete log of a Raft group that started empty. A replica that was created by a
-	// split or a restore, or that joined later, gets its data through its store.
+	// If the replica's store is still empty, the replica is usable only if its Raft log has all the
+	// data. That requires an untruncated log of a shard that started empty. It is not true for a
+	// replica that was created by a split or a restore, or that joined later: such a replica's
+	// initial data is copied into its store and is not in its log.
 	seeded := d.Parent != 0 || d.Restored
 	if !s.Begun && (seeded || !log.Whole) {
 		return nil, nil

@@ -31,14 +31,15 @@ type shardEnd struct {
 	start    []byte
 	revision int64
 	// prepared holds the IDs of the transactions that are prepared in this shard but not yet
-	// decided. recorded holds the IDs of the transactions whose commit record transaction recovery
-	// will find in this shard.
+	// decided. recorded holds the IDs of the transactions for which this shard still has a commit
+	// record. Transaction recovery will find those records.
 	prepared, recorded map[string]bool
 }
 
 type txnTrace struct {
-	// Commit has no keys if the transaction's prepare entries were truncated from the logs, and no
-	// revision unless some shard has committed it.
+	// Commit holds the transaction's keys and commit revision, as far as the Raft logs show them.
+	// The keys are missing if the transaction's prepare entries were truncated from the logs. The
+	// revision is missing if no shard has committed the transaction.
 	crossshard.Commit
 	staged, aborted bool
 }
@@ -49,7 +50,8 @@ type txnSteps struct {
 	// anchored holds the commit records that this shard wrote as a transaction's anchor (the shard
 	// that stores the outcome).
 	anchored []*kvdpb.TxnRecord
-	// revision is the last revision that the command applies, or 0.
+	// revision is the highest revision that applying the command produces, or 0 if it produces
+	// none.
 	revision int64
 }
 
@@ -206,9 +208,10 @@ func (a *txnAudit) result() (p partialTxns) {
 	return p
 }
 
-// recoverable reports whether a shard in which transaction id is still only prepared will learn
-// that it committed. Transaction recovery concludes that it aborted if a shard that it queries has
-// already removed its record.
+// recoverable reports whether transaction recovery will find out that the given transaction has
+// committed. A shard in which the transaction is still only prepared depends on that. Recovery
+// queries other shards for their records of the transaction. If one of them has already removed its
+// record, recovery concludes that the transaction was aborted.
 func (a *txnAudit) recoverable(id string, t *txnTrace) bool {
 	if !t.staged {
 		return a.shardOf(t.Record.Anchor).recorded[id]
