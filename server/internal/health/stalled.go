@@ -79,8 +79,9 @@ func (h *Health) copyingShards() (all []uint64) {
 func (h *Health) Copying() bool { return len(h.copyingShards()) > 0 }
 
 // stalledOperations returns a problem for each operation that has made no progress for several
-// minutes, unless it is waiting for a data copy that is still advancing. status has the members'
-// reports, and tenantCopies holds the hosts of the tenants that are being copied.
+// minutes. It skips an operation that is waiting for a data copy that is still advancing. Two
+// parameters show which copies are advancing: status has the members' reports on shard copies, and
+// tenantCopies is the set of hosts of the tenants whose data is being copied.
 func (h *Health) stalledOperations(
 	steps func(*clusterstate.View) []pendingStep, status *kvdpb.StatusResponse, tenantCopies map[uint64]bool,
 ) (problems []*kvdpb.Problem) {
