@@ -58,7 +58,8 @@ type Host struct {
 	FlushBackup func(context.Context) error
 
 	residents residents
-	// tunnels is registered by Listen, before the mesh accepts calls.
+	// tunnels delivers the peer traffic of the tenant members on this host. Listen sets it before
+	// the peer port accepts gRPC calls.
 	tunnels *tunnel.Set
 	status  status
 }

@@ -38,8 +38,8 @@ type fileWatch struct {
 	seen  map[string]bool
 }
 
-// newFileWatch returns a fileWatch. The caller must open the Raft log with the file system in its
-// log field, so that the log's files are tracked.
+// newFileWatch returns a fileWatch, which detects the loss of files that the next startup needs.
+// The caller must open the Raft log on the file system fileWatch.log, which tracks the log's files.
 func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 	w := &fileWatch{host: h, seen: map[string]bool{}, paths: []string{
 		h.Dir.Join(), h.Dir.Join(stampFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
@@ -85,8 +85,9 @@ func (w *fileWatch) check() error {
 	if len(loss) == 0 {
 		return nil
 	}
-	// Losing a *.log file is recoverable. If the file was closed, it was only kept for reuse;
-	// otherwise its entries are still in memory, and rescue saves them.
+	// The loss of a *.log file (a write-ahead log file of the Raft log) is recoverable. A file that
+	// was already closed was only kept for reuse. The entries of a file that was open are still in
+	// memory, and w.rescue writes them to disk.
 	spare := w.log.Closed(loss)
 	switch {
 	case !loss.Only(walExtension) || w.rescue() != nil:
@@ -105,9 +106,9 @@ func lossError(loss inventory.Loss) error {
 	return fmt.Errorf("%w: %s while the member was running", multiraft.ErrLogLost, loss)
 }
 
-// lostDirectory returns an error if the data directory is gone. Fail prefers this error, because
-// whichever component fails first would otherwise advise replacing a member whose directory was
-// only moved.
+// lostDirectory returns an error if the data directory was deleted or moved. Host.Fail reports this
+// error in place of the error of the component that failed first. That component's error would
+// advise replacing the member, which is wrong if the directory was only moved.
 func (h *Host) lostDirectory() error {
 	if _, err := os.Stat(h.Dir.Join(stampFile)); inventory.Missing(err) && h.Dir.Stamp() != nil {
 		return lossError(inventory.Loss{h.Dir.Join(stampFile): "deleted or moved"})
@@ -115,8 +116,9 @@ func (h *Host) lostDirectory() error {
 	return nil
 }
 
-// rescue flushes the Raft log from memory to disk after its *.log files were lost. A log cleanup
-// job tends to run on all hosts at once, so without this rescue no member could restart.
+// rescue flushes the Raft log from memory to disk after its write-ahead log files (*.log) were
+// deleted. A cleanup job that mistakes them for text logs tends to run on all hosts at once.
+// Without this flush, no member could then restart.
 func (w *fileWatch) rescue() error {
 	done := make(chan error, 1)
 	go func() { done <- w.host.Raft.FlushLog() }()

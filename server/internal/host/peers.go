@@ -60,9 +60,9 @@ func (h *Host) Listen(hostCluster tunnel.Receiver, tunnels *tunnel.Set) error {
 			hostCluster.Frame(from, frame)
 		}
 	})
-	// Registering these callbacks only now is safe. Raft has been dialing peers since its first
-	// replica started, but no request was waiting on any connection that was lost before this
-	// point.
+	// Raft has been dialing peers since its first replica started, so connections may already have
+	// been lost before these callbacks are registered. Missing those events is harmless, because no
+	// request was waiting on such a connection.
 	h.Mesh.NotifyDown(hostCluster.Down)
 	h.Mesh.NotifyAccepted(hostCluster.Accepted)
 	if err := h.Mesh.Start(); err != nil {

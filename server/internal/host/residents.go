@@ -17,7 +17,8 @@ import (
 type Resident interface {
 	// View returns the cluster state as this member has applied it.
 	View() *clusterstate.View
-	// Home returns the host of a replica; see multiraft.Config.Home.
+	// Home returns the ID of the host on which the given replica of a shard runs; see
+	// multiraft.Config.Home.
 	Home(shard, replica uint64) (host uint64, known bool)
 	OnLeader(multiraft.LeaderEvent)
 	// OnRemoved reports that this member was removed from the cluster.

@@ -20,7 +20,8 @@ import (
 type Roster struct {
 	cfg *config.Config
 	id  *joining.Identity
-	// hostCluster is registered by Host.Attach.
+	// hostCluster provides the host cluster's state, including its member list. It is nil until
+	// Host.Attach registers the host cluster.
 	hostCluster atomic.Pointer[Resident]
 	confirmed   chan struct{}
 	// lineage detects a member whose Raft log was rolled back. It is nil with --unsafe-no-fsync,

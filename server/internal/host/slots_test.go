@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSnapshotSlotsLimitConcurrencyAndExpire(t *testing.T) {
+func TestConcurrentSnapshotsAreLimitedAndAHangingOneLosesItsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slots SnapshotSlots
 		began := time.Now()
