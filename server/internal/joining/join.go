@@ -58,8 +58,9 @@ type runningCluster struct {
 	level   version.Level
 }
 
-// isInitialMember reports whether this member is part of the bootstrap configuration. A member that
-// was added later has no name until it starts.
+// isInitialMember reports whether this member is one of those that the cluster was bootstrapped
+// with. The name in the member list shows that: an initial member has a name from the bootstrap on,
+// whereas a member that was added later has no name until it starts.
 func (j *runningCluster) isInitialMember() bool { return j.me.Name != "" }
 
 // errBootstrapMismatch rejects an initial member whose flags do not match the cluster's bootstrap.
@@ -270,8 +271,9 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 	wg.Wait()
 	warnAboutTLS(ctx, cfg.Logger, broken, clientTLS)
 	for _, err := range answers {
-		// Ignore a peer that is down or turns out to be another process. The peer handshake repeats
-		// this check later.
+		// Only an explicit rejection by a peer keeps this member from starting. Ignore a peer that
+		// is down, and a URL at which another process responds. The handshake on the peer port
+		// later checks again whether this member may start.
 		var refused *peer.RefusedError
 		if !errors.As(err, &refused) {
 			expected = expected || err == nil

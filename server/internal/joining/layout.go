@@ -16,8 +16,8 @@ const (
 	PlacementDir = "placement"
 )
 
-// WALDir returns the absolute path of --wal-dir. It is empty if the write-ahead log is stored with
-// the Raft log.
+// WALDir returns the absolute path of --wal-dir, or "" if that flag is not set. Without the flag,
+// the write-ahead log is stored with the other files of the Raft log.
 func WALDir(cfg *config.Config) (string, error) {
 	if cfg.WALDir == "" {
 		return "", nil
