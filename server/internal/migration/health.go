@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxLag is the replication lag at which a standby becomes unhealthy. The lag is measured across
-// the wall clocks of different members, so maxLag is set to the clock skew at which the status
-// warns.
+// maxLag is the replication lag at which a standby becomes unhealthy. The lag is computed from the
+// wall clocks of different members, so clock skew can look like lag. maxLag therefore equals the
+// clock skew at which the cluster's status warns about the clocks.
 const maxLag = time.Minute
 
 // Health is the state of a standby, according to the last reports of the migration tools.

@@ -23,8 +23,8 @@ import (
 const renewalTimeout = 3 * time.Second
 
 // alarmsMaxAge is how long this member trusts its last check that the cluster is not fenced for a
-// migration. It is below the 8 seconds that a migration waits between raising the fence and raising
-// the cutover alarm.
+// migration. A migration raises the cutover alarm 8 seconds after the fence alarm. alarmsMaxAge is
+// shorter, so that this member notices the fence before the cutover.
 const alarmsMaxAge = 6 * time.Second
 
 // barrierTimeout limits how long a request waits for this member to catch up.
@@ -40,9 +40,10 @@ type Alarms interface {
 var errMigrated = status.Error(codes.FailedPrecondition,
 	"kvd: cannot renew the lease: this cluster has been migrated; connect to the cluster that replaced it")
 
-// Leases wraps the lease manager so that it stops renewing leases after a migration's cutover. The
-// lease will expire in the new cluster, so a client that could still renew it in the old cluster
-// would keep a lock that another client has acquired.
+// Leases wraps the lease manager so that the old cluster stops renewing leases after a migration's
+// cutover. A lease that is renewed only in the old cluster expires in the new cluster, where
+// another client can then acquire the lock that the lease protected. If the renewals still
+// succeeded, both clients would believe that they hold the lock.
 type Leases struct {
 	*lease.Manager
 	Placement Alarms

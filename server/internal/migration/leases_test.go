@@ -33,7 +33,7 @@ func (a *laggingAlarms) Barrier(context.Context) error {
 	return a.err
 }
 
-func TestLaggingMemberLearnsOfCutoverBeforeRenewing(t *testing.T) {
+func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		alarms := &laggingAlarms{}
 		l := &Leases{Placement: alarms}
