@@ -36,7 +36,8 @@ type Factory struct {
 	HostCluster *cluster.Cluster
 	Tunnels     *tunnel.Set
 	Monitor     *monitor.Monitor
-	// Admission and Memory are shared by all tenants.
+	// Admission queues the tenants' requests fairly, and Memory provides their memory budgets. All
+	// tenants on the host share both.
 	Admission *admission.Host
 	Memory    *room.Pools
 }
