@@ -40,7 +40,8 @@ func (c *Server) standby() feature.Feature {
 	return f
 }
 
-// standbyService adds the member's capabilities to the standby's status.
+// standbyService wraps standby.Service. Its Status method also reports this member's capabilities
+// for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
 	*standby.Service
 	server *Server
