@@ -35,7 +35,7 @@ func TestErasingHistoryContinuesAfterClientDeadline(t *testing.T) {
 	}
 }
 
-func TestDefragmentReportsWhetherHistoryWasErased(t *testing.T) {
+func TestErasingHistoryRetriesBriefFailuresAndReportsLastingOnes(t *testing.T) {
 	split := errors.New("a split is in progress")
 	for name, x := range map[string]struct {
 		took     time.Duration

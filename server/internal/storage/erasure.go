@@ -30,9 +30,10 @@ const (
 // retry or another defragmentation repeats no finished work. One attempt runs at a time.
 type erasure struct {
 	c *cluster.Cluster
-	// floorKnown is set once floor has been read from the cluster state, and cleared by each
-	// defragmentation. Retries keep the same floor, because the cluster's oldest retained revision
-	// may rise every minute.
+	// floorKnown is set once the field floor has been read from the cluster state. Each
+	// defragmentation clears floorKnown, so that floor is read again. Retries do not read it again:
+	// the cluster's oldest retained revision may rise every minute, so they would chase a moving
+	// target.
 	floorKnown atomic.Bool
 	// floor is the oldest retained revision; everything older is to be erased. stores holds the
 	// replicas whose stores have been erased up to floor.

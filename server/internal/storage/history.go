@@ -28,7 +28,8 @@ const (
 
 // historyMeter holds what is needed to estimate the size of history.
 type historyMeter struct {
-	// start is nil until limitHistory has run.
+	// start is the baseline from which the average size of a revision is estimated. It is nil until
+	// Storage.limitHistory has run.
 	start atomic.Pointer[historyStart]
 	// logged is the monotonic time (monotime.Now) of the last log message about discarding history
 	// early.
@@ -95,12 +96,14 @@ func (s *Storage) changedBytes() int64 {
 
 // usage is a member's use of its quota, in bytes.
 type usage struct {
-	// history is the estimated part of used that is history, or 0 if it is unknown.
+	// used is the size of the store, and quota is its limit. history estimates how many of the used
+	// bytes are old key versions, and is 0 if that is unknown.
 	used, quota, history int64
 }
 
-// floor returns the oldest revision that can be kept within the quota. The result lies between
-// floor, the oldest revision that is kept now, and compacted, the compaction revision.
+// floor returns the oldest revision that the replicas can keep without history taking too much of
+// the quota. The result is at least the parameter floor, which is the oldest revision that is kept
+// now. It is at most the parameter compacted, which is the compaction revision.
 func (r usage) floor(floor, compacted int64) int64 {
 	over := max(r.history-r.quota/quotaParts, r.used-(r.quota-r.quota/quotaParts))
 	switch {

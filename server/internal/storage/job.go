@@ -27,7 +27,9 @@ func newJob(work func(context.Context)) *job {
 	return j
 }
 
-// request schedules a run that starts after the call. It also returns when the current run started.
+// request schedules a run of the job's function that starts after this call. done is closed when
+// that run has finished. began is the start time of the run that is in progress now, which may be
+// an earlier run.
 func (j *job) request() (done <-chan struct{}, began time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -26,9 +26,10 @@ func newRemoteShards(describe func(context.Context) []router.ShardInfo, timeout 
 	return r
 }
 
-// statuses returns the result of a query that started after the call. For a shard that does not
-// respond in time, it returns the last known status, if any. It does not wait behind a query that
-// is already overdue.
+// statuses queries the status of the shards of which this member has no replica, and waits for a
+// query that starts after this call. For a shard that does not respond in time, it returns the last
+// known status, if any. If an earlier query is still running and has exceeded r.timeout, statuses
+// returns the last known statuses at once.
 func (r *remoteShards) statuses() map[uint64]*kvdpb.ReplicaStatus {
 	done, began := r.request()
 	ctx, cancel := context.WithDeadline(context.Background(), began.Add(r.timeout))

@@ -49,7 +49,8 @@ func (s *Storage) HoldsKey(key []byte) bool {
 type shardSum struct {
 	revision, keys int64
 	applied        uint64
-	// fullest is the largest total size of these shards on any one member.
+	// fullest is how many bytes of these shards are stored on the member that stores the most of
+	// them.
 	fullest int64
 }
 
