@@ -35,7 +35,7 @@ func viewWith(t *testing.T, level version.Level, tenants ...*kvdpb.Tenant) *clus
 	return s.View(nil, 1)
 }
 
-func TestTenantWithoutCAIsRejectedIfItExposesHostCluster(t *testing.T) {
+func TestTenantWithoutCAIsRejectedIfItsClientsCouldAccessHostCluster(t *testing.T) {
 	c := &Config{Flags: &config.Config{}, TLS: &tls.Config{}}
 	ca := issue(t, "a", 1, nil, true).pem
 	isolated := viewWith(t, version.Level5,

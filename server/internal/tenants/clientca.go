@@ -92,9 +92,10 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 	return ""
 }
 
-// checkAccess rejects a tenant record that would let the tenant's clients access another cluster.
-// replaced is the number of a tenant to ignore because t replaces it, or 0. given holds the
-// settings in the request.
+// checkAccess rejects the tenant record t if it would let the tenant's clients access another
+// cluster. If t replaces another tenant, the parameter replaced is that tenant's number, and the
+// check ignores that tenant. Otherwise it is 0. The parameter given holds the settings in the
+// request.
 func (c *Config) checkAccess(
 	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
 ) error {

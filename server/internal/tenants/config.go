@@ -63,7 +63,8 @@ type Seat interface {
 	CaughtUp() <-chan struct{}
 	// Follow applies the limits and client URLs in the tenant's newest record.
 	Follow(ctx context.Context) error
-	// Take serves a connection and closes it. grpc means that the connection carries only gRPC.
+	// Take serves a client connection, and closes it afterward. The parameter grpc is true if the
+	// connection carries only gRPC.
 	Take(conn net.Conn, grpc bool)
 	// Tick is called by the supervisor every second, and must not block.
 	Tick()
@@ -142,7 +143,8 @@ func (t *Tenants) Start() error {
 }
 
 // Missed is called by package tunnel when another host sends a message to a tenant member on this
-// host that is not running yet. It moves that member's start forward, and does not block.
+// host that is not running yet. Missed gives that member's start priority over the other tenant
+// members that are waiting to start. It does not block.
 func (t *Tenants) Missed(member uint64) { t.supervisor.missed(member) }
 
 // Stop stops all tenant members on this host. If handOver is set, they first transfer their work to

@@ -12,9 +12,10 @@ import (
 const (
 	// maxTransfersPerTick limits the leadership transfers that a host starts in one tick.
 	maxTransfersPerTick = 4
-	// leadSlack is the imbalance that is tolerated between two hosts: how many more of their common
-	// tenants one host may lead than the other. The tolerance grows to a fifth of the tenants that
-	// the host leads, if that is larger. It lets a few leaders stay where an operator has put them.
+	// leadSlack is the tolerated imbalance of tenant leaders between two hosts. Among the tenants
+	// that have a member on both hosts, one host may lead this many more than the other host. If a
+	// fifth of the tenants that the host leads is a larger number, that number applies instead. The
+	// tolerance lets a few leaders stay where an operator has put them.
 	leadSlack = 4
 )
 

@@ -223,9 +223,12 @@ func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err 
 	return l.k.runtime.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.clientConns.none})
 }
 
-// releaseStartSlot lets the next tenant member start once this one has caught up, or at once if
-// this tenant has no quorum. It waits because opening a member is faster than its election, and
-// hundreds of concurrent elections would make each other time out.
+// releaseStartSlot waits until this tenant member has caught up, and then frees its slot in the
+// limit on concurrent starts, so that the next tenant member can start. It does not wait if the
+// tenant has no quorum.
+//
+// Opening a member takes less time than its election. Without the wait, hundreds of elections would
+// therefore run at once and make each other time out.
 func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
 	defer func() { <-l.k.startSlots }()
 	t, alive := l.record.Load(), 0

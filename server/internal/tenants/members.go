@@ -30,17 +30,18 @@ const (
 	stepGone
 )
 
-// nextStep returns the next membership step for tenant t and the member that it concerns. It
-// compares the tenant's record with v, the view of the tenant's sequencer. A leaving member is
-// removed only after the joining members have caught up.
+// nextStep returns the next step that makes the members of tenant t match its record, and the
+// member that the step concerns. v is the tenant's cluster state, as the tenant's sequencer sees
+// it. A leaving member is removed only after the joining members have caught up.
 //
-// A joining member has caught up when it votes, or when it has published its name but the zone rule
-// denies it a vote. With three zones, that rule denies a fourth vote until the leaving member is
-// removed, so waiting for the vote would never end.
+// A joining member counts as caught up once it is a voter. It also counts once it has published its
+// name, if the tenant keeps it a non-voter in order to balance the votes across zones. With three
+// zones, there is no fourth voter until the leaving member is removed, so waiting for the new
+// member's vote would never end.
 //
-// refused is the member whose removal has just failed, or 0. The other members are then handled
-// first: the removal may have failed because another leaving member is down, so that quorum depends
-// on this one.
+// The parameter refused is the member whose removal has just failed, or 0. The other members are
+// then handled first. The removal may have failed because another leaving member is down, so that
+// quorum depends on the refused member.
 func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) bool, refused uint64) (memberStep, uint64) {
 	var again uint64
 	joins := slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING })

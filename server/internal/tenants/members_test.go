@@ -72,7 +72,7 @@ func TestRejectedMemberRemovalDoesNotBlockOtherRemovals(t *testing.T) {
 
 // With three zones, a tenant's new member becomes a voter only when the member that it replaces is
 // removed.
-func TestTenantMoveInThreeZonesDoesNotWaitForNewVote(t *testing.T) {
+func TestTenantMoveInThreeZonesDoesNotWaitForNewMemberToBecomeVoter(t *testing.T) {
 	for _, zone := range []string{"a", "b"} { // the old member's zone, or another zone after a zone was lost
 		record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Level: 4, Seats: []*kvdpb.Seat{
 			{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}, {Host: 4, Replica: 4, State: kvdpb.Seat_JOINING},

@@ -25,7 +25,8 @@ const ledgerName = "tenant-ports.json"
 type PortLedger struct {
 	path  string
 	flags *config.Tenants
-	// firstPorts maps each port to the first port of the range in which it was used.
+	// firstPorts has an entry for each port that was given to a tenant. The value is the first port
+	// of the --tenant-ports range at that time.
 	firstPorts map[int]int
 }
 

@@ -16,7 +16,7 @@ type ports struct {
 
 	mu     sync.Mutex
 	closed bool
-	// open is keyed by the position in --tenant-ports.
+	// open holds the tenants' ports. The key is a port's position in the --tenant-ports range.
 	open map[uint32]*port
 }
 
@@ -83,8 +83,9 @@ func (p *ports) listenLocked(one *port) error {
 	one.failure = err
 	for _, l := range listeners {
 		c := clientport.Config{
-			// These two listeners never receive a connection, because Divert takes them all.
-			// Setting them only enables protocol detection.
+			// The GRPC and HTTP listeners never receive a connection, because the Divert function
+			// below handles every connection. They are set only so that the port detects whether a
+			// connection carries gRPC or HTTP.
 			GRPC: clientport.NewConns(l.Addr()), HTTP: clientport.NewConns(l.Addr()),
 			Listener: cfg.LimitListener(l.Listener), Plain: l.Either, Logger: cfg.Logger,
 			Divert: func(string) clientport.Destination {

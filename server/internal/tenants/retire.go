@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// placeholderName is the name of the temporary record of RetirePorts. placeholderExpiry is when
-	// it is purged if the host fails.
+	// placeholderName is the name of the temporary tenant that RetirePorts creates. If the host
+	// fails and leaves that tenant behind, the tenant is purged after placeholderExpiry.
 	placeholderName   = "retiring-ports"
 	placeholderExpiry = 10 * time.Minute
 )

@@ -53,7 +53,9 @@ func (t *Tenants) Groups(ctx context.Context, answering safety.Members) (all []s
 	return all
 }
 
-// reporter returns the host to ask about a tenant in the given attempt.
+// reporter returns the host to ask for the state of tenant t. The candidates are the tenant's hosts
+// that are in the set answering. Attempt 0 (the parameter try) gets the first candidate, attempt 1
+// the second, and so on. ok is false if no candidate is left.
 func reporter(t *kvdpb.Tenant, answering safety.Members, try int) (host uint64, ok bool) {
 	for _, seat := range clusterstate.Seats(t) {
 		if answering[seat.Host] {
@@ -109,8 +111,9 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 			mu.Lock()
 			defer mu.Unlock()
 			for _, g := range groups {
-				// Report at least the size that every tenant gets. The tenant's own wanted count
-				// covers only its current members, but it may be about to get more.
+				// As the group's intended number of voters, report at least the number of members
+				// that every tenant gets. g.Wanted is based only on the tenant's current members,
+				// but the tenant may be about to get more.
 				one := &kvdpb.SeatsLookResponse_Group{Number: t.Number, Id: g.ID, Wanted: uint32(max(g.Wanted, wanted))}
 				for _, v := range g.Voters {
 					one.Voters = append(one.Voters, &kvdpb.SeatsLookResponse_Voter{
@@ -182,9 +185,10 @@ func (k *supervisor) awaits(number uint32, needsData bool) bool {
 	return needsData && r != nil && lacksShard(l.record.Load(), r.Placement().View(), l.member)
 }
 
-// lacksShard reports whether a tenant member has yet to receive a replica of some shard. A missing
-// fourth or fifth replica counts only while it is being added, because the tenant may never get
-// one.
+// lacksShard reports whether the given tenant member has yet to receive a replica of some shard. If
+// a shard already has three replicas on members that stay, the given member waits for a replica
+// only if one is being added right now. The reason is that the shard may never get a fourth or
+// fifth replica.
 func lacksShard(t *kvdpb.Tenant, v *clusterstate.View, member uint64) bool {
 	for _, d := range v.Map.Live() {
 		staying := 0

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestStuckProposalDelaysOthersOnlyBriefly(t *testing.T) {
+func TestStuckTenantProposalDelaysLaterProposalsOnlyBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStagger()
 		wait := func(want time.Duration) func() {

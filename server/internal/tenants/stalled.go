@@ -82,7 +82,8 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 // upload detects a restore whose client has stopped sending the snapshot, although its connection
 // is still open.
 type upload struct {
-	// waitingSince is nil unless a read is in progress.
+	// waitingSince is the time at which the current read of the snapshot began. It is nil while no
+	// read is in progress.
 	waitingSince atomic.Pointer[time.Time]
 }
 

@@ -29,8 +29,9 @@ const (
 	startsPerCore    = 12
 	startSlotTimeout = 10 * time.Second
 	opensPerCore     = 2
-	// overloadFactor multiplies startSlotTimeout while Raft is overloaded, because starting more
-	// tenant members would keep the started ones from catching up.
+	// While Raft is overloaded, a starting tenant member counts toward the limit on concurrent
+	// starts for up to overloadFactor times startSlotTimeout. Starting more tenant members then
+	// would keep those that have already started from catching up.
 	overloadFactor = 6
 	// maxStops limits how many tenant members stop concurrently. It is high because stopping mostly
 	// consists of waiting.
@@ -70,8 +71,8 @@ type supervisor struct {
 		// seats holds this host's tenant members by tenant number, including those whose data is
 		// being deleted.
 		seats map[uint32]*localSeat
-		// followed holds the tenant records that follow last processed. named maps the names of the
-		// serving tenants to their records.
+		// followed holds the tenant records that the method supervisor.follow processed most
+		// recently. named maps the names of the serving tenants to their records.
 		followed []*kvdpb.Tenant
 		named    map[string]*kvdpb.Tenant
 	}
