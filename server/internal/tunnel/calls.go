@@ -48,8 +48,8 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 		return unknown
 	}
 	absent := status.Errorf(codes.Unavailable, "member %x does not run", member)
-	// A handler that is blocked on its stream is released only when Serve returns. It runs in a
-	// goroutine, so that Serve can return when the tunnel closes.
+	// Run the handler in a goroutine, so that Serve can return when the tunnel closes. A handler
+	// that is blocked on its gRPC stream is unblocked only after Serve has returned.
 	ended := make(chan error, 2)
 	go func() {
 		err := absent
@@ -72,8 +72,8 @@ type client struct {
 	to uint64
 }
 
-// shared returns the mesh's connection to the receiver's host, and the method name with the
-// receiver's prefix.
+// shared returns the gRPC connection to the host that runs the tenant member c.to. It also returns
+// the method name, prefixed with that member's ID so that the host can dispatch the call.
 func (c client) shared(method string) (*grpc.ClientConn, string, error) {
 	host, err := c.t.host(c.to)
 	if err != nil {

@@ -20,9 +20,10 @@ const (
 	// receiver. The tenant member's own frame follows it. A header without a frame is a notice that
 	// the sender is not running.
 	headerBytes = 1 + 8 + 8
-	// noReceiver is the receiver ID that marks a frame as returned undelivered. The header is
-	// followed by the original sender's ID and the start of its frame. A host of an older release
-	// finds no tenant member with this ID.
+	// noReceiver is a special receiver ID in the tunnel header. It marks a message that returns an
+	// undeliverable frame to its sender. After the header, such a message has the original sender's
+	// ID and the first bytes of the frame. A host of an older release does not deliver the message,
+	// because no tenant member has this ID.
 	noReceiver = 0
 	// returnedBytes is how much of a frame is returned, enough to identify the request.
 	returnedBytes = 512
@@ -121,8 +122,10 @@ func (s *Set) Receive(host uint64, frame []byte) {
 }
 
 // awaitOutgoingConn waits up to dialTimeout for the outgoing connection to host. Each direction has
-// its own connection, and right after a start only the incoming one may exist. Blocking here delays
-// later frames from host but keeps their order, and their responses could not be sent yet either.
+// its own connection, and right after a start only the incoming one may exist.
+//
+// The wait also delays the frames that arrive from that host meanwhile. That is acceptable: they
+// stay in order, and no response to them could be sent without the outgoing connection.
 func (s *Set) awaitOutgoingConn(host uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
@@ -150,8 +153,9 @@ type Tunnel struct {
 	methods map[string]func(grpc.ServerStream) error
 	// conns maps members to their *grpc.ClientConn.
 	conns sync.Map
-	// absent holds the members that were reported as not running. returned holds the members from
-	// which a frame was returned, until the not-running notice that follows it arrives.
+	// absent is the set of tenant members that were reported as not running. returned is the set of
+	// tenant members for which a frame has come back as undeliverable. A "not running" notice
+	// follows each such frame, and removes the member from that second set.
 	absent, returned sync.Map
 
 	ctx    context.Context
