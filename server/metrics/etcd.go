@@ -15,7 +15,8 @@ import (
 // zero is the value of an etcd metric that does not apply to kvd.
 func zero(*snapshot) float64 { return 0 }
 
-// none is an empty histogram with etcd's bounds.
+// none returns a function that always yields an empty histogram. The arguments give the histogram
+// the same buckets as the corresponding etcd metric.
 func none(lowest time.Duration, n int) func(*snapshot) histogram.Snapshot {
 	empty := histogram.New(lowest, n).Snapshot()
 	return func(*snapshot) histogram.Snapshot { return empty }

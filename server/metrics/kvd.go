@@ -142,7 +142,8 @@ var kvdScalars = []scalar{
 
 var limitLabels = []string{"limit", "counts"}
 
-// limitUses returns a collector that reports one counter for each measure of each rate limit.
+// limitUses returns a function that exports one counter for each rate limit and each quantity that
+// the limit restricts (requests, writes or bytes). The function count selects the counter's value.
 func limitUses(count func(*kvdpb.LimitUse) uint64) func(*snapshot, func(float64, ...string)) {
 	return func(s *snapshot, show func(float64, ...string)) {
 		for _, l := range s.limits {
