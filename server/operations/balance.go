@@ -73,8 +73,9 @@ func (b *Balancer) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		if b.o.placement.Serving() {
-			// Every read and write needs the sequencer's lease, which starts with a renewal or a
-			// new revision window. These two counters therefore show whether the cluster is in use.
+			// Detect whether the cluster is in use. Every read and write needs the sequencer to
+			// hold its lease. The sequencer gets that lease by renewing it (Renewals) or by
+			// reserving more revisions (Windows), so these counters rise while there are requests.
 			c := b.o.placement.Counters()
 			if idle.due(time.Now(), b.o.placement.View(), c.Renewals.Load()+c.Windows.Load()) {
 				b.pass(ctx)

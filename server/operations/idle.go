@@ -6,16 +6,19 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// idleAfter is how long a cluster must be idle before the balancer polls the members only once per
-// idleAfter. The balancer acts on load only after it has persisted for a while, which is less than
-// idleAfter, so the slower polling delays only decisions that are slow anyway.
+// idleAfter is how long a cluster must be idle before the balancer slows its polling of the
+// members. It is also the interval of that slower polling. The balancer reacts only to load that
+// has lasted for a while (less than idleAfter), so the slower polling delays only decisions that
+// are slow anyway.
 const idleAfter = time.Minute
 
 // idleBackoff keeps the balancer from polling the members of an idle cluster every few seconds.
 type idleBackoff struct {
 	view *clusterstate.View
 	uses uint64
-	// since is when view or uses last changed. looked is when due last returned true.
+	// since is the time of the last activity, which is a change of the cluster state (view) or of
+	// the sequencer's usage counter (uses). looked is the last time that idleBackoff.due allowed
+	// the balancer to poll the members.
 	since, looked time.Time
 }
 

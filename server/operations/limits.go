@@ -59,8 +59,10 @@ func (o *Operations) changeLimit(ctx context.Context, name string, next func(bef
 		if after, err = next(before); err != nil {
 			return nil, err
 		}
-		// Resending a ChangeLimit command that was already applied is not rejected as stale. So if
-		// a resent command is stale, it is unknown whether an earlier attempt was applied.
+		// The cluster accepts a resent ChangeLimit command as long as the limit still has the
+		// command's new value. If it rejects a resent command as stale, a different change has been
+		// applied. The cluster state does not show whether an earlier attempt of this command was
+		// applied before that change, so the outcome is unknown.
 		unknown := func(*clusterstate.View) placement.Fate { return placement.Unknown }
 		if stale, err := o.compareAndSet(ctx, clusterstate.Command(&kvdpb.ChangeLimit{Before: before, After: after}), unknown); !stale {
 			return after, err

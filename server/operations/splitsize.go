@@ -10,8 +10,8 @@ const maxSplitGrowth = 8
 // number of shards that an average member holds. The size grows because each additional shard adds
 // CPU time to writes and transactions, and a few shards per member are enough for balancing.
 //
-// It counts shards instead of bytes, because a member that fails to report its sizes must not cause
-// splits.
+// The result depends on the number of shards, not on their sizes. If it depended on sizes, a member
+// that fails to report its sizes would lower the result and cause splits.
 func grownSplitBytes(initial int64, shards []*kvdpb.Descriptor) int64 {
 	voters, members := 0, map[uint64]bool{}
 	for _, d := range shards {
