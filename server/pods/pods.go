@@ -23,7 +23,8 @@ const (
 	removeTimeout = time.Minute
 	// leaveRetry is how long a member waits before it tries again to leave or stop.
 	leaveRetry = time.Second
-	// Linger is long enough for most Kubernetes clusters to stop routing to a terminating pod.
+	// Linger is a value for Config.Linger, the time that a member keeps serving after a termination
+	// signal. It is long enough for most Kubernetes clusters to stop routing to a terminating pod.
 	Linger = 5 * time.Second
 	// maxRetireWait limits how long a restarting member keeps running because the others need it.
 	maxRetireWait = 5 * time.Minute
