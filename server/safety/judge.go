@@ -41,16 +41,18 @@ type Group struct {
 // spares reports whether the group, at its intended size, can tolerate the failure of a voter.
 func (g *Group) spares() bool { return g.Wanted > 2 }
 
-// holds reports whether the group keeps a quorum without the given members, counting only voters
-// whose Standing is at least `least`. The result must be true whether or not the replicas that are
-// being added or removed have a vote.
+// holds reports whether the group keeps a quorum without the given members. A voter counts toward
+// the quorum only if it is at least as up to date as the given Standing. A replica that is being
+// added or removed may or may not have a vote, so holds returns true only if there is a quorum in
+// both cases.
 func (g *Group) holds(least Standing, without Members) bool {
 	voters, count, moving := 0, 0, 0
 	for _, v := range g.Voters {
 		ok := v.Standing >= least && !without[v.Member]
 		if v.Moving && ok {
-			// Assume that a healthy moving replica does not vote. That is the worst case, because
-			// an additional healthy voter never hurts.
+			// This healthy replica is being added or removed, so it may or may not have a vote.
+			// Assume that it has none. That is the worst case, because an additional healthy voter
+			// can only help to reach quorum.
 			moving++
 			continue
 		}
@@ -114,12 +116,13 @@ func Judge(groups []Group, gone Members) (c Cost) {
 	return c
 }
 
-// JudgeRemoval returns the groups that prevent a member's removal while previously removed members
-// are still leaving. Leaving members may be stopped at any time, so they count as gone.
+// JudgeRemoval returns the Raft groups that need the given member for quorum, and so prevent its
+// removal. The parameter leaving holds the members that were removed earlier and are still leaving.
+// They may be stopped at any time, so they count as gone.
 //
-// In a cluster of one or two members, a group tolerates no failure, so a leaving member is needed
-// until its replica is removed. It can be removed if it is running and has all data, and the others
-// keep the group's quorum until then.
+// A cluster of one or two members is a special case: its groups tolerate no failure, so they need a
+// member until its replica has been removed. Such a member may still be removed if it is running
+// and has all data, and if the group has a quorum without the members that are already leaving.
 func JudgeRemoval(groups []Group, member uint64, leaving Members) (needed []*Group) {
 	for i := range groups {
 		if groups[i].needs(member, leaving) {

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestMemberThatRelaysABrokenLinkIsNotSafeToStop(t *testing.T) {
+func TestMemberThatRelaysTrafficBetweenTwoVotersIsNotSafeToStop(t *testing.T) {
 	p := &Picture{
 		Groups: []Group{{ID: 2, Wanted: 3, Voters: []Voter{{Member: 1, Standing: Current}, {Member: 2, Standing: Current}, {Member: 3, Standing: Current}}}},
 		fitness: map[uint64]*kvdpb.FitnessResponse{

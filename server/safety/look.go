@@ -186,8 +186,9 @@ func (p *Picture) standing(group, member uint64) Standing {
 	return a.standings[group]
 }
 
-// placementGroup returns the placement group's voters. It includes the members that Raft may
-// promote at any moment: those that have a vote in the cluster state and have caught up.
+// placementGroup returns the placement group with its voters. The result also includes the members
+// that may become Raft voters at any moment: the cluster state has chosen them as voters, and they
+// have caught up.
 func (s *Safety) placementGroup(p *Picture) Group {
 	g := Group{ID: placement.Shard}
 	voters, err := s.cfg.Voters()

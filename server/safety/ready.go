@@ -28,9 +28,9 @@ const (
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
-// readiness tracks whether a rolling restart may rely on this member and stop the next one. Once
-// ready, a member stays ready: later lag is no reason to send clients elsewhere, and SafeToStop
-// reports it.
+// readiness tracks whether this member is ready, which means that a rolling restart may go on to
+// stop the next member. Once ready, a member stays ready. If it lags later, that is no reason to
+// send its clients elsewhere, and SafeToStop reports the lag.
 type readiness struct {
 	// why is nil once the member is ready.
 	why atomic.Pointer[error]
@@ -150,9 +150,12 @@ func (s *Safety) lacks(ctx context.Context) error {
 	return s.cfg.Tenants.Lacks()
 }
 
-// awaitedReplicas returns how many replicas each shard must have before this member is ready. If
-// the replicas setting is not set, a default above three counts only while replicas are being
-// changed, because a sequencer of an earlier release never adds a fourth replica.
+// awaitedReplicas returns how many replicas each shard must have before this member is ready. That
+// is normally the cluster's replica count.
+//
+// If the "replicas" setting is not set, the default count may be above three, but a sequencer of an
+// earlier release never adds a fourth replica. In that case, the result exceeds three only while
+// some shard's replicas are being changed.
 func awaitedReplicas(v *clusterstate.View) int {
 	if v.Settings.Replicas != nil {
 		return Wanted(v)

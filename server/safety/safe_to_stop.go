@@ -145,7 +145,9 @@ func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 			staying++
 		}
 	}
-	// The remaining voters are all healthy, so only replicas that are yet to be added can help.
+	// The voters that stay are all healthy, so none of them can improve by catching up. The group
+	// can do without the given members only if it is still due to get more replicas, and those
+	// would make a quorum with the voters that stay.
 	return g.Wanted > len(g.Voters) && staying+g.Wanted-len(g.Voters) > g.Wanted/2
 }
 

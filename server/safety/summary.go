@@ -57,8 +57,9 @@ func (s *Safety) StopCost(ctx context.Context) string {
 	return s.stopCost(ctx, func(*Picture, *Group) bool { return true })
 }
 
-// Awaited is like StopCost, but covers only the groups that may soon stop depending on this member,
-// so that delaying the shutdown helps.
+// Awaited describes the Raft groups that cannot accept writes while this member is down. Unlike
+// StopCost, it covers only the groups that may soon stop depending on this member, so that delaying
+// the shutdown helps them.
 func (s *Safety) Awaited(ctx context.Context) string {
 	return s.stopCost(ctx, func(p *Picture, g *Group) bool { return p.awaits(g, s.cfg.Member) })
 }
