@@ -21,8 +21,8 @@ import (
 
 const (
 	// The ballast's size is the smaller of maxBallast and 1/ballastShare of the disk. That is less
-	// than the default disk reserve, but enough to flush, at startup, the memtables that
-	// [MemtableShare] allows.
+	// than the free space that a member keeps by default (the disk reserve). It is still enough to
+	// flush the memtables at startup, because [MemtableShare] limits their size.
 	maxBallast   = 128 << 20
 	ballastShare = 32
 	// ballastSteps is the number of steps in which the ballast is released.
@@ -39,17 +39,17 @@ const (
 	quotaPause = 5 * time.Second
 )
 
-// Ballast is disk space that the member reserved in a file while it was available. When the disk is
-// full, the ballast is released step by step to writes that must not fail. So the member keeps
-// running, or starts, on a full disk: it serves reads and deletes, and reports the problem. Once
-// the ballast is used up, those writes wait until an operator frees space.
+// Ballast is a file that reserves disk space while space is available. When the disk is full, the
+// file is shrunk step by step to make room for writes that must not fail. The member can therefore
+// keep running, or start, on a full disk: it serves reads and deletes, and reports the problem.
+// Once the ballast is used up, those writes wait until an operator frees space.
 //
-// The ballast counts as free space, so --disk-reserve-bytes means the same with or without it. It
-// is reserved again in full when twice its size is free.
+// The ballast counts as free space, so --disk-reserve-bytes means the same with or without it. The
+// file grows back to its full size once twice that size is free.
 //
-// Under a file system quota, writes fail although the operating system reports free space. The
-// ballast tests for space by allocating it. Once a quota was hit, the disk counts as full until the
-// ballast is restored with one more step to spare.
+// Under a file system quota, writes fail although the operating system reports free space. Ballast
+// therefore tests for free space by allocating it. Once a quota was hit, the disk counts as full
+// until there is room for the whole ballast plus a quarter of its size.
 type Ballast struct {
 	dir string
 	log *zap.Logger
@@ -62,8 +62,9 @@ type Ballast struct {
 	held atomic.Int64
 	// waiting counts the writes that wait for free space.
 	waiting atomic.Int64
-	// quota is set once a file system quota is known to allow less space than the operating system
-	// reports as free. doubted is set while such a quota is suspected but has not been tested.
+	// The flag b.quota is set once a file system quota is known to allow less space than the
+	// operating system reports as free. The flag b.doubted is set while such a quota is suspected,
+	// but no test allocation has checked that yet.
 	quota, doubted atomic.Bool
 	// size is the ballast's full size, or 0 if that has not been determined yet.
 	size int64
@@ -338,7 +339,7 @@ func (b *Ballast) take() {
 		}
 	case b.size == 0:
 		// This is the first allocation, and a file system quota may already limit the space. Halve
-		// the ballast until twice its size fits.
+		// the ballast's size until a test allocation shows that there is room for twice that size.
 		for least := want / enoughShare; want > least && b.try(missing+want) != nil; missing = want - held {
 			want /= 2
 		}

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestDiskSizeUsesFragmentSize(t *testing.T) {
+func TestDiskSizeIsComputedFromStatfsFragmentSizeNotBlockSize(t *testing.T) {
 	// A network file system reports a transfer size of 1 MiB and a block size of 4 KiB.
 	st := unix.Statfs_t{Bsize: 1 << 20, Frsize: 4096, Blocks: 1000, Bfree: 600, Bavail: 500}
 	require.Equal(t, Disk{Total: 1000 * 4096, Free: 500 * 4096}, diskOf(&st))

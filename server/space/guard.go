@@ -193,7 +193,8 @@ func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 }
 
 // observeAlarmLocked reports whether a NOSPACE alarm is active. If the alarm has just been cleared,
-// it starts the clearGrace period, and it restarts that period while the store is shrinking.
+// it starts a grace period (clearGrace) in which this member raises no new quota alarm. It restarts
+// the grace period while the store is above its quota but still shrinking.
 func (g *Guard) observeAlarmLocked() (stands bool) {
 	stands = g.standing(kvdpb.Alarm_NO_SPACE)
 	if gone := g.mu.wasActive && !stands; gone || time.Since(g.mu.cleared) < clearGrace {

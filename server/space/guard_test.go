@@ -153,7 +153,7 @@ func TestQuotaIsEnforcedIfAlarmCannotBeRaised(t *testing.T) {
 	require.Len(t, w.causes(), 1)
 }
 
-func TestQuotaCoversWritesThroughOtherMembers(t *testing.T) {
+func TestQuotaAlarmIsRaisedForWritesThatCameThroughOtherMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500}
 		g := w.guard(100, 0)
