@@ -237,16 +237,17 @@ func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvd
 		return nil, err
 	}
 	b := s.cfg.Placement.View().Standby()
-	// Start a new session, so that the caller's session can write no more. Because Again is set, a
-	// session that another client has begun in the meantime, perhaps to abort the migration, stays
-	// in force.
+	// Start a new replication session, so that the standby rejects any further writes of the
+	// caller's session. With Again set, the new session starts only if the current one belongs to
+	// the same client. So a session that another client has begun in the meantime, perhaps to abort
+	// the migration, stays in force.
 	fenced, err := s.Follow(ctx, &kvdpb.StandbyFollow{Source: b.GetSource(), Name: b.GetName(), Feeder: b.GetFeeder(), Again: true})
 	if err != nil {
 		return nil, err
 	}
-	// The new session must directly follow the caller's. Otherwise another session has begun in
-	// between, as happens if the caller gave up on this request and reopened the source. A caller
-	// that has not given up retries after this error.
+	// The new replication session's number must be the caller's session number plus one. Otherwise
+	// another session has begun in between. That happens if the caller gave up on this cutover and
+	// reopened the source cluster. A caller that has not given up retries after this error.
 	session := fenced.GetStandby().GetSession()
 	if session != req.Session+1 {
 		return nil, status.Errorf(codes.Unavailable, "kvd: cannot open the standby: another session has begun since session %d", req.Session)

@@ -46,7 +46,7 @@ func TestLaggingMemberAcceptsNewReplicationSession(t *testing.T) {
 	}
 }
 
-func TestFollowReturnsCallersSessionEvenIfNewerOneBegan(t *testing.T) {
+func TestStartingReplicationReturnsOwnSessionEvenIfANewerOneBegan(t *testing.T) {
 	f := newFake(t)
 	m, s := newLaggingMember(f)
 	var other uint64

@@ -97,7 +97,8 @@ type feed struct {
 	// reached is the standby's revision. upto is the last revision that has been received
 	// completely.
 	reached, upto int64
-	// events holds the events after revision reached, in order. size is their total size in bytes.
+	// events holds, in order, the received events that are newer than the standby's revision (the
+	// field reached). size is their total size in bytes.
 	events []*kvdpb.HistoryEvent
 	size   int
 	// granted and gone hold the leases to grant and to revoke with the next batch.

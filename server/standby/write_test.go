@@ -210,7 +210,7 @@ func TestCutoverInvalidatesPreviousSessionEvenIfItFails(t *testing.T) {
 
 // No standby command is proposed while older members may be running, because they would stop at the
 // unknown command.
-func TestStandbyRequiresCompatibilityLevel(t *testing.T) {
+func TestClusterCannotBecomeStandbyBelowCompatibilityLevel2(t *testing.T) {
 	f := newFakeAt(t, version.Level1)
 	before := f.state.View(nil, 1)
 	_, err := f.service().Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
