@@ -37,8 +37,9 @@ type Config struct {
 	// GRPC and HTTP receive the connections of each protocol. nil disables that protocol.
 	GRPC, HTTP *Conns
 	// Divert, if set, chooses another destination for a connection, such as a tenant. It returns
-	// nil to keep the connection on this port's servers. With TLS, name is the server name (SNI).
-	// Without TLS, name is the host of the first request if Named is set, and otherwise empty.
+	// nil to keep the connection on this port's servers. With TLS, its argument is the server name
+	// (SNI). Without TLS, the argument is empty, unless the field Named is set. In that case it is
+	// the host of the first request.
 	Divert func(name string) Destination
 	Named  bool
 	Logger *zap.Logger
@@ -220,13 +221,15 @@ func (p *Port) sniff(conn net.Conn) {
 // detectedConn is a connection whose protocol and destination are known.
 type detectedConn struct {
 	conn net.Conn
-	// to is the listener of the server for the connection's protocol, or nil if the port does not
-	// serve that protocol. diverted is nil unless Config.Divert chose another destination.
+	// The field to is the listener of the server for the connection's protocol, or nil if the port
+	// does not serve that protocol. The field diverted is the destination that Config.Divert has
+	// chosen instead, or nil.
 	to       *Conns
 	diverted Destination
 }
 
-// identify passes a connection to its server. It calls known once the protocol is detected.
+// identify detects a connection's protocol, and passes the connection to the matching server. It
+// calls the given callback once the protocol is detected.
 func (p *Port) identify(raw net.Conn, known func() error) error {
 	if err := raw.SetDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return err
