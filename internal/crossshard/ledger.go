@@ -46,13 +46,16 @@ func (c Commit) Keys() [][]byte {
 // is full, the older map is dropped.
 const generationSize = 2048
 
-// Ledger lists the cross-shard commits that some replicas on this member have applied and others
-// have not. The stores do not show these commits reliably. With the anchor commit protocol, only
-// one shard (the anchor) has a transaction record. Records are also removed once the shards' owners
-// have applied the commit, however far this member's replicas lag.
+// Ledger lists the cross-shard commits that some replicas on this member have applied and other
+// replicas have not.
 //
-// A commit stays listed if this member never applies one of its parts from the Raft log, so readers
-// must compare the list with the stores. The zero value is ready for concurrent use.
+// The shards' stores do not show these commits reliably, for two reasons. First, with the anchor
+// commit protocol, only one shard (the anchor) has a transaction record. Second, records are
+// removed once the shards' owners have applied the commit, even if this member's replicas have not.
+//
+// A commit stays listed if this member never applies one shard's part of it from the Raft log.
+// Readers must therefore compare the list with the stores. The zero value is ready for concurrent
+// use.
 type Ledger struct {
 	mu sync.Mutex
 	// recent and older hold the newer and the older commits, keyed by each commit's last revision.
@@ -116,8 +119,9 @@ func (l *Ledger) rotateLocked() {
 	l.recent, l.older = map[int64]*entry{}, l.recent
 }
 
-// Observe calls fn, and returns the commits that only some local replicas had applied at any time
-// during that call. Commits at or below the returned revision dropped may be missing from the list.
+// Observe calls fn, and returns the cross-shard commits that were only partly applied on this
+// member at any time during that call. The second result is a revision: commits at or below it may
+// be missing from the list.
 func (l *Ledger) Observe(fn func()) (commits []Commit, dropped int64) {
 	l.mu.Lock()
 	l.observers++

@@ -9,7 +9,7 @@ import (
 // Member holds optional extra methods for implementations of shard.TxnResolver and backup.Replicas.
 // Those two interfaces are part of a released API, so no methods can be added to them.
 type Member interface {
-	// HasQuorum returns false if this member reaches too few of a shard's voters.
+	// HasQuorum returns false if this member cannot reach a quorum of the shard's voters.
 	HasQuorum(shard uint64) bool
 	// Ledger returns this member's list of the cross-shard commits that only some of its replicas
 	// have applied.
@@ -34,9 +34,10 @@ func (standalone) HasQuorum(uint64) bool                  { return true }
 func (standalone) Ledger() *Ledger                        { return &Ledger{} }
 func (standalone) ResolvedRevision(context.Context) int64 { return 0 }
 
-// HasQuorum reports whether the connected members may form a quorum of a shard. A descriptor does
-// not show whether a replica that is joining or leaving votes at this moment, so such a replica
-// counts only if it is connected. An unknown shard has quorum.
+// HasQuorum reports whether the connected members may form a quorum of the shard that d describes.
+// A descriptor does not show whether a joining or leaving replica currently votes. Such a replica
+// is therefore counted as a voter if it is connected, and ignored otherwise. If d is nil, the shard
+// is assumed to have quorum.
 func HasQuorum(d *kvdpb.Descriptor, connected func(member uint64) bool) bool {
 	up, down := 0, 0
 	for _, r := range d.GetReplicas() {
