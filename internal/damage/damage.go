@@ -12,8 +12,9 @@ const (
 	// Dir is the subdirectory of a backup timeline that holds the markers of corrupt files (see
 	// Marker). Older releases ignore it.
 	Dir = "damaged/"
-	// MinBaseBytes is the minimum size of a snapshot file, which is the size of its meta pages. The
-	// size of a snapshot without its trailing checksum is a multiple of sectorBytes.
+	// MinBaseBytes is the minimum size of a base snapshot file in a continuous backup, because the
+	// file's meta pages alone take that much. The size of such a file, without its trailing
+	// checksum, is always a multiple of sectorBytes.
 	MinBaseBytes = 8 << 10
 	sectorBytes  = 512
 )
