@@ -16,8 +16,8 @@ const (
 // tries limits the search if nearly every port is taken.
 const tries = 1000
 
-// Find returns one free port for each preferred port in wishes. It picks a random port if the
-// preferred one is 0 or in use.
+// Find returns one free port for each argument. Each argument is a preferred port number. If it is
+// 0 or that port is in use, Find picks a random port instead.
 func Find(wishes ...int) ([]int, error) {
 	var held []net.Listener
 	defer func() {
