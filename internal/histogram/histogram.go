@@ -38,7 +38,7 @@ func (h *Histogram) Observe(d time.Duration) {
 	h.sum.Add(int64(d))
 }
 
-// Since counts the time since began.
+// Since records the duration from the given start time until now.
 func (h *Histogram) Since(began time.Time) { h.Observe(time.Since(began)) }
 
 // Snapshot is a copy of a histogram's counts.
