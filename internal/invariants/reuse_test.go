@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReleasedObjectsAreUnusableOnlyWithAssertions(t *testing.T) {
+func TestPooledObjectsArePoisonedOnReleaseOnlyIfAssertionsAreEnabled(t *testing.T) {
 	buffer, object, results := []byte("value"), new(7), make(chan int, 1)
 	Poison(buffer)
 	nextObject, nextResults := Recycle(object), RecycleChan(results)
