@@ -74,7 +74,7 @@ func (f *FS) Check() Loss {
 	return loss
 }
 
-// inodeOf returns 0 for a file system without inode numbers.
+// inodeOf returns a file's inode number, or 0 if the file system has no inode numbers.
 func inodeOf(info fs.FileInfo) uint64 {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return st.Ino

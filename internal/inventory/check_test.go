@@ -59,7 +59,7 @@ func TestDeletedMovedAndReplacedFilesAreDetected(t *testing.T) {
 	}
 }
 
-func TestDatabasesOwnChangesAreNotReportedAsLoss(t *testing.T) {
+func TestFilesThatPebbleItselfRemovesAreNotReportedAsLost(t *testing.T) {
 	f, db := open(t, t.TempDir())
 	done := make(chan struct{})
 	var checking sync.WaitGroup

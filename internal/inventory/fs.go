@@ -26,9 +26,10 @@ type FS struct {
 type entry struct {
 	// open is set while the file is open for writing.
 	open bool
-	// inode is 0 unless the file is open for writing. Some file systems renumber closed files.
+	// inode is the file's inode number while the file is open for writing, and 0 otherwise. The
+	// number of a closed file is unreliable, because some file systems renumber closed files.
 	inode uint64
-	// size is the largest size that Check has seen.
+	// size is the largest size of this file that [FS.Check] has seen, in bytes.
 	size int64
 }
 
@@ -43,7 +44,8 @@ func New(base vfs.FS, dirs []string, extensions ...string) *FS {
 	return f
 }
 
-// needs reports whether the database needs a file. Closed manifests are obsolete.
+// needs reports whether the database needs the file at path. A manifest is needed only while it is
+// open, because a closed manifest is obsolete.
 func (f *FS) needs(path string, open bool) bool {
 	name := filepath.Base(path)
 	afterNumber := strings.TrimLeft(name, "0123456789")
@@ -102,8 +104,8 @@ func (f *FS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...
 	return f.opened(name, file, err)
 }
 
-// ReuseForWrite implements vfs.FS. The old contents are obsolete, so a new file can take the place
-// of one that was deleted.
+// ReuseForWrite implements vfs.FS. If the file to reuse has been deleted, ReuseForWrite creates a
+// new file instead. That is safe, because the old contents were obsolete.
 func (f *FS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f.forget(from, to)
 	file, err := f.FS.ReuseForWrite(from, to, category)
