@@ -23,12 +23,13 @@ func (c *Conflict) Error() string {
 }
 
 // conflictLocked compares the log histories that a peer has sent with the local table. It returns
-// nil if they agree. Otherwise a log was rolled back, and the result says whether the local member
-// must stop.
+// nil if they agree. Otherwise some member's log was restored from an older copy, and the result
+// says whether the local member must stop.
 //
-// The side that follows the restored log stops, so that the newest data survives. But once a quorum
-// has continued from the restored log, clients depend on that log, and the other side stops
-// instead. A peer that is still starting never stops a member that is already serving.
+// Normally, the member whose table matches the restored log stops, so that the newest data
+// survives. But once a quorum has continued from the restored log, clients depend on that log. The
+// member with the newer data then stops instead. A peer that is still starting never makes a
+// serving member stop.
 func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 	var weWentBack, theyWentBack, weContinued, theyContinued, peerJoined bool
 	var found *Conflict
@@ -55,9 +56,9 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		if found == nil || h.member == t.self {
 			found = &Conflict{Member: h.member}
 		}
-		// If a stopped member was copied, both copies start at the same log position. In such a
-		// tie, the copy that is running now started later, and counts as the one that was rolled
-		// back.
+		// If the disk of a stopped member was copied, the original and the copy both continue from
+		// the same log position. In such a tie, the process that is running now must have started
+		// later, so its log counts as the one that was rolled back.
 		tie := our.start == their.start
 		if our.start < their.start || tie && h.member != peer {
 			weWentBack, weContinued = true, weContinued || our.joined

@@ -42,7 +42,7 @@ func New(self uint64, removed func(member uint64) bool) *Table {
 func (t *Table) Version() uint64 { return t.version.Load() }
 
 // RunsVersion returns the table version at which a run (a process start) was last added. The
-// changes after that version are small when encoded.
+// changes since that version contain no new runs, so their encoding is small.
 func (t *Table) RunsVersion() uint64 { return t.runsVersion.Load() }
 
 // Load adds an encoded table, or encoded changes, that this member has stored on disk. Changes must
@@ -92,8 +92,8 @@ func (t *Table) Joined() {
 	}
 }
 
-// AppendChanges appends to dst the encoded changes that the table has had since the version after,
-// and returns the current version. Pass 0 to encode the whole table.
+// AppendChanges encodes the changes that the table has had since the given version, and appends
+// them to dst. It also returns the current version. Pass version 0 to encode the whole table.
 func (t *Table) AppendChanges(dst []byte, after uint64) (_ []byte, version uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -109,9 +109,10 @@ func (t *Table) AppendChanges(dst []byte, after uint64) (_ []byte, version uint6
 	return dst, t.version.Load()
 }
 
-// Merge adds the encoded changes that a peer has sent. After an error, the table is unchanged. The
-// error is a *Conflict if the changes contradict the table. Conflict.Stop is valid only if the peer
-// has sent its whole table.
+// Merge applies the encoded table changes that a peer has sent. After an error, the table is
+// unchanged. The error is a *Conflict if the changes contradict the table. The conflict's Stop
+// field, which says whether this member must exit, is reliable only if the peer has sent its whole
+// table.
 func (t *Table) Merge(peer uint64, b []byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -130,7 +131,8 @@ func (t *Table) Merge(peer uint64, b []byte) error {
 	return nil
 }
 
-// addLocked keeps the newer of h and the known history of its member.
+// addLocked merges h, the history of one member's log, into the table. If the table already has a
+// history for that member, it keeps the newer of the two.
 func (t *Table) addLocked(h history) {
 	i, known := t.searchLocked(h.member)
 	if !known {

@@ -77,7 +77,7 @@ func TestMemberRestoredFromOlderImageStops(t *testing.T) {
 	}
 }
 
-func TestNewerMemberStopsOnceQuorumContinuedFromRestoredLog(t *testing.T) {
+func TestMemberWithNewerDataStopsIfQuorumAlreadyUsesRolledBackLog(t *testing.T) {
 	a, b, c := startThree(t)
 	image := a.disk
 	replicate(t, c, a)

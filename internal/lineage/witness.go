@@ -1,12 +1,13 @@
 package lineage
 
-// Witnesses returns the third members whose tables should be checked for a rollback before a peer's
-// whole table is merged. It returns none unless the peer's table has a run (a process start) that
-// this member does not know, and that has not caught up with a quorum.
+// Witnesses returns the other members that could prove that a peer's table comes from a rolled-back
+// log. The caller should check their tables before it merges the peer's whole table b. The result
+// is empty unless b has a process start that is new to this member, and that process has not caught
+// up with a quorum.
 //
-// A member that lags cannot tell whether such a run is a normal restart or a rollback. If it is a
-// rollback, merging it ties this member to the restored log, and this member would have to stop as
-// well.
+// The check is needed because a lagging member cannot tell a normal restart from a rollback. If
+// this member merged a rolled-back history, its own table would conflict with the up-to-date
+// members, and this member would have to stop as well.
 func (t *Table) Witnesses(peer uint64, b []byte) (members []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
