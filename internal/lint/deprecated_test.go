@@ -77,7 +77,7 @@ func checkDeprecated(files []*goFile) (problems []string) {
 	return problems
 }
 
-func TestDeprecationCheckReportsUnmarkedMisplacedAndUsedNames(t *testing.T) {
+func TestLintReportsDeprecatedNamesThatAreUnmarkedMisplacedOrStillUsed(t *testing.T) {
 	files := parseSources(t, map[string]string{
 		"a/deprecated.go": `package a
 			// Deprecated: Use New.
