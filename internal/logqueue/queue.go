@@ -16,8 +16,9 @@ const (
 	// waitBudget is how long log calls may wait for an output per budgetPeriod.
 	waitBudget   = 50 * time.Millisecond
 	budgetPeriod = time.Second
-	// A sync waits up to syncTimeout for the whole queue to be written. It then drops all but the
-	// last tailBytes of ordinary lines, and waits up to syncTimeout again.
+	// Syncing a queue waits up to syncTimeout for all queued lines to be written. If that times
+	// out, it drops the ordinary (non-audit) lines except for the newest tailBytes. It then waits
+	// up to syncTimeout again.
 	syncTimeout = time.Second
 	tailBytes   = 16 << 10
 )
@@ -78,8 +79,8 @@ func newQueue(out zapcore.WriteSyncer, notice func(int) []byte) *queue {
 	return q
 }
 
-// write queues a line and takes ownership of text. The returned error may belong to an earlier
-// line.
+// write queues a log line, and takes ownership of the slice text. Lines are written by another
+// goroutine, so the returned error may come from writing an earlier line.
 func (q *queue) write(text []byte, audit bool) (err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -126,7 +127,8 @@ func (q *queue) awaitLocked(done <-chan struct{}, timeout time.Duration) bool {
 	}
 }
 
-// trimLocked drops the oldest ordinary lines. The newest line stays, whatever its size.
+// trimLocked drops the oldest ordinary (non-audit) lines until the remaining ones fit into the
+// given number of bytes. It always keeps the newest line, whatever its size.
 func (q *queue) trimLocked(bytes int) {
 	for q.ordinary.bytes > bytes && len(q.ordinary.lines) > 1 {
 		q.ordinary.pop()
@@ -166,7 +168,8 @@ func (q *queue) drain() {
 	q.drained, q.behind = nil, false
 }
 
-// outputLocked releases the lock while it writes.
+// outputLocked writes text to the log output. The caller holds q.mu, which is released during the
+// write.
 func (q *queue) outputLocked(text []byte) error {
 	q.mu.Unlock()
 	defer q.mu.Lock()
