@@ -6,7 +6,7 @@ import (
 )
 
 // A reserved port can be bound repeatedly, and is never handed out twice.
-func TestReservedPortIsUniqueAndReusable(t *testing.T) {
+func TestReservedPortsAreDistinctAndCanBeBoundRepeatedly(t *testing.T) {
 	seen := map[string]bool{}
 	for range 50 {
 		a := Address(t)
