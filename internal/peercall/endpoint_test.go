@@ -138,7 +138,7 @@ func TestRequestAndReplyFramesKeepTheirWireFormat(t *testing.T) {
 	require.Equal(t, "\xf1\xac\x02\x0aunlucky", <-sent)
 }
 
-func TestUnlistedOrUnimplementedMethodsFallBackToGRPC(t *testing.T) {
+func TestCallFallsBackToGRPCIfMethodIsNotEnabledOrPeerLacksIt(t *testing.T) {
 	one, _, impl, _ := pair(t)
 	close(impl.hold)
 	fallback := New(func(uint64, []byte) error { return errors.New("sent over gRPC") })
