@@ -26,7 +26,9 @@ func AcceptsClients(client, peer *transport.TLSInfo) bool {
 	peerCAs := certificates(peer.TrustedCAFile)
 	for _, clientCA := range certificates(client.TrustedCAFile) {
 		for _, peerCA := range peerCAs {
-			// A client can send an intermediate CA along with its own certificate.
+			// The peer port accepts clients if both CAs have the same key. It also does if the peer
+			// CA has signed the client CA, because a client can send the client CA as an
+			// intermediate certificate.
 			if bytes.Equal(clientCA.RawSubjectPublicKeyInfo, peerCA.RawSubjectPublicKeyInfo) ||
 				bytes.Equal(clientCA.RawIssuer, peerCA.RawSubject) && clientCA.CheckSignatureFrom(peerCA) == nil {
 				return true
