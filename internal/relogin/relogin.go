@@ -26,8 +26,8 @@ type logins struct {
 	mu sync.Mutex
 	// asked is set once a rejected request has triggered a login.
 	asked bool
-	// last is the time of the last login response. off is set if the server responded that
-	// authentication is disabled.
+	// The field last is the time of the last login response. The flag off is set if the server
+	// responded that authentication is disabled.
 	last time.Time
 	off  bool
 }
@@ -56,8 +56,9 @@ func (l *logins) answered(err error) {
 	}
 }
 
-// helps reports whether logging in may help a rejected request that started at began. It cannot
-// help if the request already carried a token.
+// helps reports whether logging in may help a rejected request, given the time at which the request
+// started. Logging in cannot help if the request started after the last login, and so already
+// carried a token.
 func (l *logins) helps(began time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
