@@ -10,19 +10,21 @@ import (
 // five, in clusters whose default scales. It is also that larger replica count.
 const Large = 5
 
-// scalingMark is the initial value of the first shard's Config counter in a cluster whose default
-// replica count scales with the number of members. It is stored in the cluster state, so the
-// constant must never change.
+// scalingMark marks a cluster whose default replica count grows with the number of members. Such a
+// cluster starts the Config counter in its first shard's descriptor at this value instead of 0. The
+// value is stored in the cluster state, so the constant must never change.
 const scalingMark = 1 << 32
 
 // Scales reports whether a cluster's default replica count grows from three to five once five
 // members vote. first is the descriptor of the cluster's first shard, and may be nil.
 func Scales(first *kvdpb.Descriptor) bool { return first.GetConfig() >= scalingMark }
 
-// WithScalingDefault returns a copy of a new cluster's first log entry, marked so that the default
-// replica count scales with the number of members (see Scales). If the cluster starts with at least
-// Large members, each empty shard gets a replica on every voting member. Restored shards start
-// where the restore wrote their data, and the scheduler adds their other replicas.
+// WithScalingDefault returns a copy of a new cluster's first log entry. The copy is marked so that
+// the default replica count grows with the number of members (see Scales).
+//
+// If the cluster starts with five (Large) or more members, each empty shard gets a replica on every
+// voting member. A shard that was restored from a backup keeps the replicas for which the restore
+// wrote data. The scheduler adds its other replicas later.
 func WithScalingDefault(entry *kvdpb.PlacementInit) *kvdpb.PlacementInit {
 	entry = proto.CloneOf(entry)
 	for i, d := range entry.Shards {
