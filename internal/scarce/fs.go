@@ -100,7 +100,7 @@ type fullFS struct {
 	vfs.FS
 	later vfs.FS
 	free  func() int64
-	// wait returns when the disk has space again.
+	// wait blocks until the disk has free space again.
 	wait func()
 }
 
