@@ -18,9 +18,9 @@ type List[T any] struct {
 	size int
 	span time.Duration
 
-	// enough is the duration that an item must exceed to be among the slowest of the current time
-	// window. until is the end of that window, as a timestamp of package monotime. Both are in
-	// nanoseconds.
+	// The field enough is the duration that an item must exceed to be among the slowest of the
+	// current time window. The field until is the end of that window, as a timestamp of package
+	// monotime. Both are in nanoseconds.
 	enough, until atomic.Int64
 
 	mu struct {
@@ -39,8 +39,8 @@ type Entry[T any] struct {
 	What T
 }
 
-// New returns a list that keeps the size slowest items of the current time window, and as many of
-// the previous one. span is the length of a window.
+// New returns a list that keeps the slowest items of the current and the previous time window. The
+// argument size is the number of items per window, and span is the length of a window.
 func New[T any](size int, span time.Duration) *List[T] {
 	return &List[T]{size: size, span: span}
 }
