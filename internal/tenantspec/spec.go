@@ -58,9 +58,9 @@ func (f limitField) String() string {
 	return fmt.Sprint(*f.value)
 }
 
-// Managed reports whether a tenant's definition may contain the given cluster setting. The backup
-// settings are among those excluded, because a tenant that is recreated empty must not write into
-// the backup of its predecessor.
+// Managed reports whether a tenant's definition may contain the given cluster setting. The excluded
+// settings include all backup settings. Otherwise a new, empty tenant that is created from the same
+// definition would write into the backup of the earlier tenant.
 func Managed(setting string) bool {
 	return setting != "replicas" && setting != "repair" && setting != "raise-level" && !strings.HasPrefix(setting, "backup-")
 }
