@@ -46,7 +46,8 @@ func End(span trace.Span, err error) {
 	span.End()
 }
 
-// Past records a span for work that has already finished. It does nothing if from or to is unset.
+// Past records a span for work that has already finished, given the work's start and end times. It
+// does nothing if either time is unset.
 func Past(ctx context.Context, name string, from, to time.Time, attributes ...attribute.KeyValue) {
 	t := current.Load()
 	if t == nil || from.IsZero() || to.Before(from) {
