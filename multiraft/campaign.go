@@ -43,7 +43,8 @@ func (h *Host) Campaign(shard uint64) error {
 }
 
 // electing reports whether the leader event l shows an election that has just begun, so that its
-// votes may still be in flight. Only terms greater than the argument after count.
+// votes may still be in flight. The last argument is a term. Elections in that term or an earlier
+// one are ignored.
 func (r *replica) electing(l *leadership, after uint64) bool {
 	return l != nil && l.Leader == 0 && l.Term > after && time.Since(l.at) < r.host.cfg.Election/votesTimeoutDivisor
 }

@@ -132,10 +132,13 @@ func (r *replica) step(now, election uint64, overloaded bool) quiesce.Decision {
 	return d
 }
 
-// role returns the replica's role for the quiescence state machine. A replica is exempt from
-// quiescence, and gets every tick, if it belongs to the host cluster, if pre-votes are disabled, or
-// if it has not seen a leader since it started. Clients wait for such leaderless replicas, and
-// there are few of them at a time.
+// role returns the replica's role for the quiescence state machine, which gives idle replicas fewer
+// ticks. A replica is exempt, and gets every tick, in three cases:
+//
+//   - It belongs to the host cluster.
+//   - Pre-votes are disabled.
+//   - It has not seen a leader since it started. Clients are waiting for such replicas, and there
+//     are few of them at a time.
 func (r *replica) role(l *leadership) quiesce.Role {
 	switch {
 	case clusterOf(r.shard) == 0 || !r.host.cfg.PreVote || l == nil || !r.elected.Load():

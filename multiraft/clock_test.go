@@ -30,7 +30,7 @@ func (c *cluster) awaitQuiescent(shard uint64) {
 	}
 }
 
-func TestReplicaMapsToLeaderFollowerOrExemptQuiescenceRole(t *testing.T) {
+func TestOnlyTenantReplicasThatHaveSeenALeaderMayQuiesce(t *testing.T) {
 	for name, c := range map[string]struct {
 		shard, leader          uint64
 		noPreVote, justStarted bool

@@ -36,11 +36,13 @@ const (
 	retainedFactor   = 2
 	minRetainedBytes = 4 << 20
 	minCompactBytes  = 1 << 20
-	// A log whose entries average at least largeEntryBytes is not compacted before it reaches
-	// Config.SnapshotBytes / largeLogDivisor, as long as all logs together stay below
-	// largeLogsFactor times Config.SnapshotBytes. By default, that log size is a little less than
-	// what a 4 MiB memtable holds. With a larger log, the memtable would be flushed just before
-	// each snapshot, and the snapshot would then flush an almost empty memtable.
+	// A log of large entries is compacted later than other logs. That applies if its entries
+	// average at least largeEntryBytes, and all logs together are below largeLogsFactor *
+	// Config.SnapshotBytes. Such a log may grow to Config.SnapshotBytes / largeLogDivisor.
+	//
+	// By default, that size is a little less than what a 4 MiB memtable holds. If the log grew
+	// larger, the memtable would fill up and be flushed just before each snapshot. The snapshot
+	// would then flush a second, almost empty memtable.
 	largeEntryBytes = 8 << 10
 	largeLogDivisor = 9
 	largeLogsFactor = 4

@@ -83,7 +83,7 @@ func TestShortLogsAreNotCompacted(t *testing.T) {
 	}
 }
 
-func TestLogsWithLargeEntriesAreCompactedLater(t *testing.T) {
+func TestLogWithLargeEntriesHasHigherCompactionThreshold(t *testing.T) {
 	const mib, limit = 1 << 20, defaultSnapshotBytes
 	for _, c := range []struct {
 		bytes, entry, total int64

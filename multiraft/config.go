@@ -86,9 +86,9 @@ type Config struct {
 	// Level returns the data directory's compatibility level. Nil means level 0.
 	Level func() version.Level
 	// SnapshotBytes limits the total size of the commands that all replicas have applied since
-	// their last snapshots. The next start has to read that part of the logs again. Zero means 32
-	// MiB. Each replica's log may always reach 1 MiB, and more if its entries are large (see
-	// compaction.go).
+	// their last snapshots. The limit bounds the work of a restart, which reads those commands
+	// again. Zero means 32 MiB. Regardless of the limit, each replica's log may grow to 1 MiB, or
+	// more if its entries are large (see compaction.go).
 	SnapshotBytes int64
 	// Home returns the ID of the member that hosts a replica, which never changes. It returns 0 for
 	// a replica that does not exist yet, and that replica's messages are dropped. If Home is nil or
@@ -105,16 +105,17 @@ type Config struct {
 	// exits, because a replica that cannot apply an entry must not continue. OnFatal is also called
 	// if the log lacks acknowledged entries, and must then stop the member.
 	OnFatal func(error)
-	// FS is the file system of the Raft log. Nil means the operating system's file system. Room is
-	// called before each snapshot, and blocks until the disk has space for small files.
+	// FS is the file system of the Raft log. Nil means the operating system's file system. The
+	// callback Room is called before each snapshot, and blocks until the disk has space for small
+	// files.
 	FS   logstore.FS
 	Room func()
 	// AwaitSpace and AwaitDescriptor are called when an operation on one of Dragonboat's own files
 	// fails for lack of disk space or of a file descriptor. They wait for the resource and report
 	// whether to retry. If nil, the operation is retried until Close.
 	AwaitSpace, AwaitDescriptor func() (retry bool)
-	// LogMemtableBytes is the memtable size of the Pebble database that stores the Raft log. The
-	// memtable's contents are written again at the next start. Zero means MaxLogMemtable.
+	// LogMemtableBytes is the memtable size of the Pebble database that stores the Raft log. A
+	// restart has to write the memtable's contents to disk again. Zero means MaxLogMemtable.
 	LogMemtableBytes int64
 	// OpenLogTables limits the number of open tables of the raft log. Zero means about a thousand.
 	OpenLogTables int
@@ -225,10 +226,11 @@ func (c *Config) fill() error {
 // electionTicks is the election timeout in ticks.
 func (c *Config) electionTicks() uint64 { return uint64(c.Election / c.tick()) }
 
-// tick returns the interval between Raft ticks, which is also the interval at which leaders send
-// heartbeats. It is twice Heartbeat if that leaves five ticks per election timeout, which is enough
-// for randomized timeouts. Otherwise it equals Heartbeat. A long interval is preferred because
-// ticks are most of the cost of an idle group.
+// tick returns the interval between Raft ticks. Leaders send heartbeats at the same interval.
+//
+// A long interval is preferred, because ticks are most of the cost of an idle group. But randomized
+// election timeouts need at least five ticks per timeout. The interval is therefore 2*c.Heartbeat
+// if the election timeout is long enough for that, and c.Heartbeat otherwise.
 func (c *Config) tick() time.Duration {
 	if c.Election >= 10*c.Heartbeat {
 		return 2 * c.Heartbeat

@@ -124,7 +124,7 @@ func TestDecodeChunkRejectsInvalidSnapshotChunks(t *testing.T) {
 	}
 }
 
-func TestParseAddress(t *testing.T) {
+func TestParseAddressAcceptsOnlyCanonicalRaftAddresses(t *testing.T) {
 	m, ok := parseAddress(address(0x1f))
 	require.True(t, ok)
 	require.Equal(t, uint64(0x1f), m)

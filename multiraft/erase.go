@@ -12,10 +12,13 @@ import (
 // truncatePoll is how often TruncateLog checks whether Dragonboat has truncated the log.
 const truncatePoll = 10 * time.Millisecond
 
-// TruncateLog removes the entries before index from the log of the local replica, which has applied
-// all entries up to applied. A follower that lacks the removed entries then needs a snapshot.
-// TruncateLog fails with ErrRejected if the last snapshot kept those entries in the log and no
-// entry has been applied since, because Dragonboat then takes no new snapshot.
+// TruncateLog removes the entries before the given index from the log of the local replica. The
+// last argument is the replica's applied index. A follower that lacks the removed entries then
+// needs a snapshot.
+//
+// If those entries are still in the log, TruncateLog has to take a new snapshot. It fails with
+// ErrRejected if no entry has been applied since the last snapshot, because Dragonboat then refuses
+// to take another one.
 func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) error {
 	r, logs := h.replica(shard), h.logs.Load()
 	if r == nil || logs == nil {

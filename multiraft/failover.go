@@ -57,7 +57,8 @@ type failover struct {
 	}
 }
 
-// outage tracks the elections that replace the leaders on one unreachable member.
+// outage tracks the failover from one unreachable member: the elections in the Raft groups whose
+// leader was on that member.
 type outage struct {
 	turn   int
 	next   time.Time
@@ -191,7 +192,8 @@ func (f *failover) orphans(member uint64) []orphan {
 		}
 		o := orphan{shard: g.ShardID, replica: g.ReplicaID, leader: leader, term: term, voters: len(g.Replicas) - 1}
 		for _, addr := range g.Replicas {
-			// Addresses have a fixed length, so they sort like member IDs.
+			// Count the remaining voters with a lower member ID. Comparing addresses is enough,
+			// because an address contains the member ID with a fixed number of digits.
 			if addr != gone && addr < here {
 				o.position++
 			}

@@ -15,7 +15,7 @@ func slowElections(cfg *Config) {
 }
 
 // When a member's process exits, its groups elect new leaders in less than an election timeout.
-func TestFastFailoverAfterMemberExits(t *testing.T) {
+func TestGroupsFailOverBeforeElectionTimeoutWhenLeaderProcessExits(t *testing.T) {
 	const groups = 20
 	c := newTestCluster(t, 3, slowElections)
 	for shard := uint64(1); shard <= groups; shard++ {

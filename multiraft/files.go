@@ -143,9 +143,9 @@ func (f *retryingFS) Remove(name string) error {
 	return f.retry(name, func() error { return f.FS.Remove(name) })
 }
 
-// RemoveAll implements vfs.FS. It passes the parent directory to retry, so that a failure is never
-// reported as a canceled snapshot. Dragonboat cannot handle that error while it removes a snapshot
-// that is already canceled.
+// RemoveAll implements vfs.FS. Dragonboat calls it to remove a canceled snapshot, and cannot handle
+// a "snapshot canceled" error at that point. f.retry may return that error for the directory of an
+// unfinished snapshot, so RemoveAll gives it the parent directory as the path.
 func (f *retryingFS) RemoveAll(name string) error {
 	return f.retry(filepath.Dir(name), func() error { return f.FS.RemoveAll(name) })
 }

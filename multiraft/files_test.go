@@ -187,7 +187,7 @@ func TestCloseCancelsASnapshotThatWaitsForSpace(t *testing.T) {
 	}
 }
 
-func TestFileErrorIsReturnedOrFatalWhenItCannotBeRetried(t *testing.T) {
+func TestUnretriableDiskFullErrorIsReturnedAtStartupAndFatalLater(t *testing.T) {
 	var cause, fatal error
 	h := &Host{cfg: Config{AwaitSpace: func() bool { return false }}, end: func(err error) { fatal = err }}
 	files := &retryingFS{FS: &faultyFS{FS: vfs.Default, fault: func(string, string) error { return cause }}, host: h}

@@ -14,8 +14,9 @@ type Flusher interface {
 	Flush()
 }
 
-// defaultFlushEvery is the default interval at which each state machine is flushed. A store on disk
-// is at most two intervals out of date, which limits the damage if the Raft log is lost.
+// defaultFlushEvery is the default interval at which each state machine is flushed. A state
+// machine's data on disk is thus at most two intervals out of date. That limits how much data the
+// member loses if its Raft log is lost.
 const defaultFlushEvery = 3 * time.Minute
 
 // flushPeriodically flushes each state machine that is a Flusher once per Config.flushEvery, until

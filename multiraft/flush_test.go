@@ -46,7 +46,7 @@ func TestPeriodicFlushDoesNotBlockWrites(t *testing.T) {
 	require.Zero(t, m.syncs.Load())
 }
 
-func TestStateMachineFlushIsDueOnceBeforeEachSnapshot(t *testing.T) {
+func TestStateMachineIsFlushedOnceBeforeEachScheduledSnapshot(t *testing.T) {
 	const every = 1600
 	a := flushAhead{every: every}
 	var snapshot uint64

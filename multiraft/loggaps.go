@@ -14,13 +14,16 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// skipLostTail restarts a replica's log after the last applied entry, if the log ends earlier.
+// skipLostTail repairs a replica's log that ends before the last applied entry. It makes the log
+// continue after that entry.
 //
-// With Config.UnsafeNoFsync, a crash can lose the end of a log that was already applied. This
-// replica would then skip new entries at those indexes. But applied entries were committed, so the
-// log can restart as it does after a snapshot. The snapshot gets the term of the last surviving
-// entry, because the lost tail is short and elections are rare. If that term is wrong, the leader
-// finds no match and sends a real snapshot.
+// With Config.UnsafeNoFsync, a crash can lose log entries that were already applied. Without the
+// repair, the replica would reuse their indexes for new entries, and never apply those new entries.
+// Applied entries were committed, so it is safe to record a snapshot in their place.
+//
+// The snapshot gets the term of the last surviving entry. That term is usually right, because few
+// entries are lost and elections are rare. If it is wrong, the leader finds that the logs do not
+// match, and sends a real snapshot.
 func (h *Host) skipLostTail(shard, replica, applied uint64) error {
 	store := h.logs.Load()
 	if store == nil {
@@ -80,8 +83,9 @@ func (h *Host) checkNoGap(shard, replica, index uint64) error {
 		return nil
 	}
 	if !ss.Dummy {
-		// The snapshot was received from another replica. Its file is emptied once it has been
-		// installed, so a file that still has data can fill the gap.
+		// The snapshot was received from another replica. Such a snapshot's file is emptied once it
+		// has been installed. If the file still has data, installing it will supply the state that
+		// the log lacks.
 		info, err := os.Stat(h.snapshotPath(ss.Filepath))
 		if err == nil && info.Size() > emptySnapshotBytes {
 			return nil
@@ -97,8 +101,8 @@ func (h *Host) checkNoGap(shard, replica, index uint64) error {
 // directory and host name.
 func (h *Host) snapshotPath(recorded string) string {
 	dir := filepath.Join(h.cfg.Dir, hostElement, inside.DataElement)
-	// Keep the last five elements of the path, which has this form: .../host
-	// name/deployment/part/replica/snapshot/file
+	// Keep the last five elements of the path. The path has this form:
+	// .../hostname/deployment/part/replica/snapshot/file
 	const below = 5
 	rest := ""
 	for range below {

@@ -105,12 +105,12 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 // installed yet. The snapshot is installed when a Host starts the replica.
 var ErrUnrecovered = errors.New("multiraft: the replica has not installed the snapshot that it received")
 
-// Commands calls fn, in order, with every command in a replica's log after the index applied,
-// committed or not. fn may retain the bytes.
+// Commands calls fn, in order, with every command in a replica's log that follows the given applied
+// index, whether the command is committed or not. fn may retain the bytes.
 //
-// The log may begin well after applied without any command being lost. A state machine's applied
-// index advances only with commands, but a snapshot also covers the entries of elections and
-// membership changes.
+// There may be a gap between the applied index and the start of the log although no command is
+// lost. The state machine's applied index advances only with commands, but a snapshot also covers
+// the entries of elections and membership changes.
 func (l *Logs) Commands(shard, replica, applied uint64, fn func(cmd []byte) error) error {
 	snapshot, err := l.store.GetSnapshot(shard, replica)
 	if err != nil {
@@ -156,8 +156,8 @@ const plainPayload = 0
 // scanBytes is the approximate number of log bytes that a scan holds in memory.
 const scanBytes = 4 << 20
 
-// scan calls fn with the entries that follow the index after. It fails if the first of them has
-// been truncated.
+// scan calls fn with each log entry that follows the given index. It fails if the first of those
+// entries has been truncated.
 func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) error {
 	if _, err := l.store.ReadRaftState(shard, replica, after); errors.Is(err, raftio.ErrNoSavedLog) {
 		return nil

@@ -91,7 +91,7 @@ func TestOfflineLogRecoveryMakesReplicaTheSoleVoter(t *testing.T) {
 
 // A log is truncated at a snapshot, whose index can exceed the applied index because state machines
 // do not see membership changes. Commands must still return the unapplied commands of such a log.
-func TestUnappliedCommandsAreReadFromTruncatedLog(t *testing.T) {
+func TestUnappliedCommandsCanStillBeReadAfterLogCompaction(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	c.group(1, 1)
 	n := c.propose(1, "a")

@@ -107,8 +107,9 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	return applied, nil
 }
 
-// checkLogIsCurrent rejects a log that ends before the last applied entry. The replica would skip
-// new entries at those indexes.
+// checkLogIsCurrent returns an error if the Raft log ends before the last applied entry. With such
+// a log, the replica would receive new entries at indexes that it considers applied, and would skip
+// those entries.
 func (m *machine) checkLogIsCurrent(applied uint64) error {
 	last, err := m.r.host.logs.Load().Last(m.r.shard, m.r.id)
 	if err != nil {
@@ -196,8 +197,8 @@ func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 		// The stream failed. Report its error, because the state machine may not have preserved it.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStreaming, sink.err)
 	case errors.Is(err, ErrStopped), errors.Is(err, ErrBroken):
-		// Cancel only this snapshot. Even after ErrBroken, Apply may still work although part of
-		// the state is unreadable.
+		// Cancel only this snapshot, and keep the replica running. That applies to ErrBroken too,
+		// because Apply may still work although part of the state is unreadable.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
 	return m.fail("save a snapshot", err)

@@ -64,7 +64,7 @@ func TestStateMachineErrorsAreFatal(t *testing.T) {
 	}
 }
 
-func TestStopAndSnapshotStreamErrorsAreNotFatal(t *testing.T) {
+func TestStoppedStateMachineOrFailedSnapshotStreamDoesNotExitProcess(t *testing.T) {
 	m, fatal := adapted(&failing{fmt.Errorf("given up: %w", ErrStopped)})
 	_, err := m.Open(nil)
 	require.ErrorIs(t, err, sm.ErrOpenStopped)

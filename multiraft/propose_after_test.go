@@ -61,7 +61,7 @@ func waitBriefly(t *testing.T, p Proposal, err error) {
 
 // ProposeAfter relies on Dragonboat taking proposals from their queue only under the lock that
 // BetweenSteps holds.
-func TestBetweenStepsBlocksRaftSteps(t *testing.T) {
+func TestReplicaProcessesNoProposalWhileBetweenStepsCallbackRuns(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	c.group(1, 1)
 	n := c.propose(1, "first")

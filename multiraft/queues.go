@@ -46,9 +46,9 @@ func (h *Host) withQueueSpace(batch raftpb.MessageBatch, deliver func(raftpb.Mes
 	deliver(batch)
 }
 
-// submit calls request, which adds a proposal or a read to one of the replica's queues. As long as
-// the request fails because the queue is full, submit calls grow and retries, until the queue has
-// reached its limit.
+// submit adds a proposal or a read to one of the replica's queues, by calling the request function.
+// If that fails because the queue is full, submit enlarges the queue with the grow function and
+// retries. It gives up once the queue has reached its maximum length.
 func submit[T any](r *replica, grow func(*inside.Replica) bool, request func() (T, error)) (T, error) {
 	rs, err := request()
 	for in, longer := r.inside.Load(), true; in != nil && longer && errors.Is(err, dragonboat.ErrSystemBusy); {

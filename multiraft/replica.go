@@ -32,9 +32,9 @@ type ReplicaConfig struct {
 	// Join is set when a replica that was added to a running group starts for the first time;
 	// ignored afterwards.
 	Join bool
-	// NonVoting is set together with Join if the replica was added as non-voting, even if it was
-	// promoted before its first start. The host stores the flag, so a promotion needs no change of
-	// configuration.
+	// NonVoting must be set together with Join if the replica was added as non-voting. That applies
+	// even if the replica was promoted before its first start. The Host stores the flag on disk, so
+	// the caller does not have to change this configuration after a promotion.
 	NonVoting bool
 	// QuickFirstElection makes the replica campaign immediately, without waiting for an election
 	// timeout, until there is a leader. Set it on only one replica of a new group.
@@ -84,7 +84,8 @@ type replica struct {
 	flush func()
 	// changed is signaled after each change of leader or membership, and when the replica ends.
 	changed broadcast
-	// stop calls requestStop only once, because a second call could stop the replica's successor.
+	// stop calls requestStop, but only the first time. A second request could stop a newer replica
+	// of the same shard that has started on this member.
 	stop func() error
 	// closed is closed once the state machine is closed.
 	closed    chan struct{}
@@ -205,9 +206,10 @@ func (h *Host) start(
 	return nil
 }
 
-// nonVoting reports whether a replica must be configured as non-voting, and creates a marker file
-// to remember that. A replica that first started as non-voting is always configured that way, even
-// after a promotion, because its log or snapshot promotes it again at each start.
+// nonVoting reports whether a replica must be configured as non-voting in Dragonboat. At the first
+// start of a non-voting replica, it creates a marker file to remember that. Such a replica is
+// configured as non-voting at every start, even after a promotion. Replaying its log or snapshot
+// then promotes it again.
 func (h *Host) nonVoting(rc ReplicaConfig, known bool) (bool, error) {
 	path := h.markerPath(rc.Shard, rc.Replica)
 	_, err := os.Stat(path)
@@ -260,13 +262,14 @@ func (r *replica) requestStop() error {
 	return nil
 }
 
-// awaitWorkers waits until each of Dragonboat's workers has discovered the replica, so that the
-// replica can be stopped safely. Dragonboat closes a state machine once all workers that know the
-// replica have released it. A worker that discovers the replica only while it stops is not counted,
-// keeps the replica, and panics on the shard's next replica ("from two incarnations found").
+// awaitWorkers waits until each of Dragonboat's worker goroutines has discovered the replica, so
+// that the replica can be stopped safely. Dragonboat closes a state machine once all workers that
+// know the replica have released it. It does not wait for a worker that discovers the replica
+// during the stop. That worker keeps the old replica, and panics when the shard's next replica
+// starts ("from two incarnations found").
 //
-// If the replica is ready, the apply worker and the snapshot workers know it. Any result of a read
-// shows that the step worker knows it.
+// Once the replica is ready, the apply worker and the snapshot workers have discovered it. Once a
+// ReadIndex request returns any result, the step worker has discovered it too.
 func (h *Host) awaitWorkers(ctx context.Context, r *replica) error {
 	for {
 		changed := r.changed.wait()

@@ -36,7 +36,7 @@ func TestPreviousLeadersAreReelectedAfterRestart(t *testing.T) {
 
 // Dragonboat's workers are told of a tenant's restarted replica only at the next tick. The replica
 // must also open if the start of another replica makes some workers find it earlier.
-func TestRestartedReplicasAreAnnouncedInBatches(t *testing.T) {
+func TestDragonboatWorkersAreNotifiedOfRestartedReplicasInBatches(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]
 	const clusters = 20

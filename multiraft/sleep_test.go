@@ -90,7 +90,7 @@ func TestSleepingGroupReplacesStoppedLeader(t *testing.T) {
 	never(t, "a replica sleeps", 4*leader.host.cfg.Election, func() bool { return s.asleep() > 0 })
 }
 
-func TestTimeAsleepDoesNotCountTowardRequestTimeout(t *testing.T) {
+func TestRequestDoesNotTimeOutEarlyAfterReplicaWakesFromQuiescence(t *testing.T) {
 	s := newSleepers(t)
 	leader := s.await()
 	h := s.nodes[leader.id%3].host

@@ -38,9 +38,10 @@ func (c *Config) stamp() stamp {
 		StepWorkers: c.stepWorkers, LogFormat: logstore.Format, SeparateWAL: c.WALDir != ""}
 }
 
-// readStamp reads the directory's raft.json, checks its settings against want, and returns the
-// settings in effect. If there is no such file, readStamp creates it with Complete unset. In that
-// case, none of the directories listed in logs may exist.
+// readStamp reads the directory's raft.json, checks that its settings match the wanted settings,
+// and returns the settings in effect. If raft.json does not exist, readStamp creates it with the
+// Complete field set to false. But a missing raft.json is an error if one of the given Raft log
+// directories already exists.
 func readStamp(dir string, want stamp, logs []string) (stamp, error) {
 	path := filepath.Join(dir, stampFile)
 	b, err := os.ReadFile(path)

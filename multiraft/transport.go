@@ -65,8 +65,9 @@ func (h *Host) newFilters() *filter.Chain {
 	})
 }
 
-// reportForgotten stops the member because its Raft log lacks entries that it has acknowledged. It
-// runs on a connection's reader goroutine, so it must return before the member can shut down.
+// reportForgotten stops the member because its Raft log lacks entries that the member has
+// acknowledged. It must not wait for the shutdown: it runs on a connection's reader goroutine, and
+// the shutdown waits for that goroutine.
 func (h *Host) reportForgotten(shard, last, acknowledged uint64) {
 	stop := h.cfg.OnFatal
 	if stop == nil {
@@ -158,8 +159,9 @@ func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IC
 	return &connection{t: t, to: to, filters: t.h.filters.NewLink()}, nil
 }
 
-// member returns the member ID in the Raft address of a new connection. It also prepares the
-// circuit breaker for that address, because it runs before any connection to the address can fail.
+// member parses the Raft address of a new connection, and returns the member ID in it. It also
+// makes Dragonboat's circuit breaker for that address use the monotonic clock. That is done here
+// because it must happen before any connection to the address can fail.
 func (t *transport) member(target string) (uint64, error) {
 	// After a failure, Dragonboat's circuit breaker drops all messages to the target for about a
 	// second. Make it use the monotonic clock. If it used the wall clock and that clock were set

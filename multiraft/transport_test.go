@@ -90,7 +90,7 @@ func TestLearnerAppliesEntryOnlyAfterSoleVoterHasSyncedIt(t *testing.T) {
 
 // A follower with a blocked state machine stays within the backlog limit and does not slow down the
 // group. It catches up once it is unblocked.
-func TestBlockedFollowerLimitsMemoryOfUnappliedEntries(t *testing.T) {
+func TestFollowerThatCannotApplyKeepsUnappliedEntriesWithinMemoryLimit(t *testing.T) {
 	const limit, size = 64 << 10, 20 << 10
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)

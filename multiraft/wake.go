@@ -12,8 +12,9 @@ const (
 	maxWakeInterval = 100 * time.Millisecond
 )
 
-// wakeUntilReady wakes the apply workers of new replicas until the replicas are open or have
-// stopped. A worker that is busy with another group can miss a start.
+// wakeUntilReady repeatedly wakes the Dragonboat apply workers of newly started replicas, until
+// each replica is ready or has stopped. This is needed because a worker that is busy with another
+// group can miss the notification that a replica has started.
 func (h *Host) wakeUntilReady(started ...*replica) {
 	retry(backoff.New(minWakeInterval, maxWakeInterval), func() (again bool) {
 		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.stopped.Load() })
