@@ -43,9 +43,10 @@ func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 // goroutine in a stack dump.
 var clockAndMonitor = [][]byte{[]byte("(*NodeHost).tickWorkerMain("), []byte("(*NodeHost).nodeMonitorMain(")}
 
-// awaitParked waits until the tick goroutine and the monitor goroutine of a new node host have read
-// their initial values and are blocked. It polls the goroutine stacks, because nothing else shows
-// that state. Goroutines listed in before belong to older node hosts.
+// awaitParked waits until the tick goroutine and the monitor goroutine of a new Dragonboat node
+// host have read their initial values and are blocked. It polls the goroutine stacks, because
+// nothing else shows that state. The argument lists the goroutines of older node hosts, which are
+// ignored.
 func awaitParked(before map[string]bool) error {
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()

@@ -22,9 +22,10 @@ type Replica struct {
 	// Messages, Proposals and Reads queue the input for the replica's next step. If a queue is
 	// full, a message is dropped and later resent by raft, and a proposal or read is rejected.
 	Messages, Proposals, Reads Queue
-	// Asleep counts the ticks that the replica did not get because it was asleep. [Engine.Tick]
-	// subtracts this count from the tick number. A request's timeout starts at the last delivered
-	// tick, so without the correction the request would expire at the next tick.
+	// Asleep counts the Raft ticks that the replica skipped while its idle group was asleep.
+	// [Engine.Tick] subtracts this count from the tick number, so that the time asleep does not
+	// count toward request timeouts. Dragonboat measures a timeout from the last delivered tick, so
+	// a new request would otherwise expire at the first tick after the sleep.
 	Asleep atomic.Uint64
 
 	pending pendingReads
@@ -47,8 +48,9 @@ type Queue struct {
 	mu          *sync.Mutex
 	left, right reflect.Value
 	fillsLeft   *bool
-	// length is the size of both slices. filled and read count the items in the slice being filled
-	// and in the slice being read. read is nil if the queue has no such field.
+	// The field length is the size of each of the queue's two slices. The field filled counts the
+	// items in the slice that producers are filling. The field read counts the items in the slice
+	// that the step worker is reading, and is nil if Dragonboat's queue has no such counter.
 	length, filled, read *uint64
 }
 

@@ -73,12 +73,13 @@ var Settings = []Setting{
 	// The interval at which each worker scans all its groups, in nanoseconds despite the name. The
 	// scan delays writes, and workers are notified of their work anyway.
 	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
-	// Dragonboat syncs each state machine when it starts and then at this interval. The maximum
-	// value disables these syncs. They block all groups of an apply worker, and nothing in
-	// Dragonboat depends on them.
+	// Dragonboat syncs each state machine when the state machine starts, and then at this interval.
+	// The maximum value disables these syncs. kvd disables them because each sync blocks all Raft
+	// groups of an apply worker, and nothing in Dragonboat depends on them.
 	{"SyncTaskInterval", &syncTaskInterval, 180_000, math.MaxUint64},
-	// The capacity of a group's in-memory log, which is reallocated after each applied entry. A
-	// shard has few entries in flight.
+	// The capacity of a group's in-memory log. Dragonboat reallocates that log after each applied
+	// entry, so a large capacity is costly. A small one is enough, because a shard has few entries
+	// in flight.
 	{"InMemEntrySliceSize", &entrySliceSize, 512, 8},
 	{"MinEntrySliceFreeSize", &minEntrySliceSize, 96, 2},
 }

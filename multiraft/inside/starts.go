@@ -36,9 +36,10 @@ func (c *changes) find(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// HideStart cancels the increment of Dragonboat's start counter for one replica, so that the
-// workers do not list all replicas again. Call it from the state machine factory, which Dragonboat
-// runs with the counter's lock held, before the increment. Call ShowStarts afterward.
+// HideStart keeps Dragonboat's workers from noticing the start of one replica, because they would
+// list all replicas again. It decrements Dragonboat's counter of starts, to cancel the increment
+// that follows. Call it from the state machine factory, which Dragonboat runs before that increment
+// and with the counter's lock held. Call ShowStarts later to announce the replica.
 func (e *Engine) HideStart() { *e.changes.count-- }
 
 // ShowStarts notifies Dragonboat's workers of the replicas of these shards, whose starts HideStart
