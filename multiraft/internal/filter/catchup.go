@@ -7,7 +7,8 @@ import (
 )
 
 // lagEntries is how many entries a follower must be behind to count as lagging. It then counts as
-// lagging until it has fully caught up. A shard's owner has at most this many batches in flight.
+// lagging until it has fully caught up. The value is the maximum number of write batches that a
+// shard's owner has in flight.
 const lagEntries = 16
 
 // laggingFollowers is the set of a leader's followers that are lagging.
@@ -16,14 +17,15 @@ type laggingFollowers struct {
 	replicas map[uint64]struct{}
 }
 
-// speedUpCatchUp makes the local leader send entries to a lagging follower faster, by adding a
-// heartbeat response for each acknowledgement from that follower.
+// speedUpCatchUp makes the local leader send entries to a lagging follower faster. For each
+// acknowledgement from that follower, it adds a synthetic heartbeat response.
 //
 // Dragonboat sends a lagging follower the next megabyte of the log on each proposal, commit and
 // heartbeat response, but not on an acknowledgement. Without writes, that is only 5 MB per second.
-// Each added response releases just one more chunk, so the data in flight does not grow. A follower
-// whose Backlog is full repeats its acknowledgement, and dropDuplicateAcks breaks the resulting
-// loop.
+// Each added response triggers just one more megabyte, so the data in flight does not grow.
+//
+// A follower with too many unapplied entries (see [Backlog]) discards new entries and repeats its
+// acknowledgement. That cannot cause a busy loop, because dropDuplicateAcks drops the repeats.
 func (c *Chain) speedUpCatchUp(b Batch) Batch {
 	for i := range len(b.Messages) {
 		if m := &b.Messages[i]; m.Type == raftpb.ReplicateResp && !m.Reject && c.lags(m) {

@@ -15,8 +15,9 @@ import (
 // Config holds the settings and callbacks that the message filters need from multiraft.Host. No
 // callback may block.
 type Config struct {
-	// Heartbeat is the configured interval, and Tick the interval at which leaders send heartbeats.
-	// IdleAfter is how long a group's heartbeats must stay the same before some are withheld.
+	// Heartbeat is the configured heartbeat interval. Tick is the interval at which leaders
+	// actually send heartbeats. IdleAfter is how long a Raft group's heartbeats must stay unchanged
+	// before the filters start to drop some of them.
 	Heartbeat, Tick, Election, IdleAfter time.Duration
 	PreVote                              bool
 
@@ -168,13 +169,14 @@ func (c *Chain) unreachable(member uint64) bool { return c.cfg.Mesh.Lost(member,
 // connection's sender goroutine uses it.
 type Link struct {
 	chain *Chain
-	// since is when the underlying network connection was established. The other fields describe
-	// what was sent on that connection.
+	// The field since is when the underlying network connection was established. The fields below
+	// it describe what was sent on that connection.
 	since      time.Time
 	appends    map[uint64]sentMessage
 	acks       map[replicaKey]sentMessage
 	heartbeats map[replicaKey]sentHeartbeat
-	// lastSent is when any message was last sent, and lastSweep when heartbeats was last pruned.
+	// lastSent is when any message was last sent. lastSweep is when old entries were last deleted
+	// from the heartbeats map.
 	lastSent, lastSweep time.Time
 }
 

@@ -136,7 +136,7 @@ func TestFilteringSteadyRaftTrafficDoesNotAllocate(t *testing.T) {
 	}))
 }
 
-func TestLeavingReplicaDoesNotCommitItsRemoval(t *testing.T) {
+func TestReplicaBeingRemovedCannotCommitItsOwnRemoval(t *testing.T) {
 	h, now := newTestHost(t), time.Now()
 	for removed, delivered := range map[uint64]int{1: 0, 3: 1} {
 		change := raftpb.MustMarshal(&raftpb.ConfigChange{Type: raftpb.RemoveNode, ReplicaID: removed})

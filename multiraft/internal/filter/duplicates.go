@@ -22,8 +22,8 @@ type sentMessage struct {
 	at                    time.Time
 }
 
-// duplicate reports whether m repeats the message that was last sent for key, less than the
-// duration window ago. Otherwise it records m as the last message.
+// duplicate reports whether m is the same as the last message that was sent for key, and that
+// message was sent within the given time window. If not, it records m as the last message.
 func duplicate[K comparable](sent map[K]sentMessage, key K, m *raftpb.Message, now time.Time, window time.Duration) bool {
 	last, ok := sent[key]
 	if ok && last == (sentMessage{m.From, m.To, m.Term, m.LogIndex, last.at}) && now.Sub(last.at) < window {
@@ -33,11 +33,13 @@ func duplicate[K comparable](sent map[K]sentMessage, key K, m *raftpb.Message, n
 	return false
 }
 
-// dropDuplicateAppends drops a large append that starts at the same index as a recent one.
+// dropDuplicateAppends drops a large append that starts at the same index as a recently sent
+// append.
 //
-// A leader that does not know a follower's position resends the missing entries on every heartbeat
-// response, including those that confirm reads: about 20 times per second and group. A member that
-// restarts under load must read all copies before it can respond, which takes ten times as long.
+// A leader that does not know a follower's log position resends the missing entries on every
+// heartbeat response. ReadIndex requests cause such responses too, so each group resends about 20
+// times per second. A member that restarts under load must read all these copies before it can
+// respond, which takes ten times as long as without the copies.
 func (l *Link) dropDuplicateAppends(b Batch) Batch {
 	return b.without(func(m *raftpb.Message) bool {
 		return m.Type == raftpb.Replicate && entryBytes(m.Entries) >= largeAppendBytes &&

@@ -87,8 +87,8 @@ func (c *Chain) reportTransfers(b Batch) Batch {
 	return b
 }
 
-// dropPreVotes drops pre-vote messages if pre-votes are disabled here. While members disagree on
-// the option, those that enable it get votes only from each other.
+// dropPreVotes drops incoming pre-vote messages if pre-votes are disabled on this member. If only
+// some members enable pre-votes, those members therefore get votes only from each other.
 func (c *Chain) dropPreVotes(b Batch) Batch {
 	if c.cfg.PreVote {
 		return b

@@ -47,7 +47,7 @@ func TestOnlyBetterOfTwoSimultaneousCandidatesGetsPreVote(t *testing.T) {
 	}
 }
 
-func TestVoteRequestCountsAsTransferOnlyIfLeaderIsUnreachable(t *testing.T) {
+func TestVoteRequestBypassesLeaderLeaseOnlyIfLeaderIsUnreachable(t *testing.T) {
 	h := newTestHost(t)
 	h.Receive(batch(time.Now(), raftpb.Message{Type: raftpb.Heartbeat, ShardID: 7, From: leaderID, To: 1}))
 	hint := func() uint64 {

@@ -30,7 +30,8 @@ import (
 
 const (
 	// silenceTicks is the number of ticks without a message after which a member counts as stalled.
-	// A busy member is sometimes one tick late. A false alarm costs one message per group.
+	// One tick is not enough, because a busy member is sometimes one tick late. Wrongly counting a
+	// member as stalled is cheap: it replays one heartbeat message per Raft group.
 	silenceTicks = 2
 	// sweepElections is the interval, in election timeouts, at which a [Link] deletes its heartbeat
 	// records of groups that no longer send heartbeats.
@@ -40,7 +41,8 @@ const (
 // sentHeartbeat describes the last heartbeat that a [Link] has sent to one follower.
 type sentHeartbeat struct {
 	from, term, commit uint64
-	// since is when the leader first sent these values, and at when it last sent them.
+	// The field since is when the leader first sent a heartbeat with this sender, term and commit
+	// index. The field at is when the leader last sent such a heartbeat.
 	since, at time.Time
 }
 
@@ -132,10 +134,11 @@ func (c *Chain) recordHeartbeats(b Batch) Batch {
 }
 
 // replayHeartbeats returns copies of the last heartbeats and heartbeat responses from members that
-// have just stalled, for delivery to the local replicas. This makes up for the heartbeats that
-// those members withheld while their groups were idle. It skips a message that was already an
-// election timeout old when the stall began. It replays nothing once the stall itself has lasted
-// for an election timeout.
+// have just gone silent, for delivery to the local replicas. A member skips some heartbeats of its
+// idle Raft groups, and the copies make up for those skipped heartbeats.
+//
+// A message is not replayed if it was already an election timeout old when the silence began.
+// Nothing is replayed if the silence itself has lasted for an election timeout.
 func (c *Chain) replayHeartbeats(now time.Time) (all []raftpb.Message) {
 	c.heartbeats.mu.Lock()
 	defer c.heartbeats.mu.Unlock()

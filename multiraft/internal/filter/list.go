@@ -15,9 +15,10 @@ type filter struct {
 	inject func(*Chain, time.Time) []raftpb.Message
 }
 
-// filters is ordered like a protocol stack, from raft at the top to the network at the bottom.
-// Outgoing messages pass it downward. Incoming messages pass it upward, and injected messages are
-// collected in that order too, but go directly to raft.
+// filters lists all message filters, ordered like a protocol stack: Raft is at the top and the
+// network at the bottom. Outgoing messages pass through the list from top to bottom, and incoming
+// messages from bottom to top. Messages that filters generate are also collected from bottom to
+// top, but they go directly to Raft without being filtered.
 var filters = [...]filter{
 	// holdAcks delays acknowledgements until the leader has synced the entry, because Dragonboat
 	// counts a leader toward the quorum of an entry that it is still syncing. This filter must be
@@ -29,19 +30,21 @@ var filters = [...]filter{
 	// that the filters below do not mistake the added responses for real ones.
 	{receive: (*Chain).speedUpCatchUp},
 
-	// awaitSync delays appends until the leader has synced its log. A sole voter commits an entry
-	// before it has synced it, and could lose the entry after a learner has applied it. A leader
-	// could likewise forget a removal that the removed replica has applied.
+	// awaitSync delays appends until the leader has synced its log. Without it, a sole voter could
+	// commit an unsynced entry, and lose that entry in a crash after a learner has applied it. A
+	// leader could likewise lose the removal of a replica after that replica has applied the
+	// removal.
 	{send: (*Link).awaitSync},
 
-	// markSleep and trackActivity let a tenant's replicas get fewer ticks while they exchange only
-	// heartbeats (package quiesce). They are listed above the filters that drop heartbeats, so that
-	// an unreachable follower keeps its group from sleeping.
+	// markSleep and trackActivity let a tenant's replicas get fewer Raft ticks while they exchange
+	// only heartbeats (package quiesce). They are listed above the filters that drop heartbeats, so
+	// they also see the heartbeats to an unreachable follower. Those heartbeats get no response,
+	// which keeps the group from going to sleep.
 	{send: (*Link).markSleep, receive: (*Chain).trackActivity},
 
-	// These filters make a leader resend the appends that were lost because the member was not
-	// connected, which it might otherwise never do. The filters below see only messages for which
-	// there is a connection.
+	// These filters make a leader resend the appends that were lost while the receiving member was
+	// disconnected. Without them, the leader might never resend those appends. The filters further
+	// down this list see outgoing messages only if the member is connected.
 	{send: (*Link).requireConnection, inject: (*Chain).retryLostAppends},
 
 	// Drop duplicate appends, because a leader that probes a follower sends the same large append

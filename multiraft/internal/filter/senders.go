@@ -22,10 +22,10 @@ func (c *Chain) MemberOf(shard, replica uint64) (member uint64, seen bool) {
 	return member, seen
 }
 
-// checkSenders drops each incoming message whose sending replica is not hosted on the member that
-// the batch came from. It also drops the messages of replicas that do not exist yet, because their
-// sender would later be mistaken for their host. The other messages of the batch pass, because they
-// may belong to another tenant.
+// checkSenders drops each incoming Raft message that comes from a member other than the one that
+// hosts the sending replica. It also drops the messages of replicas that do not exist yet.
+// Otherwise the member that sent them would later be mistaken for the replica's host. The remaining
+// messages of the batch are still delivered, because they may belong to another tenant.
 func (c *Chain) checkSenders(b Batch) Batch {
 	var last replicaKey
 	var accepted bool

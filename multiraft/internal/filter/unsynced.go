@@ -7,16 +7,17 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// awaitSync holds back appends that call an entry committed before the leader has synced it.
+// awaitSync delays an outgoing append if its commit index covers an entry that the leader has not
+// synced yet.
 //
 // Dragonboat sends appends while it writes the same entries to its own log. With several voters
 // that is safe, because the leader sees the followers' responses only after its own sync. A sole
-// voter, however, commits as soon as it appends. A learner would apply the entry, and diverge for
-// good if the leader crashed and lost it. For the same reason a sole voter can lead in a term that
-// it has not synced, and would lead in that term again after a crash.
+// voter, however, commits as soon as it appends. A learner would apply the entry, and diverge
+// permanently if the leader crashed and lost the entry. A sole voter can also become leader in a
+// term that it has not synced, and would lead in that term again after a crash.
 //
 // Groups with several voters wait only while they remove a replica (see package removal). If the
-// sync takes longer than an election timeout, the append is dropped, and raft sends it again.
+// sync takes longer than an election timeout, the append is dropped, and Raft sends it again.
 func (l *Link) awaitSync(b Batch) Batch {
 	for i := range b.Messages {
 		if l.chain.unsynced(&b.Messages[i]) != nil {
