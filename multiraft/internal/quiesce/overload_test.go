@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOverloadNeedsLateWorkerAndManyActiveReplicas(t *testing.T) {
+func TestHostIsOverloadedOnlyIfTicksAreDelayedAndManyReplicasAreActive(t *testing.T) {
 	const tick = 200 * time.Millisecond
 	var o Overload
 	round := func(now uint64, takes time.Duration, active int) bool {

@@ -25,8 +25,9 @@ const (
 	// sleepAnnounced means that the leader's heartbeats carry SleepMark, which tells the group to
 	// sleep.
 	sleepAnnounced
-	// onTimeForIdle and onTimeForSleep mean that the last message arrived recently enough for the
-	// heartbeat interval of an idle group and of a sleeping group, respectively.
+	// onTimeForIdle means that the last message arrived recently enough, given the heartbeat
+	// interval of an idle group. onTimeForSleep means the same for the longer heartbeat interval of
+	// a sleeping group.
 	onTimeForIdle
 	onTimeForSleep
 	// noClients means that no client of the group is connected to this member.
@@ -50,7 +51,8 @@ const (
 	// quietElections is the number of election timeouts without activity after which a replica is
 	// idle.
 	quietElections = 2
-	// sleepFactor is the ratio of the heartbeat intervals of a sleeping and an idle leader.
+	// sleepFactor is how many times longer a leader's heartbeat interval is while its group sleeps
+	// than while the group is merely idle.
 	sleepFactor = 5
 )
 

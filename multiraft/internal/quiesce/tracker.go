@@ -31,7 +31,7 @@ type Tracker struct {
 
 	state State
 	// lastHeard is the tick at which the last message arrived. lastActive is the tick of the last
-	// activity, which excludes heartbeats that confirm no read.
+	// activity. A heartbeat counts as activity only if it belongs to a ReadIndex request.
 	lastHeard, lastActive atomic.Uint64
 	// canSleep is set while the replica is quiescent and this member has no clients.
 	canSleep atomic.Bool
@@ -47,7 +47,7 @@ type Tracker struct {
 // Decision tells the code that delivers Raft ticks what to do with a replica at the current tick.
 type Decision struct {
 	State State
-	// Interval is n if the replica gets one in n ticks, and 0 if it gets none.
+	// Interval is n if the replica receives every nth Raft tick, and 0 if it receives no ticks.
 	Interval uint64
 	// ShrinkQueues is set when the replica becomes quiescent.
 	ShrinkQueues bool
@@ -103,16 +103,18 @@ func (t *Tracker) BeforeLeaderTick() {
 	t.announced.Store(t.canSleep.Load() && asked != 0 && asked == agreed)
 }
 
-// PlainHeartbeat reports whether m is a heartbeat or heartbeat response that confirms no read.
+// PlainHeartbeat reports whether m is a heartbeat or heartbeat response that is not part of a
+// ReadIndex request.
 func PlainHeartbeat(m *raftpb.Message) bool {
 	return (m.Type == raftpb.Heartbeat || m.Type == raftpb.HeartbeatResp) && m.Hint == 0 && m.HintHigh == 0
 }
 
 func bitOf(replica uint64) uint64 { return 1 << (replica % 64) }
 
-// Sending records an outgoing heartbeat or heartbeat response that confirms no read. It sets
-// SleepMark on a heartbeat if the leader has announced sleep, and on a response if the follower can
-// sleep.
+// Sending records an outgoing heartbeat or heartbeat response that is not part of a ReadIndex
+// request. It may flag the message with SleepMark, which means "ready to sleep". A heartbeat gets
+// the flag if the leader has told the group to sleep. A response gets the flag if the follower is
+// ready to sleep.
 func (t *Tracker) Sending(m *raftpb.Message) {
 	mark := t.canSleep.Load()
 	if m.Type == raftpb.Heartbeat {
