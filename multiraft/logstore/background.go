@@ -9,18 +9,20 @@ import (
 
 // Background writes
 //
-// A step worker that waits for a sync neither sends entries nor reads acknowledgements. On a slow
-// disk, SaveRaftState therefore returns before the sync if it writes only a leader's new entries.
+// Dragonboat's step workers are the goroutines that run Raft. While a step worker waits for a sync,
+// it neither sends entries nor reads acknowledgements. On a slow disk, SaveRaftState therefore
+// returns before the sync if it writes only a leader's new entries. That is a background write.
 //
-// Dragonboat counts the leader toward the quorum as soon as it has appended an entry. These rules
-// keep it from committing an entry that the leader has not synced:
+// Dragonboat counts the leader toward the quorum as soon as the leader has appended an entry. These
+// rules keep Dragonboat from committing an entry that the leader has not synced:
 //
-//  1. While a replica has background writes, HoldAck withholds every acknowledgement of an index
-//     that the replica has not synced. With several voters, each commit needs an acknowledgement.
-//  2. An acknowledgement can arrive before its entry is written. If one has passed, the next write
-//     is synchronous, so Raft reads the acknowledgement only after the sync.
+//  1. While a leader has background writes, HoldAck delays every follower's acknowledgement of an
+//     index that the leader has not synced. With several voters, each commit needs such an
+//     acknowledgement.
+//  2. An acknowledgement can reach Raft's queue before the leader has written the entry. In that
+//     case the next write is synchronous, so Raft reads the acknowledgement only after the sync.
 //  3. A sole voter commits without acknowledgements, so it writes synchronously. So does a replica
-//     with a membership change that it has not applied, which could make it the sole voter.
+//     with an unapplied membership change, which could make that replica the sole voter.
 //  4. Terms, votes, snapshots and a follower's entries are written synchronously, and that sync
 //     covers all earlier writes. A former leader thus never acknowledges an unsynced entry.
 
@@ -37,7 +39,7 @@ type background struct {
 	// acknowledged is the highest log index in any acknowledgement that HoldAck has let through to
 	// Raft.
 	acknowledged uint64
-	// membership is the highest index at which the log may have a membership change.
+	// membership is an upper bound on the index of the last membership change in the log.
 	membership uint64
 }
 

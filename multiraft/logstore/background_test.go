@@ -95,7 +95,7 @@ func TestNumberOfDelayedFollowerAcksIsLimited(t *testing.T) {
 	require.Len(t, l.delivered, maxHeldAcks)
 }
 
-func TestWritesOtherThanPlainLeaderAppendsWaitForSync(t *testing.T) {
+func TestOnlyNewEntriesOfALeaderMayBeSyncedInBackground(t *testing.T) {
 	changeMembership := func(u *raftpb.Update) { u.EntriesToSave[0].Type = raftpb.ConfigChangeEntry }
 	with := func(change func(*raftpb.Update)) func(*slowLeader) []raftpb.Update {
 		return func(*slowLeader) []raftpb.Update { return []raftpb.Update{leaderUpdate(4, 5, change)} }

@@ -41,7 +41,8 @@ type chunk struct {
 	// begins and ends are true for the first and the last chunk of a record.
 	begins, ends bool
 	number       uint32
-	// synced is a lower bound on the file's durable length when the chunk was written.
+	// synced is a number of bytes: at least that much of the file had been synced when this chunk
+	// was written.
 	synced  uint64
 	payload []byte
 	// size is the length of the chunk in bytes, including its header.
@@ -83,8 +84,9 @@ type extent struct {
 	// torn is true if invalid bytes follow the valid chunks, or if the file ends in the middle of a
 	// record.
 	torn bool
-	// later is true if another record begins after the invalid bytes. proven is true if a later
-	// chunk shows that the invalid bytes had been synced, which rules out a torn write.
+	// The field later is true if another record begins after the invalid bytes. The field proven is
+	// true if a subsequent chunk shows that the invalid bytes had been synced. In that case they
+	// are corruption, and not a torn write.
 	later, proven bool
 }
 
@@ -157,9 +159,9 @@ func trailer(b []byte, number uint32) bool {
 		binary.LittleEndian.Uint32(b[7:]) == number+1
 }
 
-// search looks for valid chunks of the same file after the first invalid chunk, to tell corruption
-// from a torn write. It stores the result in x.later and x.proven. Length fields are unreliable
-// after an invalid chunk, so it tries every offset.
+// search scans the rest of the file for valid chunks after the first invalid chunk. Such chunks
+// help to distinguish corruption from a torn write. It stores the result in the fields x.later and
+// x.proven. Length fields are unreliable after an invalid chunk, so search tries every offset.
 func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) error {
 	for at++; ; at = 0 {
 		if bytes.Equal(block[at:n], zeroBlock[at:n]) {

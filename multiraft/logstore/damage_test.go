@@ -278,7 +278,7 @@ func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
 
 // Directories from kvd's first release have no file that records the synced lengths (the ledger).
 // Corruption in the middle of a write-ahead log must still be detected.
-func TestWALCorruptionIsDetectedWithoutRecordOfSyncedLengths(t *testing.T) {
+func TestWALCorruptionIsDetectedEvenIfFileOfSyncedLengthsIsMissing(t *testing.T) {
 	live := vfs.NewCrashableMem()
 	s := open(t, live)
 	defer func() { must(t, s.Close()) }()

@@ -104,7 +104,8 @@ func (p *spool) liveBytes() (sum int64) {
 }
 
 // eraseWriteAheadLogs flushes the database repeatedly, until all existing write-ahead logs are
-// gone. Pebble keeps obsolete logs for recycling, and each flush uses up one of them.
+// gone. One flush is not enough, because Pebble keeps several obsolete logs for recycling, and each
+// flush removes only one of them.
 func (s *Store) eraseWriteAheadLogs(ctx context.Context) error {
 	fs := s.opts.FS.(*notingFS)
 	fs.erasing.Store(true)

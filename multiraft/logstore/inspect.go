@@ -106,9 +106,9 @@ func (i *inspection) manifest(path string) error {
 	return i.checkEnd(path, x, i.ledger.claimed(true, number))
 }
 
-// checkEnd returns an error if a file becomes unreadable at a point that a torn write cannot
-// explain. confirmed is the length up to which the file is known to have been synced, or 0 if that
-// is unknown.
+// checkEnd returns an error if the valid data of a file ends too early to be explained by a torn
+// write. The last argument is the length up to which the file is known to have been synced, or 0 if
+// that is unknown.
 func (i *inspection) checkEnd(path string, x extent, confirmed int64) error {
 	switch {
 	case x.validEnd < confirmed && confirmed-x.validEnd > numberedHeader:

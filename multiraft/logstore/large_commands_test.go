@@ -119,7 +119,7 @@ func checkFiled(t *testing.T, s *Store) {
 
 // Separate command files are not used below compatibility level 4, with NoSync, or if the extra
 // sync costs more than it saves. One log may have commands both in Pebble and in separate files.
-func TestUseOfCommandFilesDependsOnLevelSizeAndSyncCost(t *testing.T) {
+func TestCommandIsStoredOutsidePebbleOnlyIfSupportedAndWorthTheSync(t *testing.T) {
 	fs := vfs.NewMem()
 	var want tail
 	for _, c := range []struct {
@@ -274,7 +274,7 @@ func (f freeSpaceFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 // Once the command files have reached their size limit, they accept no more commands until a log is
 // truncated.
-func TestLargeCommandFilesStopGrowingAtSizeLimit(t *testing.T) {
+func TestNumberOfFilesForLargeCommandsIsLimitedByFreeDiskSpace(t *testing.T) {
 	t.Run("unknown disk", func(t *testing.T) { fillSpool(t, vfs.NewMem(), baseFiles) })
 	t.Run("small disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile}, baseFiles) })
 	t.Run("medium disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile * freeSpaceDivisor}, 40) })

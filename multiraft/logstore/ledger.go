@@ -169,8 +169,8 @@ func (l *ledger) confirmed(manifest bool, number uint64, bytes int64) {
 	}
 	l.mu.claims[i].bytes = max(l.mu.claims[i].bytes, bytes)
 	if l.writeLocked() == nil && first {
-		// Sync the ledger when it first records a file, so that the file is known to exist even
-		// after a power loss.
+		// Sync the ledger when it gets its first record of a write-ahead log or manifest. Even
+		// after a power loss, the ledger then shows that this log or manifest must exist.
 		_ = l.file.SyncData()
 	}
 }
@@ -190,7 +190,8 @@ type notingFS struct {
 	// lazy skips the syncs of write-ahead logs, so a commit only passes its data to the operating
 	// system.
 	lazy bool
-	// erasing makes new write-ahead logs start empty, and not as a recycled file.
+	// erasing is set while deleted entries are being erased from disk. New write-ahead logs are
+	// then created empty, instead of recycling an old file.
 	erasing atomic.Bool
 }
 
@@ -268,9 +269,10 @@ func (f *notedFile) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Preallocate also extends a write-ahead log to the allocated length. Otherwise the file would grow
-// with each write, and each sync would have to persist the new length. As in a recycled log, the
-// bytes after the last record are not a valid record.
+// Preallocate reserves disk space. For a write-ahead log, it also extends the file to the reserved
+// length. Otherwise the file would grow with each write, and each sync would have to persist the
+// new length. The unwritten bytes at the end are harmless: as in a recycled log, they do not form a
+// valid record.
 func (f *notedFile) Preallocate(offset, length int64) error {
 	if err := f.File.Preallocate(offset, length); err != nil || f.manifest {
 		return err

@@ -15,23 +15,28 @@ import (
 )
 
 // This file stores the member's lineage table, which detects Raft logs that were rolled back (see
-// package lineage). The table is written together with the entries that depend on it. Positions in
-// the table are Pebble sequence numbers. These follow the order of the write-ahead log, and they
-// also grow while a release runs that ignores the table.
+// package lineage). The table is written in the same batch as the Raft entries that depend on it.
 //
-// Concurrent batches commit in any order, so each step worker has its own rows, with the key
-// kindLineage part[1] slot[1]. One part holds the whole table, and the other holds the changes
-// since the whole table was written.
+// The table records how far a log has been written, as a Pebble sequence number. Sequence numbers
+// follow the order of the write-ahead log. They keep growing even while an older kvd release runs
+// that ignores the table.
+//
+// Concurrent batches commit in any order, so each of Dragonboat's step workers stores its own copy
+// of the table (a slot) in two rows. The key is kindLineage part[1] slot[1]. One row holds the
+// whole table, and the other row holds the changes since the whole table was written.
 const (
 	wholeTable   byte = 0
 	tableChanges byte = 1
 	lineageSlots      = 32
 
-	// lineageDelay is how long the lineage table may stay unsaved after an entry has committed,
-	// while it waits for the next write to carry it. A disk image taken during that time lacks the
-	// table's record of the acknowledgements that committed the entry. The image also lacks the
-	// commit index, so the entry counts as uncommitted there, unless its shard has been flushed in
-	// the meantime.
+	// lineageDelay is how long the lineage table, which detects rolled-back logs, may stay unsaved
+	// after an entry has committed. The delay lets the table be saved as part of the next regular
+	// write.
+	//
+	// A disk image that is taken during the delay has an outdated table, which does not record the
+	// followers' acknowledgements of the entry. But the image also lacks the new commit index. The
+	// entry therefore counts as uncommitted in the image, unless the shard's store has been flushed
+	// in the meantime.
 	lineageDelay = 250 * time.Millisecond
 )
 
@@ -54,8 +59,8 @@ type lineageWriter struct {
 type lineageSlot struct {
 	// Mutex is held until the Pebble batch with this slot's row is committed.
 	sync.Mutex
-	// base is the version at which this slot last stored the whole lineage table. Later writes
-	// store only the changes since that version.
+	// base is the version of the lineage table that this step worker last stored in full. The
+	// worker's later writes store only the changes since that version.
 	base uint64
 	buf  []byte
 }
@@ -146,8 +151,9 @@ func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 	w.table.Synced(position)
 }
 
-// flush writes the lineage table to disk, but does not record that write in the table as a new
-// synced position. Otherwise idle members would keep changing each other's tables.
+// flush writes the lineage table to disk. Unlike other writes, it does not advance this member's
+// synced log position in the table. Otherwise idle members would never stop writing: each flush
+// would change the table, and the peers would then have to flush that change.
 func (w *lineageWriter) flush(b *pebble.Batch) error {
 	version, err := w.save(b, 0, func() error { return commitSynced(b) })
 	if err != nil {
@@ -157,9 +163,9 @@ func (w *lineageWriter) flush(b *pebble.Batch) error {
 	return nil
 }
 
-// save adds the lineage table to a batch, writes the batch by calling commit, and returns the
-// table's version. commit need not sync, because the worker's later rows follow this row in the
-// write-ahead log.
+// save adds the lineage table to a batch, writes the batch by calling the function commit, and
+// returns the table's version. That function does not have to sync. The step worker's later writes
+// follow this batch in the write-ahead log, so they cannot become durable without it.
 func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error) (version uint64, err error) {
 	if w == nil {
 		return 0, commit()

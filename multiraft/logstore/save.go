@@ -66,9 +66,10 @@ type write struct {
 	// places lists the large commands that were written to separate command files, and whose
 	// entries have not been added to batch yet.
 	places []filed
-	// slow is set if the disk is slow, so that the syncer's goroutine syncs the batch. In that
-	// case, appends lists the leaders' appends that may be synced in the background. mustWait is
-	// set if the batch also has other data, for whose sync the caller must wait.
+	// slow is set if the disk is slow. A separate goroutine (the syncer) then syncs the batch, and
+	// the next two fields apply. mustWait is set if the caller must wait for that sync, because the
+	// batch has data other than leaders' new entries. The field appends lists the leaders' new
+	// entries, which may be synced in the background.
 	slow, mustWait bool
 	appends        []leaderAppend
 }
@@ -227,8 +228,9 @@ func (s *Store) saveSnapshot(r *replica, snapshot *raftpb.Snapshot) error {
 	return s.commit(b)
 }
 
-// BeginBehind restarts the log of a stopped replica after a snapshot, whose index must be beyond
-// the last entry. Everything up to that index counts as committed.
+// BeginBehind records a snapshot for a stopped replica, and makes the replica's log continue at the
+// index after that snapshot. The snapshot's index must be higher than that of the log's last entry.
+// Everything up to the snapshot's index counts as committed.
 func (s *Store) BeginBehind(id uint64, snapshot raftpb.Snapshot) error {
 	r, err := s.replica(raftio.NodeInfo{ShardID: snapshot.ShardID, ReplicaID: id})
 	if err != nil {

@@ -23,13 +23,14 @@ const (
 	// one snapshot frees. Overwriting a file is cheaper than creating one and syncing its growing
 	// length.
 	spareFiles = 6
-	// wastedFiles is the amount of garbage in the command files that is always tolerated, in
-	// multiples of the file size.
+	// wastedFiles is how much space obsolete commands may always occupy in the files of large
+	// commands, in multiples of the size limit of one file.
 	wastedFiles = 4
-	// Limits of the number of command files. They are on the disk of the write-ahead log, which may
-	// be small. Up to baseFiles files are allowed on any disk. The logs of more than about 30 busy
-	// shards need more, so up to maxFiles files are allowed while their total size is below the
-	// free space divided by freeSpaceDivisor.
+	// Limits on the number of files that store large Raft commands. These files share a disk with
+	// the write-ahead log, and that disk may be small. Up to baseFiles files are allowed on any
+	// disk. More than about 30 busy shards need more files than that. So up to maxFiles files are
+	// allowed, as long as their total size is below the free disk space divided by
+	// freeSpaceDivisor.
 	baseFiles        = 32
 	maxFiles         = 256
 	freeSpaceDivisor = 16
@@ -64,7 +65,7 @@ type spoolFile struct {
 	// used is the number of bytes written to the file, or 0 if the file is kept for reuse. spool.mu
 	// guards it.
 	used int64
-	// live is the number of used bytes that are still needed.
+	// live is the total size, in bytes, of the commands in this file that are still needed.
 	live atomic.Int64
 	// sealed means that the file must be removed instead of reused, because its contents are being
 	// erased. spool.mu guards it.
@@ -77,8 +78,9 @@ type place struct {
 	length, sum uint32
 }
 
-// openSpool lists the existing command files in dir. Each file counts as full. Its commands count
-// as garbage until the claim method marks them as live.
+// openSpool lists the existing files of large commands in dir. Each file is treated as full, so no
+// commands are appended to it. All commands in the files are treated as obsolete until the caller
+// marks them as needed with the claim method.
 func openSpool(fsys vfs.FS, dir string, fileBytes int64) (*spool, error) {
 	p := &spool{fs: fsys, dir: dir, fileBytes: fileBytes}
 	p.mu.files = make(map[uint64]*spoolFile)
@@ -231,9 +233,12 @@ func (p *spool) read(at place) ([]byte, error) {
 	return cmd, nil
 }
 
-// emptiest returns the command file that is best to compact: among the finished files that still
-// have live commands, the one with the fewest live bytes. It returns nil unless the garbage in
-// those files exceeds their live bytes by more than the size of wastedFiles files.
+// emptiest picks the file of large commands that is best to compact: the one with the fewest bytes
+// that are still needed. It ignores the file that is being appended to, and files without needed
+// commands.
+//
+// It returns nil if compaction is not worthwhile. Compaction is worthwhile once the obsolete bytes
+// in the considered files exceed their needed bytes by more than wastedFiles times the file size.
 func (p *spool) emptiest() (found *spoolFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -32,9 +32,10 @@ const (
 	// be rolled back.
 	formatVersion = pebble.FormatValueSeparation
 
-	// MemtableBytes is the default memtable size. The memory is used as soon as that much is
-	// written, even if the entries are soon deleted. So it is just large enough to amortize the
-	// cost of creating a table and a write-ahead log file.
+	// MemtableBytes is the default memtable size. A memtable occupies its full size once that much
+	// has been written, even if the entries are deleted soon afterward. The size is therefore kept
+	// small: just large enough to amortize the cost of creating an sstable and a write-ahead log
+	// file for each memtable.
 	MemtableBytes = 8 << 20
 
 	// memtables limits the number of unflushed memtables, and thus of write-ahead log files.
@@ -43,8 +44,9 @@ const (
 	slowDisk   = 2 * time.Second
 	// deletedAfter is the maximum delay before a deletion of entries is flushed.
 	deletedAfter = 10 * time.Second
-	// spareLifetime is how long a flushed memtable is kept for reuse. If memtables fill faster than
-	// this, the page faults of new ones would cost noticeable CPU.
+	// spareLifetime is how long a flushed memtable is kept for reuse. Reuse matters if memtables
+	// fill up in less than this time, because the page faults of newly allocated memtables would
+	// then cost noticeable CPU.
 	spareLifetime = 500 * time.Millisecond
 )
 
@@ -96,7 +98,7 @@ type Store struct {
 	// commits tracks the commits in progress.
 	commits progress.Work
 	syncer  syncer
-	// watch stops Pebble's disk health checks when it is closed.
+	// watch is the handle of Pebble's disk health checks. Closing it stops those checks.
 	watch    io.Closer
 	ledger   *ledger
 	lineage  *lineageWriter
@@ -107,10 +109,13 @@ type Store struct {
 	// flushed is when the last flush ended, or nil before the first.
 	flushed atomic.Pointer[time.Time]
 
-	// spool stores the large commands in separate files. gate is read-locked to read or change
-	// entries, and comes first in the lock order. unsure is set after a failed write, because the
-	// replicas' in-memory lists of large commands may then differ from the disk. See
-	// large_commands.go.
+	// spool stores large Raft commands in files outside Pebble (see large_commands.go).
+	//
+	// The lock s.gate is held for reading while log entries are read or changed. It comes first in
+	// the lock order.
+	//
+	// The flag s.unsure is set after a failed write. The replicas' in-memory lists of large
+	// commands may then differ from the disk.
 	spool  *spool
 	gate   sync.RWMutex
 	unsure atomic.Bool
@@ -135,7 +140,8 @@ type replica struct {
 		synced     synced
 		background background
 		removal    removal.Pending
-		// stored is set if a record exists on disk, and dirty if the cached record is newer.
+		// The flag stored is set if the replica's state record exists on disk. The flag dirty is
+		// set if the cached record is newer than the record on disk.
 		stored, dirty bool
 		// snapshot is the index of the newest snapshot. removed is the index below which entries
 		// have been deleted since the store was opened.
@@ -214,9 +220,10 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		FormatMajorVersion:          formatVersion,
 		MemTableSize:                uint64(s.opts.MemtableBytes),
 		MemTableStopWritesThreshold: memtables,
-		// Entries are written once and soon deleted by range, so compact rarely and late. Tables
-		// that a range deletion covers need no rewrite. Pebble starts to compact at half of
-		// L0CompactionThreshold tables, which by then hold more deleted entries than live ones.
+		// Compact rarely and late, because log entries are written once and soon removed by a range
+		// deletion. An sstable that a range deletion covers is dropped without being rewritten.
+		// Pebble starts to compact when level 0 has L0CompactionThreshold/2 sstables. By then, most
+		// of their entries have been deleted.
 		L0CompactionThreshold: 32,
 		L0StopWritesThreshold: 128,
 		// Free the space of deleted entries even if no further writes trigger a flush.
@@ -308,7 +315,7 @@ func (s *Store) Metrics() *pebble.Metrics { return s.db.Metrics() }
 // It always passes pebble.Sync, because Pebble would otherwise buffer the batch in memory.
 func (s *Store) commit(b *pebble.Batch) error { return s.commitSince(b, time.Now()) }
 
-// commitSince is like commit, but measures the write's latency from the time began.
+// commitSince is like commit, but measures the write's latency from the given start time.
 func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	defer s.writes.Since(began)
 	s.commits.Begin()

@@ -260,7 +260,7 @@ func TestEntryTermsAreCached(t *testing.T) {
 	must(t, s.Close())
 }
 
-func TestACommitIndexAloneIsNotSynced(t *testing.T) {
+func TestUpdateThatOnlyAdvancesCommitIndexIsNotSynced(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	save := func(u raftpb.Update) {

@@ -22,10 +22,12 @@ func (s *synced) advance(term, last uint64) {
 	*s = synced{term: term, last: last}
 }
 
-// HoldAppend checks whether the local leader may send the append m. It returns nil if the leader's
-// term and its log up to the commit index are on disk, and the rules of package removal allow the
-// append. It also returns nil if the store does not know the leader. Otherwise the append must
-// wait, and HoldAppend returns a channel that the leader's next sync closes.
+// HoldAppend checks whether the local leader may send the append m. It returns nil if the append
+// may be sent now. Otherwise it returns a channel that the leader's next sync closes.
+//
+// The append may be sent if the leader's term and its log up to the commit index are on disk. While
+// a replica is being removed, the rules of package removal apply in addition. If the store does not
+// know the leader's replica, the append may always be sent.
 func (s *Store) HoldAppend(m *raftpb.Message) <-chan struct{} {
 	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.From})
 	if r == nil {

@@ -19,8 +19,8 @@ const (
 
 	// While several step workers are writing, each sync is delayed so that it can cover more
 	// writes. The delay is the duration of a sync divided by gatherDivisor, and at most maxGather.
-	// Shards that commit transactions together (a commit group) then share one sync, even if
-	// different workers run them.
+	// Shards that take part in the same cross-shard commit then share one sync, even if different
+	// workers run those shards.
 	gatherDivisor = 16
 	maxGather     = time.Millisecond
 	// gatherWrites is the number of consecutive writes by a single step worker after which syncs
@@ -42,9 +42,10 @@ type syncer struct {
 		// queue has the writes that wait for the next sync. active is set while run is running.
 		queue  []unsyncedWrite
 		active bool
-		// worker is the step worker that made the last write. Syncs are delayed while gather is
-		// positive. gather is reset to gatherWrites when a different worker writes, and otherwise
-		// decreases with each write.
+		// worker is the step worker that made the last write. The field gather is a countdown:
+		// while it is positive, each sync is delayed briefly to include the writes of other
+		// workers. A write by a different worker resets it to gatherWrites. Another write by the
+		// same worker decrements it.
 		worker uint64
 		gather int
 	}
