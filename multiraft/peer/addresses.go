@@ -12,13 +12,14 @@ import (
 	"go.uber.org/zap"
 )
 
-// way holds the addresses at which another member may be reachable, in addition to those in the
-// member list.
+// way holds the addresses at which another member may be reachable, in addition to its addresses in
+// the member list.
 //
-// The member list cannot locate a member that returns with a new address, and the quorum to update
-// the list may need that member. So each handshake announces the sender's URLs, which are then
-// dialed too. The process that responds at such a URL must prove its identity with its handshake
-// and certificate. Announced URLs count only if Mesh.admit has accepted the process that sent them.
+// The member list is out of date when a member restarts with a new address. Updating the list needs
+// a quorum, which may in turn need that member. So each handshake announces the sender's URLs, and
+// those URLs are dialed too. The process that responds at such a URL must prove its identity with
+// its handshake and certificate. Announced URLs are used only if Mesh.admit has accepted the
+// process that sent them.
 type way struct {
 	sync.Mutex
 	// announced holds the URLs from the member's last handshake. from is the source IP address of
@@ -27,9 +28,12 @@ type way struct {
 	from      netip.Addr
 	// found is the URL at which the member last responded.
 	found string
-	// bulk is the raw connection (below TLS) that gRPC uses to reach the member, so closing it
-	// never blocks. bulkAt is its URL. A different process may listen at any URL, so until the
-	// member has been found, each dial starts with another URL. turn counts those dials.
+	// bulk is the raw connection that gRPC uses to reach the member. It is the connection below
+	// TLS, so closing it never blocks. bulkAt is the URL of that connection.
+	//
+	// The field turn is a counter that rotates the member's URLs. Until the member has responded at
+	// some URL, each gRPC dial starts with the next URL, because an unrelated process may be
+	// listening at any of them.
 	bulk   net.Conn
 	bulkAt string
 	turn   int
@@ -99,9 +103,9 @@ func secured(raw string) bool {
 	return err == nil && secure
 }
 
-// rank returns the sort key of one of the member's URLs. Lower ranks are dialed first. It prefers
-// URLs that may lead to the IP address from which the member last connected, which includes all
-// URLs with a host name. Among those, it prefers the URL at which the member last responded.
+// rank returns the sort key of one of the member's URLs. Lower ranks are dialed first. A URL is
+// ranked last if its host is an IP address other than the one from which the member last connected.
+// Among otherwise equal URLs, the one at which the member last responded is ranked first.
 func (w *way) rank(raw string) int {
 	rank := 0
 	if raw != w.found {
@@ -119,7 +123,8 @@ func (w *way) rank(raw string) int {
 func (m *Mesh) recordAnnounced(r *remote, h hello, from net.Addr) {
 	r.way.Lock()
 	r.way.announced, r.way.from = h.urls, netip.Addr{}
-	// Ignore a loopback source address: members on one machine may connect from any of them.
+	// Record the source IP address, unless it is a loopback address. A loopback address does not
+	// identify a member, because members on one machine may connect from any loopback address.
 	if tcp, ok := from.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
 		r.way.from = tcp.AddrPort().Addr().Unmap().WithZone("")
 	}
@@ -155,8 +160,10 @@ func (m *Mesh) recordFound(r *remote, at string) {
 	}
 }
 
-// bulkOrder returns a member's URLs in the order in which to dial them for gRPC. A gRPC server does
-// not identify itself, so until the member has been found, each call starts with a different URL.
+// bulkOrder returns a member's URLs in the order in which to dial them for gRPC. A gRPC dial cannot
+// detect that it has reached the wrong process, because a gRPC server does not identify itself. So
+// until a handshake has confirmed one of the URLs, each call of bulkOrder puts a different URL
+// first.
 func (m *Mesh) bulkOrder(r *remote) []string {
 	all := m.urls(r.id)
 	r.way.Lock()

@@ -130,7 +130,7 @@ func TestMemberIsDialedAtAnnouncedURL(t *testing.T) {
 }
 
 // A newly preferred URL is dialed immediately, even while the dial of another URL hangs.
-func TestPreferredURLInterruptsHangingDial(t *testing.T) {
+func TestHangingDialIsCanceledWhenPeerIsFoundAtAnotherURL(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	b.Handle(ChannelRaft, ignore)
@@ -175,7 +175,7 @@ func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	})
 }
 
-func TestMostLikelyURLIsDialedFirst(t *testing.T) {
+func TestPeerURLsAreDialedInOrderOfWherePeerWasLastSeen(t *testing.T) {
 	for _, row := range []struct {
 		what         string
 		listed, told []string

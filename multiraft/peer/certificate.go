@@ -36,8 +36,9 @@ func (m *Mesh) certified(conn net.Conn, from uint64) error {
 	return nil
 }
 
-// ownerOf returns 0 if the member whose ID is in the argument claimed may use cert. Otherwise it
-// returns the member that cert belongs to, or the lowest ID if several members match.
+// ownerOf checks whether a peer may use cert, given the member ID that the peer claims to have. It
+// returns 0 if so. Otherwise it returns the ID of the other member that cert belongs to, or the
+// lowest such ID if several members match.
 func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, []string]) uint64 {
 	owner, listed := uint64(0), false
 	for member, urls := range members {
@@ -56,7 +57,8 @@ func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, [
 	return owner
 }
 
-// names reports whether a certificate is valid for a host in the peer URLs, and whether one of the
+// names compares a certificate with a member's peer URLs. The first result is true if the
+// certificate is valid for the host of one of the URLs. The second result is true if one of the
 // URLs is a Unix socket, which has no host.
 func names(cert *x509.Certificate, urls []string) (named, local bool) {
 	for _, raw := range urls {

@@ -31,8 +31,9 @@ const (
 	// channelProbe marks a handshake that only checks whether the process would be accepted as a
 	// member (see Probe).
 	channelProbe Channel = 0xff
-	// channelRelay asks a member to relay a connection, and channelRelayed is the relay's own
-	// connection to the target. See relay.go.
+	// channelRelay and channelRelayed are the two legs of a relayed connection. The dialing member
+	// connects to the relay on channelRelay. The relay connects to the target on channelRelayed.
+	// See relay.go.
 	channelRelay   Channel = 0xfe
 	channelRelayed Channel = 0xfd
 )
@@ -93,7 +94,8 @@ type Config struct {
 	// client certificates.
 	ServerTLS *tls.Config
 	// RelayedTLS is the server configuration for the end-to-end TLS of connections that arrive
-	// through a relay. It is needed if the listeners do TLS themselves; the default is ServerTLS.
+	// through a relay. It defaults to ServerTLS. Set it if ServerTLS is nil because the listeners
+	// do TLS themselves.
 	RelayedTLS *tls.Config
 	// ClientTLS is used to dial https and unixs URLs. If it has no server name, the certificate is
 	// verified against the URL's host.
@@ -121,8 +123,9 @@ type Config struct {
 	// Unknown handles members' calls to services that are not registered. If it is nil, such calls
 	// are rejected.
 	Unknown grpc.StreamHandler
-	// Admit decides whether to accept another connection, given how many are open with other
-	// members in both directions. Nil accepts all.
+	// Admit decides whether to accept another connection. Its argument is the number of incoming
+	// and outgoing connections that are open with other members. If Admit is nil, all connections
+	// are accepted.
 	Admit func(open int) bool
 	// OnRemoved is called when a peer reports that this member was removed. It must not block.
 	OnRemoved func(by uint64)
@@ -136,8 +139,8 @@ type Config struct {
 	// OnOutlived is called when a peer reports that this process runs on an old image or a copy of
 	// its data directory. The error wraps ErrOutlived. It must not block.
 	OnOutlived func(error)
-	// Heartbeat is the Raft heartbeat interval, 100 ms by default. It is also the minimum interval
-	// between pings, except that connections are always pinged at least twice per second (see
+	// Heartbeat is the Raft heartbeat interval, 100 ms by default. Connections are pinged no more
+	// often than that. But if Heartbeat exceeds 500 ms, they are still pinged every 500 ms (see
 	// pingEvery).
 	Heartbeat time.Duration
 	// DeadAfter is how long a connection may make no progress before it is closed. Zero means 3 s

@@ -19,9 +19,9 @@ var errNoAddress = errors.New("no peer URL is known for the member")
 // same member ID.
 const nextURLAfter = 3 * rivalWait
 
-// dialMesh connects one channel to a member and returns the tracked connection. It tries the
-// member's URLs in turn, because another process may listen at any of them. It calls trying with
-// each URL.
+// dialMesh connects one channel to a member, and registers the connection so that Close closes it.
+// It tries the member's URLs in order, because an unrelated process may be listening at any of
+// them. Before each attempt, it passes the URL to the callback named trying.
 func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(url string)) (conn net.Conn, incarnation uint64, err error) {
 	urls := m.urls(to)
 	if len(urls) == 0 {
@@ -51,8 +51,8 @@ func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(
 	return nil, 0, errors.Join(errs...)
 }
 
-// dialAt connects one channel to a member at the given URL, and performs the handshake within
-// limit.
+// dialAt connects one channel to a member at the given URL, and performs the handshake. The
+// argument limit is the timeout for both steps together.
 func (m *Mesh) dialAt(ctx context.Context, url string, limit time.Duration, to uint64, ch Channel) (conn net.Conn, incarnation uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -156,7 +156,9 @@ func appendURLs(dst []byte, limit int, at string, urls []string) []byte {
 	return dst
 }
 
-// readURLs decodes the size field and the output of appendURLs. Older releases send neither.
+// readURLs decodes the peer URLs in a handshake: a 2-byte size, followed by the output of
+// appendURLs. It returns the dialed URL and the dialer's own URLs. Both are empty for older
+// releases, which send no URLs.
 func readURLs(b []byte) (at string, urls []string, err error) {
 	if len(b) < sizeLen {
 		return "", nil, nil

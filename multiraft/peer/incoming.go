@@ -282,8 +282,8 @@ func clusterMismatch(here, there uint64) string {
 		here, there)
 }
 
-// welcome accepts a handshake. Its reply carries the highest compatibility level that this build
-// supports.
+// welcome sends the reply that accepts a peer's handshake, and reports whether that succeeded. The
+// reply carries the highest compatibility level that this build supports.
 func (m *Mesh) welcome(conn net.Conn) bool {
 	return m.cfg.Runs.introduce() == nil && m.answer(conn, statusOK, string(appendLevel(nil, version.Newest)))
 }
@@ -355,9 +355,9 @@ func (m *Mesh) readFrames(conn net.Conn, h hello, counts ...*atomic.Uint64) erro
 	}
 }
 
-// ponger responds to pings. While pings are queued behind data, it also sends unsolicited pongs
-// (receipts) to confirm that bytes are arriving. The sender can therefore tell a slow link from a
-// broken one.
+// ponger responds to a peer's pings. A ping can be delayed behind a lot of data, so ponger also
+// sends unsolicited pongs (receipts) while that data arrives. These pongs let the peer distinguish
+// a slow link from a broken link.
 type ponger struct {
 	conn    net.Conn
 	timeout time.Duration
@@ -426,7 +426,8 @@ type sniffedConn struct {
 	forget func()
 	// member is the member most recently admitted on the connection, or 0.
 	member atomic.Uint64
-	// read counts the bytes received before a member was admitted. Only Read uses it.
+	// The field read counts the bytes received before the first gRPC call of a cluster member was
+	// accepted on this connection. Only the Read method uses it.
 	read int
 }
 

@@ -36,8 +36,9 @@ func (m *Mesh) flags() uint8 {
 // [lineage.Table] to exchange.
 func (m *Mesh) sharesLineage(flags uint8) bool { return m.flags()&flags&flagLineage != 0 }
 
-// appendLineage appends a frame with the changes that the [lineage.Table] has had since the version
-// after. It also returns the table's current version.
+// appendLineage appends to dst a frame with the changes of the [lineage.Table], which detects
+// rolled-back Raft logs. The frame has all changes since the given version. appendLineage also
+// returns the table's current version.
 func (m *Mesh) appendLineage(dst []byte, after uint64) (_ []byte, version uint64) {
 	at := len(dst)
 	dst, version = m.cfg.Lineage.AppendChanges(append(dst, make([]byte, frameHeader)...), after)

@@ -59,8 +59,9 @@ type remote struct {
 	in  [numChannels]incomingSlot
 	way way
 	rtt atomic.Int64
-	// offered is the encoded [lineage.Table] that the member sent in a recent handshake, or nil. It
-	// is used to check other members' tables for a rollback (see consultWitnesses).
+	// offered is the encoded [lineage.Table] (the write history of all members' Raft logs) that the
+	// member sent in a recent handshake, or nil. consultWitnesses compares it with other members'
+	// tables to detect a Raft log that was rolled back.
 	offered atomic.Pointer[[]byte]
 	// rtts is the histogram of round-trip times. Status reports it and the following counters.
 	rtts                     *histogram.Histogram
@@ -216,7 +217,8 @@ func (m *Mesh) Connected(to uint64, ch Channel) (since time.Time, err error) {
 	return o.connected()
 }
 
-// Lost reports whether a channel has no connection to or from the member. It does not block.
+// Lost reports whether a channel has neither an outgoing connection to the member nor an incoming
+// connection from it. It does not block.
 func (m *Mesh) Lost(member uint64, ch Channel) bool {
 	r := (*m.remotes.Load())[member]
 	if r == nil {
@@ -291,8 +293,9 @@ func (r *remote) status() Status {
 	return s
 }
 
-// reached reports whether this member can reach the remote member, and since when that has been so
-// without interruption. A channel that is still on its first dial affects neither result.
+// reached reports whether this member can reach the remote member. It also returns when the remote
+// member last became reachable or unreachable. A channel that is still on its first dial affects
+// neither result.
 func (r *remote) reached() (connected bool, since time.Time, err error) {
 	var first, reconnected, lost time.Time
 	down := false

@@ -41,7 +41,8 @@ type outgoing struct {
 	ch Channel
 	// wake signals the writer that frames are pending. kick interrupts a dial backoff.
 	wake, kick chan struct{}
-	// progress is when the peer last accepted or sent data, as returned by now.
+	// progress is when the peer last accepted or sent data, as a monotonic timestamp from the
+	// function now.
 	progress atomic.Int64
 	// receipts is set once the peer has sent an unsolicited pong (a receipt) on the current
 	// connection. That shows that the peer's release confirms incoming data.
@@ -70,8 +71,8 @@ type outgoing struct {
 		// up is closed when conn becomes non-nil, and replaced when it is lost.
 		up      chan struct{}
 		running bool
-		// since is when the connection was last established or lost. failed is set once a dial or a
-		// connection has failed.
+		// The field since is when the connection was last established or lost. The flag failed is
+		// set once a dial or a connection has failed.
 		since  time.Time
 		failed bool
 		err    error
@@ -350,9 +351,11 @@ func (o *outgoing) run() {
 }
 
 // stopIfUnlisted reports whether the dialing goroutine must exit because the member has no known
-// address. The next Send starts the goroutine again. It also clears the channel's failure flag. No
-// dial is retried in the meantime, so the flag would stay set after the member is added to the
-// member list, and make the member look unreachable.
+// address. The next Send starts the goroutine again.
+//
+// In that case, stopIfUnlisted also clears o.mu.failed. Nothing dials while the goroutine is
+// stopped, so the flag would otherwise stay set. The member would then look unreachable even after
+// it has been added to the member list.
 func (o *outgoing) stopIfUnlisted() bool {
 	if len(o.m.cfg.Addresses(o.r.id)) > 0 {
 		return false

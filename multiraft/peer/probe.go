@@ -7,13 +7,15 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Probe asks another member whether it would accept the member from, which is not running yet. It
-// sends a handshake to the member with the ID to, and disconnects. A *RefusedError reports why the
-// member from would be rejected: it belongs to another cluster, was removed, is too old (TooOld),
-// or has already run (Began). clientTLS is used for https and unixs URLs.
+// Probe asks a running member whether it would accept a member that is not running yet. It sends a
+// handshake and then disconnects. The last two arguments are the ID of the member that wants to
+// start, and the ID of the running member. clientTLS is used for https and unixs URLs.
 //
-// Every member probes all others at bootstrap. Probe avoids gRPC, so that a member's HTTP/2 traffic
-// comes only from clients, which etcd's own tests expect.
+// A *RefusedError reports why the starting member would be rejected: it belongs to another cluster,
+// was removed, is too old (TooOld), or has already run (Began).
+//
+// Every member probes all other members at bootstrap. Probe does not use gRPC, because etcd's own
+// tests expect all of a member's HTTP/2 traffic to come from clients.
 func Probe(ctx context.Context, url string, clientTLS *tls.Config, cluster, from, to uint64) error {
 	conn, err := dialURL(ctx, url, clientTLS)
 	if err != nil {

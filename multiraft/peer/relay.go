@@ -25,7 +25,8 @@ import (
 // itself. It accepts only while its own direct link to the target is healthy, so a path has at most
 // one relay. Older releases send no receipts and are never chosen as relay or target.
 
-// maxRelayed limits the connections that a member relays. One broken link needs six.
+// maxRelayed limits how many connections a member relays for other members. Bypassing one broken
+// link between two members takes six connections.
 const maxRelayed = 64
 
 func (c Channel) relays() bool { return c == channelRelay || c == channelRelayed }
@@ -152,7 +153,8 @@ type relayedConn struct {
 	url string
 }
 
-// openRelayed asks member via for a stream to member to. The caller must close the stream.
+// openRelayed asks a relay for a stream to a target member. The last two arguments are the member
+// IDs of the relay and the target. The caller must close the stream.
 func (m *Mesh) openRelayed(ctx context.Context, via, to uint64) (*relayedConn, error) {
 	url, ok := m.healthyLink(via)
 	if !ok {

@@ -25,9 +25,10 @@ const (
 
 var errDirectAgain = errors.New("the direct link works again")
 
-// relaySearch looks for a relay while a channel has no connection. It runs concurrently with the
-// direct dials and never delays them. Only the final handshake with the target never overlaps a
-// direct dial, because the target keeps one connection per member and channel.
+// relaySearch looks for a third member that can relay traffic to the target member, while a channel
+// to the target has no connection. The search runs concurrently with the direct dials and never
+// delays them. The final handshake through the relay, however, never overlaps a direct dial,
+// because the target keeps only one connection per member and channel.
 type relaySearch struct {
 	found chan *relayedConn
 	// stop ends the search and waits for it. It may be called again.

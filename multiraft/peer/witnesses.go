@@ -15,11 +15,13 @@ const (
 	witnessPoll    = 5 * time.Millisecond
 )
 
-// consultWitnesses checks a peer's lineage table against the tables of third members (witnesses),
-// and returns a conflict if one of them proves that the peer's Raft log was rolled back. See
-// lineage.Table.Witnesses. It waits until each witness is connected, has sent its table, or has
-// failed a dial. Tables that have been received but not merged yet count too, so that members that
-// start together do not wait for each other.
+// consultWitnesses checks whether a peer's Raft log was rolled back. It compares the peer's
+// [lineage.Table] with the tables of third members (witnesses), and returns a conflict if one of
+// those tables proves a rollback. See lineage.Table.Witnesses.
+//
+// It first waits, for at most witnessTimeout, until each witness is connected, has sent its table,
+// or could not be dialed. It also uses tables that have been received but not merged yet, so that
+// members that start together do not wait for each other.
 func (m *Mesh) consultWitnesses(member uint64, theirs []byte) error {
 	offered := &m.remote(member).offered
 	offered.Store(&theirs)

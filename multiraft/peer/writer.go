@@ -67,9 +67,9 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 // which a peer considers this process dead.
 const maxPingInterval = rivalWait / 2
 
-// pingEvery returns the ping interval. Pings only detect stalled connections, so a few per
-// DeadAfter are enough. Each ping wakes both processes twice, which is most of the work of idle
-// members.
+// pingEvery returns the ping interval. Pings only detect stalled connections, so a few pings within
+// the timeout c.DeadAfter are enough. Frequent pings would be costly: each ping wakes both
+// processes twice, and those wakeups are most of the work of an idle member.
 func (c *Config) pingEvery() time.Duration {
 	return min(max(c.Heartbeat, c.DeadAfter/6), maxPingInterval)
 }
@@ -95,8 +95,9 @@ func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 			return ErrClosed
 		}
 		for {
-			// Yield so that other senders can add their frames. The first sender wakes the writer,
-			// and a write costs more than a frame.
+			// Yield so that other senders can queue their frames for the same write. The writer
+			// wakes up as soon as the first frame is queued, and an extra write call costs more
+			// than an extra frame.
 			runtime.Gosched()
 			o.mu.Lock()
 			buf, o.mu.pending = o.mu.pending, buf[:0]
