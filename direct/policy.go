@@ -69,7 +69,7 @@ func (c *conn) silent(now time.Duration) bool {
 // conns wraps the ClientConn that round_robin uses, to track the connections that it creates.
 type conns struct {
 	balancer.ClientConn
-	// all is copied on write.
+	// all lists the connections. The slice is replaced and never modified, so readers need no lock.
 	all atomic.Pointer[[]*conn]
 	mu  sync.Mutex
 }
@@ -152,8 +152,8 @@ func (c *conns) of(sub balancer.SubConn) *conn {
 }
 
 // to returns a usable connection to the owner of a request's keys, or nil. If no connection is
-// known to lead to the owner, it returns a connection whose member ID is still unknown, but to only
-// one request at a time.
+// known to lead to the owner, it tries a connection whose member ID is still unknown. Only one
+// request at a time may try such a connection.
 func (c *conns) to(q *request) *conn {
 	if q.route == nil || !q.whole {
 		return nil

@@ -46,7 +46,8 @@ func (r *route) due(now time.Duration) bool {
 // routes is a client's cache of non-overlapping routes. Readers take no lock.
 type routes struct {
 	start time.Time
-	// sorted is copied on write.
+	// sorted holds the routes in key order. The slice is replaced and never modified, so readers
+	// need no lock.
 	sorted atomic.Pointer[[]*route]
 	mu     sync.Mutex
 }
