@@ -75,9 +75,9 @@ type Config struct {
 	// member has applied. Standby may be nil.
 	Standby func() bool
 
-	// OnOwner is called with here set when this replica starts or stops serving as the owner. It is
-	// called with here unset when the replica learns that another replica has started serving. It
-	// must not block.
+	// OnOwner reports changes of the shard's owner. Its second argument is true when this replica
+	// starts or stops serving as the owner. It is false when this replica learns that another
+	// replica has started serving. OnOwner must not block.
 	OnOwner func(shard uint64, here bool)
 
 	// Election is raft's election timeout. The read lease and the protocol timeouts grow with it.
@@ -96,10 +96,14 @@ type Config struct {
 
 // waits holds timeouts. Zero values select the defaults.
 type waits struct {
-	// propose limits the wait for one proposal. freeze and quiet limit the steps of
-	// [Replica.Freeze] before and after the owner stops serving. held is how long a replica that
-	// has released the shard waits for another replica to claim it. latch is how long the owner
-	// keeps the latches of a cross-shard transaction whose coordinator sends nothing.
+	// These fields are the following timeouts:
+	//   - propose limits the wait for one raft proposal.
+	//   - freeze limits the steps of [Replica.Freeze] before the owner stops serving.
+	//   - quiet limits the steps of [Replica.Freeze] after the owner has stopped serving.
+	//   - held is how long a replica that has released the shard waits for another replica to claim
+	//     it.
+	//   - latch is how long the owner keeps the latches of a cross-shard transaction whose
+	//     coordinator sends nothing.
 	propose, freeze, quiet, held, latch time.Duration
 }
 

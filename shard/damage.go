@@ -108,7 +108,9 @@ func (r *Replica) disown() {
 	r.view.Store(&v)
 }
 
-// unreadable marks a failure to read a snapshot as not fatal, because the replica can still apply.
+// unreadable handles an error from reading the store for a raft snapshot. If the cause is
+// corruption, it wraps the error in multiraft.ErrStopped, which is not fatal, because the replica
+// can still apply its log.
 func unreadable(err error) error {
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		return fmt.Errorf("%w: %w", multiraft.ErrStopped, err)

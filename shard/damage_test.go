@@ -124,7 +124,7 @@ func TestReplicaStopsServingAfterDiskWriteError(t *testing.T) {
 }
 
 // Prepare reports corruption before the replica is started.
-func TestReplicaPrepareReportsMissingStoreFilesAsCorruption(t *testing.T) {
+func TestOpeningReplicaWithMissingStoreFilesReportsCorruption(t *testing.T) {
 	fs := vfs.NewMem()
 	e := (&badDisk{}).engine(t, fs)
 	defer func() { require.NoError(t, e.Close()) }()

@@ -27,7 +27,8 @@ type holder struct {
 	// spans are the keys that the request touches, and latches its latches on them.
 	spans   []keyspace.Span
 	latches []latch.Latch
-	// covered caches the result of the coverage method.
+	// covered caches the set of latched keys, in the searchable form that [holder.coverage]
+	// returns.
 	covered atomic.Pointer[latch.Coverage]
 	// bulkBytes is the total size of the bulk deletes that the coordinator of a cross-shard
 	// transaction has planned under these latches.
@@ -43,7 +44,8 @@ type holder struct {
 	unwatch atomic.Pointer[func() bool]
 	// trace is nil unless the request is traced.
 	trace *writeTrace
-	// answered is set by the goroutine that calls Done.
+	// answered ensures that the request gets only one response. The goroutine that sets it calls
+	// Request.Done.
 	answered atomic.Bool
 }
 
@@ -104,7 +106,8 @@ func (w *holder) letGo() {
 	w.t.pipeline.Discharge(w.out.Size)
 }
 
-// firstAnswer reports whether the caller won the right to send the response.
+// firstAnswer marks the request as answered. It returns true only for the first caller, which must
+// then send the response.
 func (w *holder) firstAnswer() bool {
 	if !w.answered.CompareAndSwap(false, true) {
 		return false

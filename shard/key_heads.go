@@ -47,8 +47,9 @@ const (
 	headBytes = 144
 	// usualKey is the assumed key length when the cache is sized by a number of keys.
 	usualKey = 48
-	// stripeBytes is the smallest useful stripe, and maxStripes is enough for any number of cores.
-	// Both are powers of two.
+	// The cache is divided into stripes, each with its own lock. stripeBytes is the smallest useful
+	// size of a stripe. maxStripes limits the number of stripes, and is enough for any number of
+	// cores. Both are powers of two.
 	stripeBytes = 64 << 10
 	maxStripes  = 64
 )
@@ -99,8 +100,9 @@ type headState struct {
 	head mvcc.Head
 	// known is set if head is the key's newest version. head may show that the key does not exist.
 	known bool
-	// unchanged is set if the key has not been written since the snapshot round in the field round
-	// began, so that the round's snapshots have its current value (see [keySnapshots]).
+	// unchanged is set if the key has not been written since the current set of shared snapshots
+	// came into use, so that those snapshots have its current value. The field round holds the
+	// number of that set (see [keySnapshots]).
 	unchanged bool
 	round     uint64
 }
@@ -186,7 +188,8 @@ func (m *headStripe) forgetLocked() {
 // updates cached keys but adds none, so that a large range delete does not flush the cache.
 func (h *keyHeads) applied(rev int64, effects []mvcc.Effect) {
 	unmarked := false
-	// Bulk deletes come first: they only remove keys that existed before the revision.
+	// Process bulk deletes before the other effects, because they remove only keys that existed
+	// before this revision.
 	for i := range effects {
 		if e := &effects[i]; e.Bulk != nil {
 			h.deleted(e.BulkSpan(), e.Bulk.Lease)
@@ -219,8 +222,9 @@ func (h *keyHeads) deleted(span keyspace.Span, lease int64) {
 	}
 }
 
-// change updates the cache with one effect of revision rev. It returns false if the key is not
-// cached afterward, and therefore could not be marked as changed.
+// change updates the cache with one key's change at revision rev, and marks the key as changed so
+// that reads do not use an older shared snapshot for it. It returns false if the key is not in the
+// cache afterward, and therefore could not be marked.
 func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 	m := h.in.lock(e.Key)
 	defer m.Unlock()

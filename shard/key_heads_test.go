@@ -98,7 +98,7 @@ func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 
 // A snapshot round (see keySnapshots) ends when many keys have changed. Those keys count as
 // unchanged in the next round.
-func TestKeyCacheResetsChangeTrackingAfterManyChangedKeys(t *testing.T) {
+func TestKeyCacheForgetsWhichKeysChangedAfterTooManyChanges(t *testing.T) {
 	h := newHeads(NewHeads(8 << 20))
 	for i := range int64(roundKeys + 1) {
 		h.applied(i+1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})

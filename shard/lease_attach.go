@@ -40,14 +40,15 @@ type Leases interface {
 //  2. The put takes a shared latch on (shard, L) together with the latches of its keys, and holds
 //     it until the put is applied. Under that latch, it attaches the key only if the registration
 //     still exists.
-//  3. A revocation first marks the record. Then it fences every registered span: it latches (shard,
-//     L) exclusively, which waits for puts in progress, and drops the registration. After that no
-//     put of this shard can attach a key to L, because it would have to register again. So the keys
-//     that the fence finds are exactly the keys to delete.
+//  3. A revocation first marks the record. Then it performs a step called the fence in every
+//     registered span: it latches (shard, L) exclusively, which waits for puts in progress, and
+//     drops the registration. After that no put of this shard can attach a key to L, because it
+//     would have to register again. So the keys that the fence finds are exactly the keys to
+//     delete.
 //
 // A put takes all its latches at once and the fence takes only one, so they cannot deadlock. The
-// read lease confirms the fence's response: no other replica served the shard then, and a later
-// owner starts without registrations.
+// owner checks its read lease before it responds to a fence, which proves that no other replica
+// served the shard then. A later owner starts without registrations.
 //
 // A registration that was in progress during the fence has no effect, because the fence has removed
 // its entry. A registration covers only its original span, even if the shard grows later.

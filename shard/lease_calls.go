@@ -74,7 +74,8 @@ func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.L
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
 		return nil, status.Error(codes.InvalidArgument, "kvd: question about no span of user keys")
 	}
-	// The caller queries other shards for the rest of the span.
+	// Cover only the part of the span that this shard serves. The caller queries other shards for
+	// the rest.
 	if served := *t.served.Load(); served.Contains(span.Start) {
 		span = span.Intersect(served)
 	}
@@ -108,8 +109,9 @@ func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.L
 	return answer, t.lessor.Confirm(ctx, spans, answer)
 }
 
-// awaitWrites waits, like a linearizable read, until all writes up to the current revision are
-// applied. A cross-shard transaction may be acknowledged before it is applied.
+// awaitWrites waits, like a linearizable read, until all writes to spans up to the current revision
+// are applied. This is needed because a cross-shard transaction may be acknowledged to its client
+// before it is applied.
 func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer *kvdpb.LeaseAnswer) error {
 	if err := t.lessor.Confirm(ctx, spans, answer); err != nil {
 		return err

@@ -26,12 +26,12 @@ var (
 	errLeaseChanged = errors.New("the lease or one of its keys has changed since the fence")
 )
 
-// DeleteKeys deletes the keys of a lease that is being revoked. The interface localShard in package
-// lessor documents it.
+// DeleteKeys deletes the keys of a client lease that is being revoked. The interface localShard in
+// package lessor has the details.
 //
-// It first stops puts from attaching more keys (tenure.fence), which needs no read lease here. The
-// lessor reports success only if the entry that marks the lease as revoked is applied in this
-// epoch, so no later owner can attach a key.
+// It first stops puts from attaching more keys to the lease (tenure.fence). It need not check the
+// read lease to rule out that a later owner attaches keys: the lessor reports success only if the
+// entry that marks the lease as revoked is applied in this epoch, and later owners see that entry.
 func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (int64, error) {
 	t := s.t
 	if err := t.fence(ctx, record.Id); err != nil {
@@ -42,7 +42,8 @@ func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord
 	case err != nil:
 		return 0, err
 	case !current():
-		// The keys may belong to a later lease with the same ID.
+		// The lease has changed meanwhile. Do not delete the keys, because they may belong to a
+		// newer lease with the same ID.
 		return 0, errLeaseChanged
 	case len(txn.Success) == 0:
 		return 0, nil
@@ -99,7 +100,8 @@ func (t *tenure) planDeletion(record *kvdpb.LeaseRecord) (*pb.TxnRequest, error)
 	case tooMany:
 		return nil, errTooManyKeys
 	}
-	// Check that this owner still serves the spans. The end of the ownership, or a split, releases
-	// the latches of puts that may still apply, so the list of keys could be incomplete.
+	// Check that this owner still serves the spans. When the ownership ends or the shard splits,
+	// the latches of puts in flight are released although those puts may still apply. The list of
+	// keys could then be incomplete.
 	return txn, t.Serveable(spans)
 }

@@ -181,7 +181,8 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	if previous != nil {
 		<-previous.done
 	}
-	// result becomes ErrSpanMoving if an empty command replaces c.
+	// If a split makes c invalid, an empty command is proposed in its place, and the variable
+	// result becomes ErrSpanMoving.
 	var result error
 	encoded, unsure := c.encoded, false
 	delays := backoff.New(driveRetryFirst, driveRetryMax)
@@ -197,7 +198,8 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 		case isRejected && rejected.Rejection == shardstate.OutOfSequence:
 			delay = 0
 		case isRejected && rejected.Rejection == shardstate.OutsideSpan:
-			// A split applied first and moved the records to another shard.
+			// A split applied before this command, and moved the lease records to another shard.
+			// Propose an empty command instead, to use up the sequence number.
 			result, encoded, delay = ErrSpanMoving, s.encode(c.seq, nil), 0
 		case isRejected:
 			return s.over(c, result, unsure, err)
@@ -225,7 +227,9 @@ func (s *leaseRecords) markUsed(c *leaseCommand) {
 	}
 }
 
-// over returns the error for a command whose epoch has ended. The command stays pending.
+// over returns the error to report for a lease command that was not confirmed before the ownership
+// epoch ended. The error is ambiguous if the command may still apply. The command stays in the list
+// of pending commands.
 func (s *leaseRecords) over(c *leaseCommand, result error, unsure bool, cause error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -238,8 +242,8 @@ func (s *leaseRecords) over(c *leaseCommand, result error, unsure bool, cause er
 	return s.t.NotOwner()
 }
 
-// leading returns the pending lease commands that must reach the log before any later write: all
-// commands up to the last one that has leads set.
+// leading returns the pending lease commands that must reach the log before any later write (see
+// [leaseRecords]). These are all commands up to the last one whose leads field is set.
 func (s *leaseRecords) leading() []*leaseCommand {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -265,9 +269,10 @@ func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
 	return s.t.cfg.Raft.(orderedRaft).ProposeAfter(first, cmd)
 }
 
-// awaitLeaders waits until the lease commands that must precede later writes are applied (rule 2 of
-// [leaseRecords]). The caller has already stopped serving the keys that it splits off. If those
-// include lease records, no further such command can start.
+// awaitLeaders waits until the pending lease commands that must precede later writes, such as
+// revocations, are applied (rule 2 of [leaseRecords]). A split calls it after the owner has stopped
+// serving the keys that are split off. So if the split moves lease records, no new command of that
+// kind can start meanwhile.
 func (s *leaseRecords) awaitLeaders(ctx context.Context) error {
 	for _, c := range s.leading() {
 		select {

@@ -29,8 +29,9 @@ type slackBudget struct {
 	spent   time.Duration
 }
 
-// left returns by how much a lease's checkpoint may exceed its true remaining time when the owner
-// stops serving for the given merge attempt.
+// left returns the time by which the given merge attempt may still extend a client lease. A lease
+// is extended if its last checkpoint shows more remaining time than the lease really has when the
+// owner stops serving.
 func (b *slackBudget) left(attempt uint64) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -40,8 +41,9 @@ func (b *slackBudget) left(attempt uint64) time.Duration {
 	return max(leaseSlack-b.spent, 0)
 }
 
-// spend records that a lease's checkpoint exceeded its true remaining time by tooMuch when the
-// owner stopped serving for the given merge attempt.
+// spend records that the given merge attempt has extended a client lease by tooMuch. The lease's
+// last checkpoint showed that much more remaining time than the lease really had when the owner
+// stopped serving.
 func (b *slackBudget) spend(attempt uint64, tooMuch time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

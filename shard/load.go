@@ -79,7 +79,8 @@ func (s *samples) balanced(span keyspace.Span) []byte {
 	var best []byte
 	distance := len(keys)
 	for i, k := range keys {
-		// If k is the first of its duplicates, i keys are below it.
+		// Consider only the first occurrence of each key, so that exactly i samples are below k.
+		// Skip the span's start, which cannot be a split key.
 		if bytes.Equal(k, keys[max(i-1, 0)]) || bytes.Equal(k, span.Start) {
 			continue
 		}
@@ -95,9 +96,9 @@ func abs(n int) int { return max(n, -n) }
 
 // Load is an owner's report of a shard's size and traffic.
 type Load struct {
-	// Bytes is the size of the span on disk. If it exceeds the split size, history is excluded,
-	// because a split does not shrink history. Reads counts the reads since this replica started,
-	// and Writes estimates the writes.
+	// Bytes is the shard's size on disk. If that size exceeds the threshold for a split, Bytes
+	// excludes old versions of keys, because a split does not reduce them. Reads is the number of
+	// reads since this replica started. Writes is an estimate of the number of writes.
 	Bytes, Reads, Writes int64
 	// CrossShard counts the cross-shard transactions that the replica has logged as the owner.
 	CrossShard int64

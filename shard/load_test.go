@@ -49,7 +49,7 @@ func TestLoadBasedSplitKeyDividesSampledWritesEvenly(t *testing.T) {
 }
 
 // Old versions do not count toward the split size, because compaction removes them.
-func TestShardSizeForSplittingExcludesOldVersions(t *testing.T) {
+func TestOldVersionsDoNotCountTowardSplitThreshold(t *testing.T) {
 	e, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -72,7 +72,7 @@ func TestShardSizeForSplittingExcludesOldVersions(t *testing.T) {
 	require.InDelta(t, 0.1, share(), 0.02, "each key has ten versions")
 }
 
-func TestLiveSizeEstimateIsReusedUntilOutdated(t *testing.T) {
+func TestEstimateOfLiveDataSizeIsCachedUntilOutdated(t *testing.T) {
 	now := time.Now()
 	s := &survey{at: now, generation: 3, total: 1600, live: 400}
 	for name, c := range map[string]struct {

@@ -370,7 +370,7 @@ func (m *machine) applyOther(e *multiraft.Entry) error {
 	return nil
 }
 
-// skip records the index of an entry that has no effect.
+// skip advances the applied index past a raft entry that has no effect.
 func (m *machine) skip(staged *mvcc.Batch, index uint64) error {
 	if err := staged.Commit(); err != nil {
 		return err
@@ -395,8 +395,9 @@ func (m *machine) stage(staged *mvcc.Batch, c *kvdpb.ShardCommand) error {
 		}
 		if (d.GetParent() != 0 || d.GetRestored()) && m.Desc == nil {
 			if m.r.cfg.Joined {
-				// The replica received the log but needed a snapshot. It stays uninitialized,
-				// applies nothing, and is replaced.
+				// The shard's initial data is not in the raft log, so this newly added replica
+				// needed a snapshot but received only the log. It stays uninitialized and applies
+				// nothing until it is replaced.
 				return errUnfed
 			}
 			// Continuing would silently lose the data from before the split or restore.
@@ -423,8 +424,8 @@ func (m *machine) stage(staged *mvcc.Batch, c *kvdpb.ShardCommand) error {
 	return nil
 }
 
-// announce reports the changes that an applied command made to the owner's runtime, the event sink
-// and the shard manager's callbacks.
+// announce notifies the owner's runtime, the event sink and the shard manager of a command that was
+// just applied.
 func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, direct bool, index uint64) {
 	r := m.r
 	switch c.GetCommand().(type) {

@@ -31,8 +31,8 @@ func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 //
 // No replica can still serve the neighbor's keys, however long its read lease is. The owner that
 // froze the neighbor had stopped serving, and later owners serve nothing. Only an owner that has
-// waited for all earlier read leases to expire can surrender. The last argument is therefore
-// ignored.
+// waited for all earlier read leases to expire can surrender. So Absorb never waits for a read
+// lease, and ignores its boolean argument.
 //
 // Like a transaction's Prepare, the Absorb entry follows every write that has requested a revision.
 // It is proposed while no transaction is prepared and undecided, and no write requests a revision
@@ -66,9 +66,9 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 		return fail(r.notOwner())
 	}
 	for {
-		// Applying the Absorb entry first publishes the merge state and then ends the ownership.
-		// Read the two in the opposite order, so that a successful merge is not reported as a lost
-		// ownership.
+		// When the Absorb entry applies, the replica first publishes the merge state and then ends
+		// the ownership. So check the ownership first and the merge state second. Otherwise a
+		// successful merge could be reported as a lost ownership.
 		changed, over := r.changes(), t.Over()
 		switch {
 		case r.Merge().Over >= attempt:

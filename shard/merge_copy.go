@@ -147,10 +147,14 @@ func (c *passCounter) next(last uint64) uint64 {
 	}
 }
 
-// copy copies one snapshot of the right shard, in chunks. The last chunk carries either a mark (the
-// revision from which the next pass continues) or a seal (the copy is complete). end creates one of
-// the two from the shard state in the snapshot. copy fills in the seal's revisions. It sets the
-// mark's Ready if little enough is left to freeze the right shard, or if must is true.
+// copy copies one snapshot of the right shard into the left shard, in chunks.
+//
+// The last chunk carries either a mark or a seal. A mark is the revision from which the next copy
+// pass continues. A seal declares the copy complete. The callback end creates the mark or the seal
+// from the shard state in the snapshot, and copy fills in the seal's revisions.
+//
+// copy sets the mark's Ready field if so little data is left that the right shard may stop serving,
+// or if the argument must is true.
 func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.State) (*kvdpb.AbsorbSeal, *kvdpb.AbsorbMark, error), must bool) error {
 	store := right.store.Load()
 	if store == nil {
@@ -202,7 +206,8 @@ func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.
 
 // all copies the history of the shard up to a revision.
 func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, to int64) error {
-	// last is the most recently visited version that was not overwritten within its own revision.
+	// A transaction may change a key several times in one revision. The variable last holds the
+	// most recently visited version that was the key's final change in its revision.
 	var last *kvdpb.AbsorbedVersion
 	return sn.Versions(ctx, span, c.chunk.Begin, to, func(v *mvcc.Version) error {
 		copied := &kvdpb.AbsorbedVersion{
@@ -213,8 +218,9 @@ func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span,
 			copied.Writer = bytes.Clone(v.Writer)
 		}
 		if v.Passing {
-			// v was overwritten within its own revision. Add that revision's final version again,
-			// so that it comes last.
+			// The transaction that wrote v changed the same key again. Add v, and then add the
+			// key's final version of that revision once more, so that the final version is written
+			// last.
 			return errors.Join(c.add(ctx, copied), c.add(ctx, last))
 		}
 		if copied.Ended = shardstate.EndedPut(v.Ended); copied.Ended != nil {
@@ -233,7 +239,7 @@ func (c *copier) newer(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Spa
 	if to <= after {
 		return nil
 	}
-	// before is the last event of each key.
+	// The map before holds the most recently visited event of each key.
 	before := map[string]*kvdpb.AbsorbedVersion{}
 	var failed error
 	_, err := sn.Events(ctx, span, after+1, to, 0, func(revision, sub int64, kv *mvccpb.KeyValue, tombstone bool) bool {
@@ -289,8 +295,9 @@ func (c *copier) add(ctx context.Context, v *kvdpb.AbsorbedVersion) error {
 	return nil
 }
 
-// reserve accounts for data that is about to be added to the chunk. If the chunk would grow too
-// large, it is sent first, because a version may fit into a command only on its own.
+// reserve counts size bytes that are about to be added to the current chunk, and fails if the copy
+// exceeds its limit. If the chunk would grow too large, reserve first sends it. A large key version
+// may fit into a raft command only if the command holds nothing else.
 func (c *copier) reserve(ctx context.Context, size int) error {
 	c.sent += int64(size)
 	if c.bytes+c.sent > c.limit {

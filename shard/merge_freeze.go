@@ -23,24 +23,25 @@ const (
 	settlePace   = 2 * time.Millisecond
 )
 
-// ErrFreezeAborted wraps the reason why a freeze was aborted before it was proposed. The shard is
-// served as before, in a later epoch if it had already stopped.
+// ErrFreezeAborted wraps the reason why [Replica.Freeze] gave up before it proposed the Freeze
+// command. The shard remains available. If the owner had already stopped serving, the shard is
+// served again in the next ownership epoch.
 var ErrFreezeAborted = errors.New("freeze was given up before it was proposed")
 
-// Freeze prepares the shard to be absorbed by its left neighbor. It must be called on the owner.
-// right is the shard's descriptor from when the merge was decided.
+// Freeze stops the shard from serving, so that it can be merged into its left neighbor. It must be
+// called on the owner. right is the shard's descriptor from when the merge was decided.
 //
 //  1. The leases are checkpointed while the shard is still served, because that is slow if there
 //     are many.
 //  2. The whole span is latched for writing, which waits for current requests. Cross-shard
-//     transactions that are anchored here are finished.
-//  3. The tenure stops serving permanently, whatever the outcome of the freeze.
-//  4. The pipeline is drained, and leases whose records overstate their time by more than the slack
-//     are checkpointed again (leaseSlack).
+//     transactions whose outcome this shard decides are finished.
+//  3. The owner stops serving for the rest of its epoch, whatever the outcome of the freeze.
+//  4. The pending writes are finished. A lease is checkpointed again if its record overstates its
+//     remaining time by more than [leaseSlack] allows.
 //  5. Freeze is proposed, with retries. It applies at most once per epoch.
 //
-// After an error that does not wrap ErrFreezeAborted the freeze may have applied or
-// may apply yet; then a later epoch finds the shard frozen, or serves all of it.
+// After an error that does not wrap ErrFreezeAborted, the freeze may have applied or may still
+// apply. The next owner then either finds the shard frozen, or serves all of it.
 func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb.Descriptor) error {
 	t := r.tenure.Load()
 	abort := func(err error) error {
@@ -66,7 +67,8 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 	if err == nil {
 		err = t.stopServing(c)
 	}
-	// Waiting and new requests find the shard either frozen or served as before.
+	// Let waiting and new requests proceed. They find that the shard is frozen or, after an error,
+	// that it is served as before.
 	t.latches.Release(guard)
 	if err != nil {
 		return abort(err)

@@ -36,7 +36,7 @@ import (
 //     of the shard up to that revision has applied, and any write that starts after the read gets a
 //     larger revision.
 //
-// # Which reading is needed
+// # Which clock reading is needed
 //
 // The lease must cover a clock reading taken between the read's arrival and its response, and the
 // result must be no older than the revision that came with that reading. The reading that comes
@@ -229,7 +229,8 @@ func (r *read) confirm() {
 	}
 	err := r.t.Serveable(r.spans)
 	if err == nil && r.req.Range != nil {
-		// The replica that will serve the read may not know of the compaction yet.
+		// Check the requested revision here on the owner, because the replica that will serve the
+		// read may not know of the latest compaction yet.
 		err = readable(r.req.Range.Revision, eval.Bounds{Current: reply.Revision, Compact: r.grant.Stamp.CompactRevision})
 	}
 	if err != nil {
@@ -250,8 +251,9 @@ func readable(rev int64, b eval.Bounds) error {
 	return nil
 }
 
-// rangeAt evaluates a range, treating the state at rev as the current state, with revision
-// b.Current. If rev is zero, it uses the reader's newest state.
+// rangeAt evaluates a range request, and reports b.Current as the revision in the response header.
+// If the request names an older revision, rangeAt reads at that revision. Otherwise it reads at
+// rev, or the reader's newest state if rev is zero.
 func rangeAt(ctx context.Context, reader eval.Reader, req *pb.RangeRequest, rev int64, b eval.Bounds) (*pb.RangeResponse, error) {
 	if err := readable(req.Revision, b); err != nil {
 		return nil, err

@@ -115,7 +115,7 @@ func (c *Copy) Revision() int64 { return c.revision }
 // CompactRevision returns the compaction revision as of the copy.
 func (c *Copy) CompactRevision() int64 { return c.sn.CompactRevision() }
 
-// Applied returns the raft index that the copy contains.
+// Applied returns the index of the last raft entry that was applied when the copy was taken.
 func (c *Copy) Applied() uint64 { return c.sn.AppliedIndex() }
 
 // Generation returns the generation of the copy's descriptor.
@@ -162,10 +162,13 @@ func (c *Copy) Count(ctx context.Context, span keyspace.Span, rev int64) (int64,
 	return c.sn.Count(ctx, span, rev)
 }
 
-// Leases returns two checksums: state covers the shard's state record, and sum covers the lease
-// records. Lease records have no revision, but they change only together with the state record,
-// which counts an epoch's lease commands and records splits. So copies with equal state checksums
-// have equal lease records, even at different applied indexes.
+// Leases returns a checksum of the shard's state record (state) and a checksum of its client lease
+// records (sum).
+//
+// Lease records have no revision at which two replicas could be compared. But every change of the
+// lease records also changes the state record, which counts an epoch's lease commands and records
+// splits. So two copies with the same state checksum must have the same lease records, even at
+// different applied indexes.
 func (c *Copy) Leases() (state, sum uint64, err error) {
 	record, err := c.sn.GetLocal(shardstate.StateRecord)
 	if err != nil {
@@ -173,7 +176,8 @@ func (c *Copy) Leases() (state, sum uint64, err error) {
 	}
 	d := xxhash.New()
 	err = shardstate.ScanLeases(c.sn, c.Span(), func(name, record []byte) error {
-		// All names have the same length. Writing to a digest cannot fail.
+		// Only the record needs a length prefix, because all names have the same length. Writing to
+		// a digest cannot fail.
 		_, _ = d.Write(name)
 		_, _ = d.Write(binary.LittleEndian.AppendUint64(nil, uint64(len(record))))
 		_, _ = d.Write(record)

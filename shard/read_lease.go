@@ -43,8 +43,9 @@ type readLeaseWaiter struct {
 }
 
 const (
-	// seenStep is how much newer a reading of the sequencer's clock must be to replace
-	// readLease.seen. At worst, a read lease starts, and therefore expires, that much too early.
+	// The owner remembers a recent reading of the sequencer's clock (readLease.seen), from which
+	// its next read lease starts. A new reading replaces the remembered reading only if it is newer
+	// by seenStep. At worst, a read lease therefore starts and expires seenStep too early.
 	seenStep = time.Millisecond
 	// renewTimeout bounds one ReadIndex.
 	renewTimeout = 2 * time.Second
@@ -184,10 +185,12 @@ func (k *readLease) release() (all bool) {
 	return all
 }
 
-// Confirm requests the current revision R from the sequencer, and calls done once the read lease is
-// valid at the clock reading that came with R. R is requested after this call began. The lease
-// proves that no other replica served the shard when R was read. So every write of the shard up to
-// R belongs to this epoch or was applied before it.
+// Confirm gets the current revision R, and confirms that no other replica was serving the shard
+// when the sequencer read R. It then calls done.
+//
+// R is requested from the sequencer after this call began, and comes with a reading of the
+// sequencer's clock. Confirm waits until the owner's read lease is valid at that time. So every
+// write of the shard up to R belongs to this epoch, or was applied before this epoch began.
 func (t *tenure) Confirm(ctx context.Context, done func(ownership.Grant, error)) {
 	t.readings.get(ctx, func(g ownership.Grant, err error) {
 		if err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// Pinned is a long-lived, point-in-time view of this replica's state that retains no memory (see
-// mvcc.Pin). After the replica is closed, snapshots taken from it return mvcc.ErrClosed.
+// Pinned is a point-in-time view of this replica's state that may stay open for a long time,
+// because it does not keep the store's data in memory (see mvcc.Pin). After the replica is closed,
+// snapshots taken from the view return mvcc.ErrClosed.
 type Pinned struct {
 	*mvcc.Pin
 	desc *kvdpb.Descriptor

@@ -23,7 +23,7 @@ type Replica struct {
 	fsm machine
 
 	store atomic.Pointer[mvcc.Store]
-	// loaded means that Prepare has read the state.
+	// loaded is set if [Replica.Prepare] has already loaded the shard's state from the store.
 	loaded bool
 	// broken is the error that stopped apply, if any.
 	broken  atomic.Pointer[error]
@@ -32,8 +32,9 @@ type Replica struct {
 	// tenure is the owner's runtime for the last epoch that this process owned. That epoch may have
 	// ended.
 	tenure atomic.Pointer[tenure]
-	// offered is this shard's share of an undecided parallel commit whose events were passed to the
-	// sink ahead of the decision, or nil.
+	// offered describes the writes that this shard has logged for a cross-shard transaction (a
+	// parallel commit) whose outcome is not applied yet. Their events were passed to the event sink
+	// early, so that watches need not wait for that outcome. It is nil if there are no such writes.
 	offered atomic.Pointer[offeredPart]
 
 	counters counters
@@ -52,7 +53,7 @@ type Replica struct {
 	changed atomic.Pointer[chan struct{}]
 }
 
-// counters backs Stats.
+// counters holds the counts that [Replica.Stats] reports.
 type counters struct {
 	revisionAlarms atomic.Uint64
 	rejected       atomic.Uint64
@@ -153,8 +154,9 @@ const (
 	PhaseSplitting Phase = "splitting"
 	// PhaseMerging means that the shard is frozen while its left neighbor takes over its keys.
 	PhaseMerging Phase = "merging"
-	// PhaseUnfed means that the replica joined and received only the log, which lacks some of the
-	// shard's data. It must be replaced.
+	// PhaseUnfed means that the replica was added to a running raft group and received only the
+	// raft log, but no snapshot. The log lacks some of the shard's data, so the replica must be
+	// replaced.
 	PhaseUnfed Phase = "unfed"
 	// PhaseBroken means that the replica's store is corrupt, so the replica only votes.
 	PhaseBroken Phase = "broken"

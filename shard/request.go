@@ -81,8 +81,8 @@ type Reply struct {
 	Generation uint64
 }
 
-// Resolved states that all writes to Span up to Revision are applied by raft index Applied of the
-// shard's log. No such write can appear later.
+// Resolved is a guarantee about a shard: a replica that has applied the raft index in the field
+// Applied has every write to Span up to Revision. No such write can appear later.
 type Resolved struct {
 	Shard      uint64
 	Generation uint64

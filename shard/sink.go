@@ -35,12 +35,14 @@ type Sink interface {
 	// of Applied and lastRevision were not delivered, and must be read from the store's revision
 	// index. The descriptor may have changed.
 	Restored(shard uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64)
-	// Split reports that from index applied on, the shard holds only parent's span. All events of
-	// the child's span up to revision have been delivered, and later ones come from the child.
+	// Split reports that the shard was split at the raft index in the argument applied. From then
+	// on, the shard holds only the key range of parent. All events of the child's keys up to the
+	// given revision have been delivered. Later events of those keys come from the child shard.
 	Split(parent, child *kvdpb.Descriptor, applied uint64, revision int64)
-	// Absorbed reports that from index applied on, the shard desc also holds the keys of its former
-	// right neighbor. Its store has all events of both shards up to revision. The neighbor's events
-	// may or may not have been delivered under the neighbor's ID.
+	// Absorbed reports that the shard desc took over the keys of its right neighbor in a merge, at
+	// the raft index in the argument applied. The shard's store has all events of both shards up to
+	// the given revision. The neighbor's events may or may not have been delivered under the
+	// neighbor's ID.
 	Absorbed(desc *kvdpb.Descriptor, applied uint64, revision int64)
 	// Closed is the last call for a shard.
 	Closed(shard uint64)

@@ -21,8 +21,8 @@ func (r *Replica) Sizes() mvcc.Sizes {
 	return store.SizesWithin(v.Span, v.Pending != nil)
 }
 
-// FrozenForMerge reports whether the shard is about to become part of its left neighbor. The
-// neighbor's replica may already count its rows.
+// FrozenForMerge reports whether the shard has stopped serving in order to be merged into its left
+// neighbor. The sizes that the neighbor reports may then already include this shard's data.
 func (r *Replica) FrozenForMerge() bool { return r.view.Load().Frozen.GetAttempt() != 0 }
 
 // liveKeys returns the number of live keys in the replica's span, or -1 if that is not known yet.
@@ -44,7 +44,8 @@ func (r *Replica) liveKeys(store *mvcc.Store, sizes mvcc.Sizes) int64 {
 	return n
 }
 
-// HistoryShare estimates which share of the replica's rows is history rather than live keys.
+// HistoryShare estimates the fraction of the replica's data that consists of old versions rather
+// than current values.
 func (r *Replica) HistoryShare(ctx context.Context) (float64, error) {
 	store := r.store.Load()
 	if store == nil {

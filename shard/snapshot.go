@@ -92,7 +92,8 @@ func (r *Replica) restored() {
 	t.failInFlight(r.ambiguous(fmt.Errorf("ownership ended within a snapshot")))
 }
 
-// snapshotError marks the error of a snapshot that was aborted because the replica is stopping.
+// snapshotError wraps err in multiraft.ErrStopped if a snapshot was aborted because the replica is
+// stopping. It returns other errors unchanged.
 func snapshotError(err error) error {
 	if errors.Is(err, mvcc.ErrStopped) {
 		return fmt.Errorf("%w: %w", multiraft.ErrStopped, err)

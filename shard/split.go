@@ -14,14 +14,13 @@ import (
 // Split splits the child's span off this shard. It must be called on the owner. generation is the
 // new generation of parent and child.
 //
-//  1. The whole right span is latched for writing, which waits for current requests.
-//  2. The tenure freezes that span and never serves it again. If the split did not apply before a
-//     claim that directly follows this epoch, it never will, and the new tenure serves the whole
-//     span.
+//  1. The child's whole span is latched for writing, which waits for current requests.
+//  2. The owner stops serving that span for the rest of its epoch. If the next epoch begins before
+//     the split has applied, the split never applies, and the next owner serves the whole shard.
 //  3. Split is proposed, with retries. It applies at most once per epoch.
 //
-// begin, which may be nil, is called between steps 1 and 2. It is the last chance to abort the
-// split, by returning an error.
+// The callback begin, which may be nil, is called between steps 1 and 2. It is the last chance to
+// abort the split, by returning an error.
 //
 // An error that wraps ErrSplitAborted means that nothing was proposed and the
 // span is served as before. After any other error the split may have applied or
@@ -46,8 +45,8 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 			return abort(err)
 		}
 	}
-	// The latch excludes concurrent splits of this shard, but the owner may already have stopped
-	// serving a span for an earlier split. t.freeze checks for that.
+	// Stop serving the keys that are split off. The latch excludes concurrent splits of this shard,
+	// but an earlier split may be unfinished. In that case t.freeze fails.
 	if err := t.freeze(c, right); err != nil {
 		t.latches.Release(guard)
 		return abort(err)
@@ -55,8 +54,9 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	// Requests that were waiting for the latch, and new requests, now find that the span is no
 	// longer served.
 	t.latches.Release(guard)
-	// Wait until pending lease revocations are applied. If the split does not apply, the span stays
-	// unavailable until the shard is claimed again.
+	// Wait until pending lease revocations are applied. The owner has already stopped serving the
+	// split-off keys. If the split fails from here on, those keys stay unavailable until the next
+	// ownership epoch, so end this epoch on an error.
 	if err := t.leaseLog.awaitLeaders(ctx); err != nil {
 		t.End()
 		return fmt.Errorf("split shard %d: wait for revocations: %w", r.cfg.Shard, err)
@@ -67,7 +67,8 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	})
 }
 
-// freeze stops serving the right span if the split is valid in the shard's current state.
+// freeze makes the owner stop serving the keys that a split moves to the new shard (the span
+// right). It fails if the split is not valid in the shard's current state.
 func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 	t.freezing.Lock()
 	defer t.freezing.Unlock()

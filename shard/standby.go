@@ -31,12 +31,12 @@ import (
 //  3. Only one request runs at a time. It holds the write latch of the whole shard until it is
 //     applied, so splits, hand-overs and reads wait for it as for any write.
 //  4. Under the latch, the owner checks the auth version with the sequencer. The version differs
-//     for each standby session, and again after the cutover. So an empty request that has returned
-//     proves that no earlier session can still write: its started requests have applied, and new
-//     ones are rejected.
+//     for each standby session, and again after the cutover. So once a request without events has
+//     returned, it proves that no earlier session can still write: its started requests have
+//     applied, and new ones are rejected.
 //
-// holder.checkLatched asserts the latch of 3. The others depend on the source, and are covered by
-// TestStandbyMatchesSourceAfterRandomWritesAndFaults (1),
+// holder.checkLatched asserts the latch of invariant 3. The other invariants depend on the source,
+// and are covered by TestStandbyMatchesSourceAfterRandomWritesAndFaults (1),
 // TestStandbyRejectsInconsistentSourceEvents (2) and
 // TestStandbyRejectsEventsOfOutdatedMigrationSession (4).
 //

@@ -40,11 +40,11 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	r.counters.claims.Add(1)
 	t := newTenure(r, o)
 	if old != nil {
-		// Take over the old epoch's writes in flight only if that is safe. It is not safe while a
-		// cross-shard transaction is undecided, because the writes may have been queued behind its
-		// decision, which was lost. It is also not safe during a lease revocation, because the
-		// lease's keys could be deleted although the entry that marks the lease as revoked was lost
-		// (see leaseRecords).
+		// Take over the old epoch's writes in flight, except in two unsafe cases:
+		//   - A cross-shard transaction is undecided. The writes may have been queued behind its
+		//     commit decision, and that decision was lost with the old epoch.
+		//   - A lease is being revoked. The writes could delete the lease's keys, although the
+		//     entry that marks the lease as revoked was lost (see leaseRecords).
 		if direct && old.epoch+1 == t.epoch && len(r.fsm.Txns.Prepared) == 0 && old.leaseLog.leaders.Load() == 0 {
 			t.takeOver(old)
 		} else {

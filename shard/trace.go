@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/internal/tracing"
 )
 
-// writeTrace records when a sampled write passed each stage. Its spans are created with the
-// response, which may be sent on another goroutine and before the write has finished.
+// writeTrace records when a traced write reached each stage. The trace spans are created when the
+// response is sent. That may happen on another goroutine while the write is still in progress, so
+// the times of the stages are atomic.
 type writeTrace struct {
 	began time.Time
 	// evaluating, queued and applying are in nanoseconds after began, or 0 if the write has not

@@ -9,7 +9,8 @@ import (
 )
 
 // acknowledgedTimeout limits how long a serializable read waits until the outcome of a cross-shard
-// transaction is applied. The limit is needed because such a read must also succeed without quorum.
+// transaction is applied. The limit is needed because a serializable read must also succeed without
+// quorum.
 const acknowledgedTimeout = 500 * time.Millisecond
 
 // awaitAcknowledged lets a serializable read on the owner's member see every write that was

@@ -17,25 +17,29 @@ import (
 // logged its part of the writes. So a sink that has seen all parts may deliver their events before
 // the shards log the commit decision.
 type stagedSink interface {
-	// Staged reports that the shard has logged its share (part) of the writes of a parallel commit.
-	// group identifies the commit, and parts is the number of participating shards. If the group
-	// commits, these writes are the shard's next events, and Applied passes them again. If a
-	// key may occur in two of their revisions, parts is one more than the number of shards, so that
-	// the sink delivers nothing early. The sink calls events just before it delivers them, on any
-	// goroutine.
+	// Staged reports that the shard has logged its writes of a parallel commit whose outcome is
+	// still undecided. If the commit succeeds, these writes are the shard's next events, and
+	// Applied passes them again.
 	//
-	// A call with nil events withdraws the part. That call comes before the Applied call for the
-	// decision, and before Restored and Closed.
+	// The argument group identifies the commit. The argument parts is the number of participating
+	// shards that the sink must hear from before it may deliver the events early. If the commit may
+	// write a key in two revisions, parts is one too high, which prevents early delivery. The sink
+	// calls the function events, on any goroutine, just before it delivers the events.
+	//
+	// A call in which events is nil withdraws the earlier report. That call comes before the
+	// Applied call for the commit or abort, and before Restored and Closed.
 	Staged(shard uint64, group string, parts int, events func() ([]Event, error))
 }
 
-// offeredPart is this shard's share of an undecided parallel commit, which was passed to
-// [stagedSink.Staged] so that watches can get its events early.
+// offeredPart describes this shard's writes of an undecided parallel commit, which were passed to
+// [stagedSink.Staged] so that watches can get their events early.
 type offeredPart struct {
 	group string
-	// withdrawn is closed when the store has the outcome, or the replica has stopped.
+	// withdrawn is closed when the transaction's commit or abort has been applied to the store, or
+	// when the replica has stopped.
 	withdrawn chan struct{}
-	// delivered is nil until watches may have seen the events.
+	// delivered holds the events and the time at which they were handed out for delivery to
+	// watches. It is nil before that.
 	delivered atomic.Pointer[delivery]
 }
 

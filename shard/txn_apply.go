@@ -122,9 +122,9 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 	return nil
 }
 
-// commitStaged adds the writes of a committed parallel commit, which p has held so far, to the
-// store's batch. It also adds a record from which the other participating shards can learn that the
-// commit succeeded.
+// commitStaged applies a parallel commit that has succeeded: it adds the writes in the prepared
+// transaction p to the store's batch. It also adds a record from which the other participating
+// shards can learn that the commit succeeded.
 func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command.Txn, error) {
 	txns, err := decodeStaged(p.Staged)
 	if err != nil {

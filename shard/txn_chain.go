@@ -20,11 +20,11 @@ import (
 //
 // A request that waits only for the chain joins it in three steps:
 //
-//  1. The chain absorbs the request's latches in the shard where the request waits. The request
-//     keeps the latches that it already holds in earlier shards.
+//  1. The chain takes over (absorbs) the request's latches in the shard where the request waits.
+//     The request keeps the latches that it already holds in earlier shards.
 //  2. The chain takes the request's latches in later shards, but only if they are free or already
 //     its own. The chain never waits for a latch, so it cannot cause a deadlock.
-//  3. The request is evaluated on the effects of the earlier ones.
+//  3. The request is evaluated on the effects of the chain's earlier requests.
 //
 // If step 2 or 3 fails, the request queues for its latches again, and joins no other chain. So no
 // client sees an error that an uncommitted write has caused.
@@ -35,8 +35,9 @@ type txnChain struct {
 	// links are the requests in the order of their evaluation. A single-shard write is represented
 	// as a transaction with one part.
 	links []*parallelTxn
-	// holders has one part for each shard of the chain, in the order of out.Parts. Its guard holds
-	// the latches that the chain absorbs or takes in that shard.
+	// holders has one element for each shard that the chain uses, in the same order as out.Parts.
+	// The element's latch guard holds the latches that the chain acquires in that shard, or takes
+	// over from waiting requests.
 	holders []*parallelPart
 	// writes.Chain lists the requests that have effects. Each of them gets one revision.
 	writes pipeline.Write
@@ -128,8 +129,9 @@ func (c *txnChain) addWaiters() {
 	}
 }
 
-// absorb takes over the latches of a waiting request in one shard. It returns the request's part in
-// that shard, or nil if no request qualifies.
+// absorb finds a request that waits for the chain's latches in some shard, and moves the request's
+// latches in that shard to the chain. It returns the request's state in that shard, or nil if there
+// is no such request for which accept returns true.
 func (c *txnChain) absorb(accept func(latch.Waiter) bool) *parallelPart {
 	for _, h := range c.holders {
 		switch next := h.t.latches.Absorb(&h.guard, accept).(type) {
@@ -145,7 +147,8 @@ func (c *txnChain) absorb(accept func(latch.Waiter) bool) *parallelPart {
 }
 
 // canCommit reports whether all shards of the transaction can commit now. A transaction that needs
-// a blocked shard must not take a chain down with it.
+// a blocked shard must not be combined with other requests in a [txnChain], because those requests
+// would fail with it.
 func (x *parallelTxn) canCommit() bool {
 	for i := range x.parts {
 		if !x.parts[i].t.parts.canCommit() {
@@ -155,8 +158,9 @@ func (x *parallelTxn) canCommit() bool {
 	return true
 }
 
-// latchAfter takes a request's latches in the shards after that of the absorbed part. It returns
-// false if that would require waiting.
+// latchAfter acquires the remaining latches of a request that is joining the chain. The chain has
+// already taken over the request's latches in one shard (the argument absorbed), and latchAfter
+// covers the shards with higher keys. It returns false if it would have to wait for a latch.
 func (c *txnChain) latchAfter(absorbed *parallelPart) bool {
 	for i := absorbed.index + 1; i < len(absorbed.txn.parts); i++ {
 		p := &absorbed.txn.parts[i]
@@ -171,8 +175,8 @@ func (c *txnChain) latchAfter(absorbed *parallelPart) bool {
 	return true
 }
 
-// asPart represents a single-shard write, whose latches a [txnChain] has absorbed, as a transaction
-// with one part.
+// asPart wraps a single-shard write as a cross-shard transaction with only one shard, so that the
+// write can join a [txnChain]. The chain has already taken over the write's latches.
 func (w *write) asPart() *parallelPart {
 	x := &parallelTxn{w: w, parts: make([]parallelPart, 1)}
 	p := &x.parts[0]
@@ -197,8 +201,9 @@ func (x *parallelTxn) requeue() {
 	x.acquire(0)
 }
 
-// assign gives the requests their revisions, starting at first, and replaces the placeholder
-// revisions in their effects. A request without effects gets the revision at which it has read.
+// assign gives the chain's requests consecutive revisions, starting at the given revision. It
+// replaces the placeholder revisions in their effects. A request that changes nothing uses up no
+// revision, and reports the revision of the state that it has read.
 func (c *txnChain) assign(first int64) {
 	c.writes.Txn.Revision = first
 	for _, x := range c.links {
@@ -219,9 +224,10 @@ func (c *txnChain) succeed() {
 	}
 }
 
-// confirm responds to requests that changed nothing, once the read lease of each shard in
-// c.holders[i:] is valid at the sequencer's response g. g was requested while all latches were
-// held, so the requests read the state at the revision in g.
+// confirm completes a chain whose requests changed nothing, like a linearizable read. g holds the
+// current revision and a reading of the sequencer's clock. It was requested while all latches were
+// held, so the requests saw the state at that revision. Before it responds, confirm waits until the
+// read lease of each shard in c.holders[i:] is valid at that clock reading.
 func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 	moved := func(x *parallelTxn) bool { return !x.serveable() }
 	switch {

@@ -139,7 +139,7 @@ func TestQueuedCrossShardWritesToOneKeyShareOneCommit(t *testing.T) {
 	require.LessOrEqual(t, right.applied.Load()-before, uint64(3), "the writes, their decision and the removal of its record")
 }
 
-func TestCrossShardWriteDoesNotJoinChainWhileAnotherRequestHoldsItsKey(t *testing.T) {
+func TestCrossShardWriteIsNotBatchedWhileItsOtherKeyIsLatched(t *testing.T) {
 	left, right, _ := twoShards(t, "m")
 	releaseBusy, err := right.tenure.Load().Exclude(t.Context(), keyspace.UserSpan([]byte("z"), nil))
 	require.NoError(t, err)
@@ -152,7 +152,7 @@ func TestCrossShardWriteDoesNotJoinChainWhileAnotherRequestHoldsItsKey(t *testin
 	require.EqualValues(t, 4, await(t, answers[1]).Revision)
 }
 
-func TestWritesDoNotSeeChainedTransactionThatFailsToCommit(t *testing.T) {
+func TestWritesDoNotSeeEffectsOfFailedTransactionInSameBatch(t *testing.T) {
 	left, right, seq := twoShards(t, "m")
 	remove := &Request{Delete: &pb.DeleteRangeRequest{Key: []byte("hot")}}
 	answers, release := queueForHotKey(t, left, putKeys("hot", "x"), remove, new(*remove))
@@ -168,7 +168,7 @@ func TestWritesDoNotSeeChainedTransactionThatFailsToCommit(t *testing.T) {
 	}
 }
 
-func TestWriteToHealthyShardSucceedsNextToTransactionsThatNeedShardWithoutQuorum(t *testing.T) {
+func TestPutSucceedsWhileTransactionsOnItsKeyFailForLackOfQuorum(t *testing.T) {
 	left, right, _ := twoShards(t, "m")
 	right.cfg.Txns.(*storyHosts).withoutQuorum.Store(right.Shard())
 	answers, release := queueForHotKey(t, left, putKeys("hot", "x"), putReq("hot", "v"), putKeys("hot", "y"))

@@ -22,8 +22,8 @@ const (
 // the log, so a new owner knows which records earlier owners removed. It is not part of the
 // replicated state.
 //
-// Invariant: if a commit is anchored in this shard's span and the replica holds no record of it,
-// then the commit is in the list recent or older, or its revision is at most horizon.
+// Invariant: if this shard is the anchor of a commit and the replica holds no record of it, then
+// the commit is in f.recent or f.older, or its revision is at most f.horizon.
 // TestRemovedCommitCacheReportsHighestEvictedRevision checks this.
 //
 // Lookups happen only after a lost response. So they scan the lists, and the apply goroutine only
@@ -32,8 +32,8 @@ type forgottenCommits struct {
 	mu            sync.Mutex
 	recent, older []forgottenCommit
 	horizon       int64
-	// timer periodically drops the commits in older and moves those in recent there. It runs only
-	// while there are commits to drop.
+	// timer periodically drops the commits in f.older, and then moves the commits in f.recent to
+	// f.older. It runs only while there are commits to drop.
 	timer *time.Timer
 }
 

@@ -23,43 +23,46 @@ import (
 // # The protocol
 //
 // The transactions hold their latches and have consecutive revisions. Each of their shards, the
-// participants, logs one Prepare with its share of the writes: its staged part. The group is
-// committed exactly when every participant's log has its part. This member sees that when it has
-// applied all parts, and responds to the clients. Each participant then logs the decision with its
-// next entry, which applies the writes and leaves a record. The records are removed once all
+// participants, logs one Prepare with the group's writes to that shard. These writes are called the
+// shard's part, and a part is staged once it is in the log. The group is committed exactly when
+// every participant's log has its part. This member sees that when it has applied all parts, and
+// responds to the clients. Each participant then logs the outcome (the decision) with its next
+// entry, which applies the writes and leaves a record. The records are removed once all
 // participants have applied the decision.
 //
 // A staged part is a prepared part of txnParts, and invariants 1 to 4 and 6 of that type hold for
-// it. It has no anchor elsewhere. Each participant is identified by its first key, and keeps its
-// record at that key. A split never moves that key.
+// it. Unlike there, no single shard (anchor) decides the outcome. Each participant is identified by
+// its first key, and keeps its record at that key. A split never moves that key.
 //
 // # Invariants
 //
-//  1. A part is proposed only by the tenure that granted its latches, and is never proposed again
-//     in a later epoch. So a part that is missing when its epoch ends will never be staged.
-//  2. All parts are in their tenures' tables before the first part is proposed. So a shard that is
-//     asked about a group, and has neither a part nor a record, will never stage it.
+//  1. A part is proposed only in the ownership period ([tenure]) that granted its latches, and is
+//     never proposed again in a later epoch. So a part that is missing when its epoch ends will
+//     never be staged.
+//  2. Every owner has its part in its table of transactions before the first part is proposed. So a
+//     shard that is asked about a group, and has neither a part nor a record, will never stage it.
 //  3. A part is committed only if all parts are staged, and aborted only if one will never be. A
-//     participant that is not told asks all others (inquireGroup). A record is removed only after
-//     every participant has applied the decision, so an undecided participant cannot mistake a
-//     commit for an abort.
-//  4. Revisions are requested while no participant has an undecided part, and a staged part holds
-//     its queue until its decision is queued. Every later write follows that decision in the log,
-//     so each shard applies revisions in order. If the decision is lost with its epoch, the writes
-//     behind it are not proposed again.
+//     participant that does not learn the decision queries all other participants (inquireGroup). A
+//     record is removed only after every participant has applied the decision, so an undecided
+//     participant cannot mistake a commit for an abort.
+//  4. Revisions are requested while no participant has an undecided part, and a staged part blocks
+//     its shard's queued writes until its decision is queued. Every later write follows that
+//     decision in the log, so each shard applies revisions in order. If the decision is lost with
+//     its epoch, the writes behind it are not proposed again.
 //  5. A transaction holds its latches in a shard until that shard has applied the decision. So
 //     reads wait for writes that were acknowledged but are not yet in the store.
-//  6. A client is told that nothing was written only if this member has seen an epoch end without
-//     its part. The result of an inquiry never reaches a client: a deposed owner can be told
-//     "aborted" about a group that committed and was forgotten.
-//  7. A frozen shard responds to inquiries (answerFrozen). Otherwise two merges could each wait for
-//     a part whose other participant the other merge has frozen.
+//  6. A client is told that nothing was written only if this member has seen a participant's epoch
+//     end before its part was staged. The result of a query to other participants never reaches a
+//     client: a deposed owner can be told "aborted" about a group that committed and whose records
+//     were removed.
+//  7. A shard that is frozen for a merge still responds to queries (answerFrozen). Otherwise two
+//     merges could each wait for a part whose other participant the other merge has frozen.
 //  8. If a group may write a key in several revisions ([txnChain]), each part lists its own shard
 //     twice among the participants. No member, of any release, then finds as many parts as
 //     participants. So the events are delivered with the decision, when the store has their
 //     previous values. Recovery and crossshard.Ledger skip a part's own shard anyway.
 //
-// Otherwise watches do not wait for the decisions on a member that has applied all parts
+// Except in case 8, watches do not wait for the decisions on a member that has applied all parts
 // (stagedSink).
 //
 // Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
@@ -67,7 +70,7 @@ import (
 // 8.
 type commitGroup struct {
 	chains []*txnChain
-	// requests counts the requests in chains.
+	// requests is the total number of client requests in the group's chains.
 	requests int
 	parts    []*txnPart
 	revision int64
@@ -121,15 +124,16 @@ func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.S
 			p.prepared.Participants = append(slices.Clip(participants), participants[i])
 		}
 		p.encodeMembers()
-		// add fails only if the ownership has ended, and then the pipeline fails the Prepare
-		// anyway.
+		// Ignore the result of p.x.add. It fails only if the shard's ownership has ended, and then
+		// the write pipeline fails the Prepare anyway.
 		p.x.add(p)
 		steps[p.x.t.pipeline] = pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: func(err error) { g.staged(p, err) }}
 	}
 	return steps
 }
 
-// join gives the requests of a chain their revisions, and adds their writes to the group's parts.
+// join adds a chain of requests ([txnChain]) to the commit group. It gives the requests their
+// revisions, and adds each request's writes to the group's state for the shard that they belong to.
 func (g *commitGroup) join(c *txnChain, id []byte) {
 	c.assign(c.out.Revision)
 	g.requests += len(c.links)
@@ -147,7 +151,7 @@ func (g *commitGroup) join(c *txnChain, id []byte) {
 	}
 }
 
-// partIn returns the group's share (part) of the writes in the shard that t owns, and creates it if
+// partIn returns the commit group's state in the shard that t owns, and creates that state if
 // necessary.
 func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
 	for _, p := range g.parts {
@@ -195,13 +199,15 @@ func (p *txnPart) encodeMembers() {
 func (g *commitGroup) staged(p *txnPart, err error) {
 	x := p.x
 	if err != nil {
-		// The shard's ownership has ended, which has already released the latches.
+		// Only remove the transaction from the shard's table. Its latches were already released
+		// when the shard's ownership ended.
 		x.remove(p)
 		g.fail(err)
 		return
 	}
 	x.mu.Lock()
-	// Leave p.floor at 0, so that no other transaction's commit is logged here before this group is
+	// Leave p.floor, the lower bound on the group's revisions, at 0. The shard then assumes that
+	// the group may precede any other transaction, and logs no other commit until the group is
 	// decided. Transactions that prepare later get larger revisions than the group.
 	p.phase, x.mu.learned = partPrepared, max(x.mu.learned, g.revision)
 	x.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 func (p *txnPart) stagedTxns() []command.Txn {
 	txns, err := decodeStaged(p.prepared.GetStaged())
 	if err != nil {
-		// Applying the decision fails in the same way, and stops the replica.
+		// Only log the error. Applying the transaction's commit decodes the same data, and that
+		// failure stops the replica.
 		p.x.t.log.Error("cannot read the staged writes of a transaction", zap.Error(err))
 	}
 	return txns
@@ -79,10 +80,11 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 // commitGroup), and the response is "aborted".
 //
 // A shard freezes only when it has no prepared transactions and no transaction records. If it froze
-// after the commit group was formed, then either it has not logged the group's Prepare and never
-// will, or all participants have applied the decision. A replica that lags, or whose keys have been
-// merged away, may instead have frozen before the group was formed. Its generation or epoch is then
-// older than the one in the query, and the query fails.
+// after the parallel commit began, there are two cases, and "aborted" is safe in both. Either the
+// shard has not logged the commit's Prepare and never will, or all participants have already
+// applied the outcome. A replica that lags, or whose keys have been merged away, may instead have
+// frozen before the commit began. Its generation or epoch is then older than the one in the query,
+// and the query fails.
 func (x *txnParts) answerFrozen(req *Request) {
 	q, v := req.Part.GetInquire().GetRecord(), x.t.view()
 	frozeLater := v.Generation() > q.GetGeneration() || v.Generation() == q.GetGeneration() && v.Ownership.Epoch >= q.GetEpoch()

@@ -70,9 +70,9 @@ func (x *txnParts) prepareApplied(p *txnPart) {
 // one.
 func (x *txnParts) decisionApplied(d *decision) {
 	x.mu.Lock()
-	// Look the transaction up in byID instead of using d.part. d.part is nil for an abort that was
-	// sent while the Prepare was in flight. And if that abort was repeated afterward, the first of
-	// the two decisions has already removed the transaction.
+	// Look the transaction up by its ID, because d.part is not reliable. It is nil for an abort
+	// that was sent while the transaction's Prepare was in flight. It is outdated for a repeated
+	// abort, because the first abort has already removed the transaction.
 	p := x.mu.byID[d.txn]
 	if p != nil && p.phase != partPrepared {
 		p = nil
@@ -82,8 +82,9 @@ func (x *txnParts) decisionApplied(d *decision) {
 		told = append(told, p.waiting...)
 		p.waiting = nil
 		x.removeLocked(p)
-		// For a parallel commit, add the record under the same lock that removed p, so that a query
-		// for the outcome always finds one of the two.
+		// For a parallel commit, store the record of the outcome under the same lock that removed
+		// the prepared transaction p. A query for the outcome then always finds either p or the
+		// record.
 		if r := x.applied.Records[d.txn]; r != nil && p.prepared.Staged != nil && !x.mu.closed {
 			x.mu.records[d.txn] = &settling{record: r, since: time.Now()}
 		}
@@ -112,8 +113,9 @@ func (x *txnParts) decisionApplied(d *decision) {
 	}
 }
 
-// abortApplied responds to a query for a transaction's outcome, once the abort entry that the query
-// caused has applied. By then the transaction has an outcome.
+// abortApplied responds to the query q for the outcome of a cross-shard transaction. The shard had
+// no outcome when q arrived, and therefore logged an abort. abortApplied is called once that entry
+// has applied, so the transaction now has an outcome.
 func (x *txnParts) abortApplied(q *inquiry) {
 	id := string(q.record.GetTxn())
 	r := x.applied.Records[id]

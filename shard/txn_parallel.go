@@ -41,13 +41,14 @@ type parallelTxn struct {
 	// writes counts the requests with effects in the transaction's [txnChain], up to and including
 	// this one.
 	writes int64
-	// discard returns the memory that the response has reserved. It is set when the request tries
-	// to join another request's chain.
+	// discard releases the memory that was reserved for the transaction's response. It is set when
+	// the transaction tries to commit together with another request (see [txnChain]).
 	discard func()
 }
 
-// parallelPart is the share of a [parallelTxn] in one shard. It holds the transaction's latches in
-// that shard, and out.Txn holds the effects there.
+// parallelPart is the state of a cross-shard transaction ([parallelTxn]) in one of its shards. It
+// holds the transaction's latches in that shard. The transaction's effects in that shard are in the
+// field out.Txn.
 type parallelPart struct {
 	holder
 	txn    *parallelTxn
@@ -136,7 +137,7 @@ func (x *parallelTxn) admit() {
 	x.register(0)
 }
 
-// partOf returns the transaction's share in the shard that holds key.
+// partOf returns the transaction's state in the shard that holds key.
 func (x *parallelTxn) partOf(key []byte) *parallelPart {
 	i := sort.Search(len(x.parts), func(i int) bool { return bytes.Compare(x.parts[i].spans[0].Start, key) > 0 })
 	return &x.parts[max(i-1, 0)]
@@ -156,8 +157,8 @@ func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
 	}
 }
 
-// register registers the transaction's leases in the shards of x.parts[i:], and then acquires the
-// latches.
+// register makes sure that each shard of x.parts[i:] may attach keys to the client leases that the
+// transaction uses there (see [attachments]). It then acquires the transaction's latches.
 func (x *parallelTxn) register(i int) {
 	if i == len(x.parts) {
 		x.acquire(0)
@@ -242,8 +243,9 @@ func (x *parallelTxn) compute(ctx context.Context, reader eval.Reader) (err erro
 	w.result, err = w.eval(ctx, reader)
 	x.close()
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
-		// The lease may exist, and only its registration in the shard may have been dropped. Fall
-		// back to the general cross-shard protocol (txnParts), which can tell the two cases apart.
+		// The lease may still exist: the shard may only have dropped its cached permission to
+		// attach keys to the lease (see attachments). Fall back to the general cross-shard protocol
+		// (txnParts), which can tell that case from a missing lease.
 		return pipeline.ErrNotStaged
 	}
 	if err != nil {

@@ -18,47 +18,50 @@ import (
 )
 
 // txnParts tracks the cross-shard transactions in which this shard takes part, for one period of
-// ownership ([tenure]). A transaction's share in one shard is called a part. This type implements
-// the general commit protocol (anchor commit). The parts of parallel commits ([commitGroup]) are
-// in the same table.
+// ownership ([tenure]). A transaction's latches and writes in one shard are called a part. This
+// type implements the general commit protocol (anchor commit). The parts of parallel commits
+// ([commitGroup]) are in the same table.
 //
 // # The protocol
 //
 // A coordinator (package router) latches all spans of a transaction, shard by shard in key order,
 // and evaluates the transaction under those latches. Every shard except the last then logs a
 // Prepare with its effects. The last shard, the anchor, commits: its entry holds the revision, its
-// own effects and the transaction's record, and is the commit point. The participants are notified
-// afterward. A shard that the transaction only compares or reads also prepares, because its latches
-// must hold until the commit, even if its owner changes.
+// own effects and the transaction's record, and is the commit point. The other shards (the
+// participants) are notified afterward, and each logs the outcome (its decision). A shard that the
+// transaction only compares or reads also prepares, because its latches must hold until the commit,
+// even if its owner changes.
 //
 // # Invariants
 //
 //  1. Prepare and commit need the latches under which the transaction was evaluated, granted in
-//     this tenure. Latches are never granted twice for the same transaction ID. So once an anchor's
-//     latch is released without a commit, the transaction can never commit.
-//  2. From a Prepare to the apply of its decision its latches are held. They
-//     belong to the replicated state: a new tenure takes them before it serves.
+//     this tenure. Latches are never granted twice for the same transaction ID. So once the
+//     anchor's latches are released without a commit, the transaction can never commit.
+//  2. A prepared part holds its latches until its decision is applied. They belong to the
+//     replicated state: a new tenure takes them before it serves.
 //  3. A Prepare goes into the log behind every write that has asked for a revision. While one is
 //     undecided, no write or anchor commit of this shard requests a revision. Other Prepares
 //     continue, or two transactions could wait for each other. A commit waits only for transactions
-//     whose anchor is further right, so there is no cycle.
+//     whose anchor has higher keys, so there is no cycle.
 //  4. Decisions are applied in revision order. A revision is requested after all parts are
-//     prepared, so a part's revision is above its floor: the highest revision learned here before
-//     the part was prepared. A decision is sent once no undecided part has a floor below its
-//     revision. That check and the queuing of the decision happen under one lock.
+//     prepared, so a part's revision is above the highest revision that this owner knew before the
+//     part was prepared (the part's floor). A decision is sent once no undecided part has a floor
+//     below its revision. That check and the queuing of the decision happen under one lock.
 //  5. A transaction without a record is aborted only by an entry in the anchor's log, and only if
 //     its commit is not in the pipeline.
 //  6. A record is removed (forgotten) only when every participant has applied the outcome in its
 //     own log.
-//  7. A shard freezes without records (6), and once it has surrendered it commits nothing. So a
-//     part that is undecided then, and anchored there, has not committed and never will. The shard
-//     that is to absorb those keys aborts such parts itself, as an exception to 5. No shard
-//     responds for the anchor until the keys are absorbed, and undecided parts would block that.
+//  7. A shard stops serving for a merge only when it has no records (6), and it commits nothing
+//     once it has given up its keys. So if a part is still undecided then, and that shard is its
+//     anchor, the transaction has not committed and never will. The shard that is to absorb those
+//     keys aborts such parts itself, as an exception to 5. No shard responds for the anchor until
+//     the keys are absorbed, and undecided parts would block the merge.
 //  8. A missing record does not prove that the transaction never committed. That is enough for a
 //     participant that is still undecided (6), but not for the coordinator, which would run the
-//     transaction again. So the anchor also reports a horizon, above which it remembers every
-//     commit that it forgot (forgottenCommits). A commit gets a revision above the floor that the
-//     anchor reported with the latches. The coordinator retries only if horizon <= floor.
+//     transaction again. So the anchor also reports a revision (the horizon) above which it
+//     remembers every commit whose record was removed (forgottenCommits). A commit gets a revision
+//     above the floor that the anchor reported with the latches. The coordinator retries only if
+//     horizon <= floor.
 //
 // Assertions check the latches of 1 and 2 (holder.checkLatched) and the order of 3. Every build
 // rejects a decision that violates 4. The rest involves other shards or owners, and is covered by
@@ -71,7 +74,7 @@ import (
 // and the anchor's owner removes leftover records (recover).
 //
 // Rejected alternative: anchoring at the shard with the most effects. Only a fixed order of anchors
-// prevents a deadlock between held queues.
+// prevents a deadlock between shards whose writes wait for undecided parts.
 type txnParts struct {
 	t *tenure
 	// applied is the replicated state. Only the apply goroutine may access it.
@@ -133,8 +136,8 @@ type txnPart struct {
 	req      *Request
 	deadline time.Time
 	timer    *time.Timer
-	// unwatch stops monitoring the member that coordinates the transaction. orphan means that this
-	// member was lost.
+	// unwatch stops monitoring the member that coordinates the transaction. orphan is set if the
+	// coordinating member was lost.
 	unwatch  func() bool
 	orphan   bool
 	prepared *kvdpb.Prepared
@@ -152,8 +155,9 @@ type txnPart struct {
 	// long time.
 	awaited [][]byte
 
-	// group is set if this owner prepared these writes for a parallel commit. In that case the
-	// transactions in members hold the latches, instead of w.
+	// group is the commit group that these writes belong to, if this owner prepared them for a
+	// parallel commit. The field members then lists the group's transactions in this shard. Each of
+	// those transactions holds its own latches, and the field w holds none.
 	group   *commitGroup
 	members []*parallelPart
 	// done is closed when the commit or abort of the parallel commit has been applied in this
@@ -294,8 +298,8 @@ func (x *txnParts) doRelease(req *Request) {
 	}
 	latched := p != nil && p.phase == partLatched
 	if p != nil {
-		// If the latches are not granted yet, txnPart.begin will notice that p was removed, and
-		// release them.
+		// Remove the transaction from the table. If it is still waiting for its latches,
+		// txnPart.begin will notice the removal once they are granted, and release them.
 		x.removeLocked(p)
 	}
 	x.mu.Unlock()
@@ -360,8 +364,8 @@ func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	}
 }
 
-// register registers the leases that the transaction may attach keys to, and then acquires its
-// latches.
+// register makes sure that this shard may attach keys to the client leases that the transaction
+// uses (see [attachments]). It then acquires the transaction's latches.
 func (p *txnPart) register() {
 	p.x.t.attachments.ensure(p.w.leases, p.w.spans, func(refused bool, err error) {
 		if err != nil {
@@ -522,9 +526,9 @@ func (x *txnParts) doTouch(req *Request) {
 }
 
 // doConfirm finishes a read-only cross-shard transaction in this shard, and releases its latches.
-// The revision was requested while all of the transaction's latches were held, so only another
-// owner could have changed the keys up to that revision. The read lease proves that no other owner
-// was serving.
+// The coordinator requested the transaction's revision while it held all latches. So only a
+// different owner of this shard could have changed the keys up to that revision. doConfirm rules
+// that out by checking the read lease.
 func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 	s := stampOf(c)
 	x.t.readLease.observe(s)
@@ -590,9 +594,9 @@ func (x *txnParts) settled(ctx context.Context) error {
 	}
 }
 
-// attachable lists, in the reply to a latch request, the leases that the transaction's keys can be
-// attached to. If the registration of a lease was dropped meanwhile, it returns ErrLatchLost, so
-// that the coordinator restarts the transaction.
+// attachable adds to the reply the client leases that the transaction may attach keys to. The shard
+// must be registered with each such lease (see [attachments]). If a registration was dropped
+// meanwhile, attachable returns ErrLatchLost, so that the coordinator restarts the transaction.
 func (p *txnPart) attachable(reply *kvdpb.PartReply) error {
 	hull := hullOf(p.w.spans)
 	for _, id := range p.w.leases {

@@ -125,9 +125,10 @@ func (x *txnParts) recoverOnce() {
 	x.t.pipeline.Kick()
 }
 
-// neighbourSurrendered is called when the right neighbor has given up span in a merge. It aborts
-// all prepared transactions, now and in the future, whose outcome that neighbor would have decided
-// as their anchor (invariant 7 of [txnParts]).
+// neighbourSurrendered is called when the right neighbor has given up its keys (span) in a merge.
+// The neighbor can no longer commit the cross-shard transactions whose outcome it was to decide. So
+// this shard aborts those transactions, both those that are prepared here now and those that
+// prepare later (invariant 7 of [txnParts]).
 func (x *txnParts) neighbourSurrendered(span keyspace.Span) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

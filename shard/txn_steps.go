@@ -85,8 +85,8 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 		case !follows(seen[string(e.GetKey())], e) || subs[e.GetSub()] || e.GetSub() < 0:
 			return rpctypes.ErrGRPCDuplicateKey
 		case e.GetEnded() != nil && p.x.t.Level() < version.Level1:
-			// The shard's log will reach the cluster's compatibility level shortly, so let the
-			// coordinator retry.
+			// Deleting a key that the same transaction has put needs compatibility level 1. The
+			// shard's log will reach the cluster's level shortly, so make the coordinator retry.
 			return ErrLatchLost
 		case ke.Bulk != nil && (p.x.t.Level() < version.Level5 || !p.w.coverage().Writes(ke.BulkSpan())):
 			return ErrLatchLost
@@ -103,9 +103,10 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 	return nil
 }
 
-// follows reports whether one transaction may have the effect e after before, its previous effect
-// on the same key (nil if there is none). A deletion may follow a put if the deletion's Ended field
-// describes that put. A put may follow the deletion of a key that existed before the transaction.
+// follows reports whether a transaction may make the change e to a key, given its previous change
+// of that key (the argument before, nil if there is none). A deletion may follow a put if the
+// deletion's Ended field describes that put. A put may follow the deletion of a key that existed
+// before the transaction.
 func follows(before, e *kvdpb.KeyEffect) bool {
 	switch {
 	case before == nil || (before.GetTombstone() && before.GetEnded() == nil && !e.GetTombstone()):
@@ -132,8 +133,9 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		x.sendDueLocked()
 		x.mu.Unlock()
 	case p != nil && revision != 0:
-		// A transaction commits only after it has prepared in all its shards, so its Prepare is
-		// about to apply here. Make the sender retry.
+		// The transaction has committed, but this replica has not applied its Prepare yet. A
+		// transaction commits only after it has prepared in all its shards, so the Prepare is about
+		// to apply. Make the sender retry.
 		x.mu.Unlock()
 		req.Done(nil, x.t.NotOwner())
 	default:
@@ -267,9 +269,11 @@ func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 }
 
 // outcomeOf builds the response to a query for a transaction's outcome, from a record that this
-// replica has applied. An abort record proves only that the transaction will not commit from now
-// on. Such a record is also written for a transaction that committed earlier and whose commit
-// record was removed (invariant 8 of [txnParts]).
+// replica has applied.
+//
+// An abort record does not prove that the transaction never committed. If the transaction committed
+// and its record was removed, a later query also writes an abort record (invariant 8 of
+// [txnParts]). So outcomeOf also checks the recently removed commit records.
 func (x *txnParts) outcomeOf(r *kvdpb.TxnRecord) *kvdpb.PartReply {
 	revision := r.GetRevision()
 	if revision == 0 {

@@ -67,7 +67,7 @@ func TestConcurrentCrossShardCommitsAreLoggedInRevisionOrder(t *testing.T) {
 // An abort that arrives while the Prepare is in flight is proposed immediately. If it is repeated
 // after the Prepare has applied, the log has two aborts for one transaction. The shard must release
 // the transaction only once.
-func TestDuplicateAbortReleasesCrossShardTransactionOnce(t *testing.T) {
+func TestCrossShardTransactionAbortedTwiceIsCleanedUpOnlyOnce(t *testing.T) {
 	r, _, g := single(t, nil)
 	step := func(p *kvdpb.PartRequest) <-chan answer {
 		p.Txn, p.Epoch = []byte("t"), 1

@@ -289,8 +289,9 @@ func (w *write) attach(heavy bool) {
 	})
 }
 
-// lostRegistration reports whether an evaluation may have failed only because the shard has
-// forgotten the registration of a lease.
+// lostRegistration reports whether err may be a false "lease not found". That happens if the shard
+// dropped its permission to attach keys to the lease (its registration, see [attachments]) before
+// the write was evaluated.
 func (w *write) lostRegistration(err error) bool {
 	return len(w.leases) > 0 && !w.refused && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
 }

@@ -17,9 +17,9 @@ import (
 // # Steps
 //
 //  1. A write that had to wait for its latches is evaluated. It is the head of the chain.
-//  2. The head absorbs the latches of a request that waits only for the head (latch.Absorb). That
-//     request is evaluated on the effects of the earlier ones (chainReader). This repeats until no
-//     request qualifies or the chain fills a batch.
+//  2. The head takes over the latches of a request that waits only for the head (latch.Absorb).
+//     That request is evaluated on the effects of the chain's earlier requests (chainReader). This
+//     repeats until no request qualifies or the chain fills a batch.
 //  3. The chain goes through the pipeline as one pipeline.Write. Each request with effects gets its
 //     own revision, so the log looks as if the requests had been sent one after the other.
 //  4. The latches are released, and all requests get their responses. A chain without effects skips
@@ -55,7 +55,7 @@ type chainLink struct {
 	*write
 	// writes counts the chain's requests that modify keys, up to and including this request.
 	writes int64
-	// err is the error of its evaluation.
+	// err is the error that evaluating the request returned, or nil.
 	err error
 }
 
@@ -87,7 +87,8 @@ func (w *write) startChain() bool {
 		}
 		reader.advance(c.out.Chain, stored)
 		err := next.compute(reader)
-		// A snapshot from before the next request's keys were latched could miss writes to them.
+		// Close the store snapshot, so that each request opens a new one. The following request's
+		// keys are not latched yet, so this snapshot could miss writes to them.
 		stored.close()
 		if next.lostRegistration(err) || err == nil && c.out.Bytes+next.out.Bytes > maxEffectBytes {
 			err = errRestart
@@ -102,9 +103,9 @@ func (w *write) startChain() bool {
 	return true
 }
 
-// canFollow reports whether w may join the chain that head has started (invariant 4 of
-// [writeChain]). bytes is the size of the chain's effects, and floor a revision that the cluster
-// has reached.
+// canFollow reports whether w may be committed in the same raft entry as the request head (see
+// invariant 4 of [writeChain]). The argument bytes is the size of the effects that the chain
+// already has. The argument floor is a revision that the cluster has already reached.
 func (w *write) canFollow(head *write, bytes int, floor int64) bool {
 	return w.chainable && w.req.Auth == head.req.Auth &&
 		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && revisionBound(w.req.Txn) <= floor

@@ -16,8 +16,8 @@ import (
 
 // chainReader reads single keys as they will be after the earlier writes of a [writeChain] or
 // [txnChain]. Those writes have no revisions yet, so the reader returns placeholders (see
-// pipeline.Provisional). It is no eval.BulkDeleter, because a bulk delete reads the store and would
-// miss those writes.
+// pipeline.Provisional). It does not implement eval.BulkDeleter, because a bulk delete reads the
+// store and would miss those writes.
 type chainReader struct {
 	// storedKeys reads the keys that the chain has not changed.
 	storedKeys
