@@ -56,9 +56,11 @@ type Batch struct {
 type Txn struct {
 	Revision int64
 	Effects  []mvcc.Effect
-	// Record is set if the transaction commits a cross-shard transaction. It is an encoded
-	// kvdpb.TxnRecord without its revision. In that case, and in a History batch, Subs holds the
-	// sub-revisions of the effects. Otherwise the effects are numbered from 0.
+	// Record is set if this transaction commits a cross-shard transaction. It is an encoded
+	// kvdpb.TxnRecord without its revision.
+	//
+	// Subs holds the sub-revision of each effect if Record or Batch.History is set. Otherwise the
+	// effects are numbered from 0.
 	Record []byte
 	Subs   []int64
 	// Writer identifies the client, encoded by package writers. It is nil if unknown.
@@ -231,8 +233,8 @@ func appendEffect(dst []byte, e *mvcc.Effect) []byte {
 	return append(dst, e.Value...)
 }
 
-// Decode parses cmd into b, whose slices are used again. Keys and values alias
-// cmd. Revisions are positive and strictly increasing, keys are not empty.
+// Decode parses cmd into b, and reuses the slices of b. The decoded keys and values point into cmd.
+// If Decode succeeds, the revisions are positive and strictly increasing, and no key is empty.
 func (b *Batch) Decode(cmd []byte) error {
 	b.Txns, b.effects, b.subs = b.Txns[:0], b.effects[:0], b.subs[:0]
 	bulk := HasBulkDeletes(cmd)
@@ -314,7 +316,8 @@ func (b *Batch) Forget() {
 // decoder parses a command. After the first error it returns zeros.
 type decoder struct {
 	rest []byte
-	// gaps and bulk allow flagGap and flagBulk.
+	// gaps is set if the batch's effects may have flagGap, and bulk is set if they may have
+	// flagBulk.
 	gaps, bulk bool
 	err        error
 }
