@@ -62,8 +62,8 @@ func (d *deletion) key(key []byte) error {
 	return d.remove(key, head.Lease, nil)
 }
 
-// span deletes all keys in rest. It deletes them one by one until the request has used up
-// [bulkFrom]. After that, it uses bulk deletes for the ranges between the keys that the request has
+// span deletes all keys in the given span. It deletes them one by one until the request has deleted
+// [bulkFrom] bytes of keys. After that, it uses bulk deletes, except for keys that the request has
 // already changed.
 func (d *deletion) span(rest keyspace.Span) error {
 	deleter, canBulk := d.ev.Reader.(BulkDeleter)

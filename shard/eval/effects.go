@@ -17,7 +17,8 @@ type effectIndex struct {
 	// keys indexes Effects[:indexed] by key, except for bulk deletes. It is built on demand.
 	keys    *btree.BTreeG[keyEffects]
 	indexed int
-	// greatest is the greatest key in Effects[:compared].
+	// greatest is the largest key among the effects examined so far. compared is the number of
+	// those effects.
 	greatest []byte
 	compared int
 	// bulks holds the indexes of the bulk deletes in Effects, sorted by key. Their spans do not
@@ -167,7 +168,8 @@ func (ev *evaluation) addEffect(e mvcc.Effect) error {
 		case !before.Tombstone && e.Tombstone:
 			e.Ended = &mvcc.Put{Sub: ev.subOf(at), Value: before.Value, Create: before.Create, Version: before.Version, Lease: before.Lease}
 		case !before.Tombstone || before.Ended != nil:
-			// Package api/check has already rejected requests that put a key twice.
+			// The request puts the key twice. This is only a safeguard, because package api/check
+			// has already rejected such requests.
 			return rpctypes.ErrGRPCDuplicateKey
 		}
 	}

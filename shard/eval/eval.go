@@ -22,8 +22,8 @@ type Reader interface {
 	Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error)
 }
 
-// Attacher is a Reader that knows which leases keys can be attached to. With any other Reader, no
-// lease exists.
+// Attacher is a Reader that also knows whether a key may be attached to a lease. If a Reader does
+// not implement Attacher, requests are evaluated as if no lease existed.
 type Attacher interface {
 	// Attachable reports whether a put may attach key to the lease.
 	Attachable(lease int64, key []byte) bool
@@ -61,12 +61,12 @@ type Result struct {
 	Delete *pb.DeleteRangeResponse
 	Txn    *pb.TxnResponse
 
-	// before and after are the response headers of the operations that ran before and after the
-	// request's first write. Finish sets the headers in before to the preceding revision, and those
-	// in after to the request's own revision.
+	// The field before holds the response headers of the operations that ran before the request's
+	// first write. Finish gives them the revision that precedes the request's own revision. The
+	// field after holds the other headers, which get the request's own revision.
 	before, after []*pb.ResponseHeader
-	// own holds the KeyValues in the response that this request wrote, whose revisions Finish fills
-	// in.
+	// own lists the KeyValues in the response that this same request has written. Their revisions
+	// are not known during evaluation, so Finish fills them in.
 	own []*mvccpb.KeyValue
 }
 

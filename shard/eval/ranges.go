@@ -159,8 +159,8 @@ func (ev *evaluation) txnRange(req *pb.RangeRequest) (*pb.RangeResponse, error) 
 	}
 	scan := room.Read(ev.context())
 	resp, err := readRange(ev.context(), r, req, req.Revision, &scan)
-	// Return the memory that the scan reserved. Only the keys that remain after sorting and the
-	// limit are charged to the transaction, below.
+	// Release the memory that the scan reserved. The loop below charges the transaction only for
+	// the keys that remain after sorting and applying the limit.
 	scan.GiveUp()
 	if err != nil {
 		return nil, err
@@ -219,7 +219,8 @@ func (o overlay) Range(ctx context.Context, span keyspace.Span, opts mvcc.RangeO
 	}
 	stopped := false
 	below := opts
-	// Each effect may hide one value of the underlying reader, so raise its limit.
+	// Each of the transaction's own changes may hide one key that the underlying reader returns, so
+	// raise that reader's limit by the number of changes.
 	if below.Limit > 0 {
 		below.Limit += int64(len(own))
 	}

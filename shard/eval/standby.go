@@ -40,8 +40,9 @@ func (e *HistoryError) GRPCStatus() *status.Status {
 }
 
 // History converts the ordered events of a standby's source cluster into effects on the newest
-// state of r. Up to the revision exact, compaction may have removed some events. Each later event
-// must be consistent with the state before it, which also verifies the local data.
+// state of r. Compaction in the source may have removed events up to the revision in the argument
+// exact. Each event after that revision must be consistent with the state before it. That check
+// also verifies the standby's data.
 func History(r Reader, events []*kvdpb.HistoryEvent, exact int64) ([]Past, error) {
 	h := pastRun{reader: r, exact: exact, heads: make(map[string]pastHead, len(events))}
 	for _, e := range events {
