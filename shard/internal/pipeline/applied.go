@@ -67,8 +67,8 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 // goroutine. They would otherwise take half of the apply goroutine's time.
 const answeredApart = 64
 
-// commits reports whether the write commits a cross-shard transaction. Its response reads state
-// that only the apply goroutine may access.
+// commits reports whether the write commits a cross-shard transaction. The response to such a write
+// must be built on the apply goroutine, because it reads state that only that goroutine may access.
 func (w *Write) commits() bool { return w.Txn.Record != nil }
 
 // answerApplied sends the responses of applied writes. began is when their apply started.

@@ -16,10 +16,10 @@ import (
 // A raft entry itself is cheap. The cost is its overhead: a request to the sequencer, wakeups of
 // raft's workers on three members, a log sync and network writes. Any number of shards can share
 // these if their entries come at the same time. So pipelines do not propose on their own
-// goroutines. A pipeline with queued writes joins the committer, which requests the revisions for
-// all of them at once and proposes their entries in a row. These entries are stepped, synced, sent,
-// acknowledged and applied together, so their clients also return together. One such group commit
-// is called a round.
+// goroutines. A pipeline with queued writes registers with (joins) the committer, which requests
+// the revisions for all of them at once and proposes their entries in a row. These entries are
+// stepped, synced, sent, acknowledged and applied together, so their clients also return together.
+// One such group commit is called a round.
 //
 // There is no timer: a round starts as soon as a pipeline has joined, with all that have joined by
 // then. Pipelines that join during the sequencer request form the next round. If CPU is scarce and
@@ -27,7 +27,7 @@ import (
 //
 // # Invariants
 //
-//   - A pipeline's turn mutex is held from the moment its writes leave the queue until they are
+//   - The mutex Pipeline.turn is held from the moment its writes leave the queue until they are
 //     proposed. So revision order, sequence order and log order are the same.
 //   - No pipeline waits for a shard whose ownership has ended. The shared sequencer request is
 //     canceled, and the other pipelines ask again. As with any lost owner, that may skip revisions.
@@ -38,7 +38,8 @@ type GroupCommitter struct {
 	// writes in recent group commits. Only the committer's goroutine uses usual.
 	arrived atomic.Int64
 	usual   int64
-	// busy is the length of mu.proposed.
+	// busy is the number of pipelines that have raft proposals with unknown outcomes. It is a copy
+	// of len(mu.proposed) that can be read without the lock.
 	busy atomic.Int64
 
 	mu struct {
@@ -55,8 +56,8 @@ type GroupCommitter struct {
 		// cancelRequest cancels the running sequencer request, and is nil if there is none.
 		// Pipeline.asks is set in each pipeline that shares the request.
 		cancelRequest context.CancelFunc
-		// proposed are the pipelines with unknown proposal outcomes. polling is true while the poll
-		// timer runs.
+		// proposed lists the pipelines that have raft proposals with unknown outcomes. polling is
+		// true while the timer that polls those outcomes is running.
 		proposed []*Pipeline
 		polling  bool
 	}
@@ -247,7 +248,8 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 	}
 	c.mu.Unlock()
 	for i := range participants {
-		// If the ownership ended before asks was set above, nothing has canceled the request yet.
+		// Cancel the request if a shard's ownership has already ended. If it ended before the loop
+		// above set p.asks, nothing else cancels the request.
 		if participants[i].p.env.Over() {
 			cancel()
 		}

@@ -36,8 +36,8 @@ type CrossWrite struct {
 	queued time.Time
 }
 
-// CrossPart is the share of a [CrossWrite] in one shard: the shard's pipeline, and the requests and
-// bytes that the write adds to its log entry.
+// CrossPart describes a [CrossWrite] in one of its shards. It holds the shard's pipeline, and the
+// number of requests and bytes that the write adds to the shard's log entry.
 type CrossPart struct {
 	Pipeline      *Pipeline
 	Writes, Bytes int
@@ -59,11 +59,12 @@ const (
 // boarding is a pipeline's temporary state while the committer selects the cross-shard writes for
 // the next parallel commit (see formGroup).
 type boarding struct {
-	// locked means that the committer holds the pipeline's turn mutex. open means that more
-	// cross-shard writes that need this pipeline may be added to the group.
+	// locked is set if the committer holds the mutex Pipeline.turn. open is set if the parallel
+	// commit that is being formed may take more cross-shard writes that use this pipeline.
 	locked, open  bool
 	writes, bytes int
-	// unavailable means that the writes that need the pipeline must be abandoned.
+	// unavailable is set if the shard cannot take part in a cross-shard commit now. The waiting
+	// cross-shard writes that use this pipeline must then fail.
 	unavailable bool
 }
 
@@ -157,8 +158,9 @@ func (c *GroupCommitter) stageGroup(plain int) {
 		a.p.env.Observe(grant.Stamp)
 		a.batch = a.p.launchStaged(steps[a.p], a.ticket)
 	}
-	// Extend the delay of earlier groups' decisions before proposing. Otherwise this group's own
-	// decision could be queued first, and would be delayed too long.
+	// Postpone the pending commit decisions of earlier groups before proposing this group. In the
+	// opposite order, this group's own decision could already be queued, and would be postponed too
+	// long.
 	c.extendDelay()
 	c.propose(participants)
 }
@@ -217,7 +219,8 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 	if len(rest) > 0 {
 		c.mu.Lock()
 		c.mu.cross = slices.Insert(c.mu.cross, 0, rest...)
-		// Writes that only exceeded the group's limits can form another group.
+		// If a group was formed, check the remaining writes again. Some may have been left out only
+		// because the group was full.
 		c.mu.recheck = c.mu.recheck || len(group) > 0
 		c.expireLaterLocked()
 		c.mu.Unlock()
@@ -288,8 +291,8 @@ func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 	return p.launchStepsLocked(append(p.takeStepsLocked(p.leadingLazyLocked()), prepare), ticket)
 }
 
-// drop fails a cross-shard write that was waiting for a group. It also releases the transactions
-// that [Pipeline.Gate] may have delayed for this write's sake.
+// drop fails a cross-shard write that was waiting to be proposed. It also wakes the new
+// transactions that [Pipeline.Gate] may have delayed so that this write could go first.
 func (w *CrossWrite) drop() {
 	for _, part := range w.Parts {
 		p := part.Pipeline

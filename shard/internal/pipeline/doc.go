@@ -9,9 +9,9 @@
 //     large ones, so that they do not wait for the large writes' work. Reordering is safe because
 //     no queued write has asked for a revision yet, and their latches show that they do not
 //     conflict.
-//  3. The member's committer takes up to one batch of writes from the head of the queue, drops
-//     those whose clients have gone, and requests that many revisions. From this point on, only the
-//     loss of ownership can end these writes.
+//  3. The member's [GroupCommitter] (the committer) takes up to one batch of writes from the head
+//     of the queue, drops those whose clients have gone, and requests that many revisions. From
+//     this point on, only the loss of ownership can end these writes.
 //  4. The committer proposes the writes with their revisions as one command, the next in the
 //     epoch's sequence. The batch is now in flight.
 //  5. The local apply removes the batch from flight and completes its writes.
@@ -30,21 +30,24 @@
 //     only when they are full, because a raft proposal costs about the same whatever it carries.
 //     Where commits are slow, batches are sent at even intervals instead (pacing.go).
 //   - Steps of cross-shard transactions that need no revision enter the log ahead of the queue, but
-//     after every write that has asked for a revision: the goroutine takes them between two
-//     batches. From the time a Prepare is sent until its decision is applied, the queue is held and
-//     no queued write asks for a revision, because the transaction's own revision may still be
-//     smaller. Once the queue has been held for a long time, new transactions wait for it (gate).
+//     after every write that has asked for a revision: the pipeline's goroutine takes them between
+//     two batches. One such step is the Prepare, which logs a transaction's writes before its
+//     commit or abort (its decision) is known. From the time a Prepare is sent until its decision
+//     is applied, the queue is held: no queued write asks for a revision, because the transaction's
+//     own revision may still be smaller. Once the queue has been held for a long time, new
+//     transactions wait until the queued writes have left ([Pipeline.Gate]).
 //   - Cross-shard writes of one member get their revisions together, while all of their pipelines
-//     are open, and are proposed as one Prepare in each (cross.go). Their decisions wait for the
-//     next entry (lazy.go). Such a Prepare holds the queue only until its decision is queued.
-//   - The entry that absorbs a neighbor (Absorb) is also such a step. It takes its own turn, when
-//     the queue is not held.
+//     are ready to request revisions. They are proposed as one Prepare in each pipeline (cross.go).
+//     Their decisions wait for the next entry (lazy.go). Such a Prepare holds the queue only until
+//     its decision is queued.
+//   - The entry that completes a merge (Absorb) also needs no revision. It is proposed on its own,
+//     when the queue is not held.
 //
 // Each entry costs a message and a response per follower plus a log record, so entries should be
 // few and large. If fewer writes than usual have arrived, the [GroupCommitter] yields to other
-// goroutines up to three times before a round, so that clients that just got a response make it
-// into the next entry. Waiting on a timer brought no gain. One raft worker then steps and saves all
-// ready groups with a single sync.
+// goroutines up to three times before a group commit, so that clients that just got a response make
+// it into the next entry. Waiting on a timer brought no gain. One raft worker then steps and saves
+// all ready groups with a single sync.
 //
 // Rejected alternative: a caller that finds the pipeline idle could propose on its own goroutine.
 // That saves one hop for a single client, but halves the batch size with many clients.
@@ -56,9 +59,9 @@
 //
 // # How the invariants are checked
 //
-// invariants.go asserts the turn, the order and number of batches in flight, and that no write gets
-// a revision while the queue is held. Package shard asserts that writes keep their latches. Its
-// test script testdata/resend covers repeated proposals, and
+// invariants.go asserts that Pipeline.turn is locked, the order and number of batches in flight,
+// and that no write gets a revision while the queue is held. Package shard asserts that writes keep
+// their latches. Its test script testdata/resend covers repeated proposals, and
 // TestGroupCommitContinuesWhenOneShardLosesItsOwner covers an ownership that ends during a group
 // commit.
 package pipeline

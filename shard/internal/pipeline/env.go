@@ -61,7 +61,8 @@ type Tenure interface {
 
 // Proposal is a proposed command whose outcome is pending.
 type Proposal interface {
-	// Done delivers exactly one signal, which Outcome translates.
+	// Done returns a channel that delivers exactly one signal when the proposal ends. Outcome
+	// converts that signal to the proposal's result.
 	Done() <-chan multiraft.Signal
 	Outcome(multiraft.Signal) multiraft.Outcome
 }
@@ -80,15 +81,17 @@ type Write struct {
 	Ctx    context.Context
 	Auth   uint64
 	Writer *writers.Writer
-	// Size is the size that was passed to Admit. Bytes is the write's encoded size in a command.
+	// Size is the number of bytes that the write counts against the admission limits
+	// ([Pipeline.Admit]). Bytes is the write's encoded size in a raft command.
 	Size, Bytes int
-	// Txn gets its revision from the pipeline. On a standby, Foreign replaces Txn with transactions
-	// that already have the source's revisions. They get a command of their own.
+	// Txn is the transaction to log, and gets its revision from the pipeline. A standby sets
+	// Foreign instead, to transactions that it copies from its source cluster. Those already have
+	// revisions, and get a raft command of their own.
 	Txn     command.Txn
 	Foreign []command.Txn
-	// Chain, if set, has writes that depend on each other, which are logged instead of Txn. They go
-	// into one command and get consecutive revisions, the first of which is stored in Txn. Only
-	// their Txn and Writer are used.
+	// Chain, if set, holds writes that depend on each other. They are logged instead of Txn, in one
+	// raft command and with consecutive revisions. The first of those revisions is stored in
+	// Txn.Revision. Of each write in Chain, only the fields Txn and Writer are used.
 	Chain []*Write
 
 	// passed counts the smaller writes that have overtaken this write in the queue.

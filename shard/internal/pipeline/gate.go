@@ -14,10 +14,10 @@ const gateAfter = 10 * time.Millisecond
 // there is no need to wait. Otherwise it calls pass on another goroutine, once writes have left the
 // queue or the ownership ends.
 //
-// This cannot deadlock. Transactions that took their latches here before the gate closed are let
-// through. The queue waits only for those transactions, and they wait only for the latches, queues
-// and gates of shards with higher keys. The last shard has no such shards, so it makes progress,
-// and by induction so do the others.
+// This cannot deadlock. Transactions that took their latches here before Gate began to delay
+// transactions are not delayed. The queued writes wait only for those transactions. Those
+// transactions wait only in shards with higher keys, for latches, queued writes or Gate. So the
+// shard with the highest keys always makes progress, and by induction so do the other shards.
 func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,8 +33,8 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 // Relaunch puts writes of the previous epoch in flight again, with this epoch's sequence numbers.
 // The writes must already hold their latches in this epoch.
 func (p *Pipeline) Relaunch(f Flight) error {
-	// Use the effects from the command, because a client that got an ambiguous result may have
-	// reused its request.
+	// Decode the effects from the raft command, instead of using those in the writes. A client that
+	// was told that the outcome is unknown may have reused its request's memory.
 	var c command.Batch
 	if err := c.Decode(f.cmd); err != nil {
 		return err

@@ -9,9 +9,9 @@ import "time"
 //
 // Until the decision is applied, the transaction's keys stay latched, and watches do not see its
 // events. So a decision is sent as soon as a request waits for a latch or in Barrier, and otherwise
-// after a short delay. A Raft round trip for decisions alone would hold up the next group of
-// cross-shard writes. So while such groups follow each other, the decisions of other shards wait a
-// little longer and are sent together with a group.
+// after a short delay. A Raft round trip that carries only decisions would delay the next group of
+// cross-shard writes. So while such groups follow each other, the decisions of shards outside the
+// group wait a little longer, and are proposed at the same time as a later group.
 
 const (
 	// The decision of a parallel commit waits for the shard's next log entry. If no entry comes,
@@ -20,19 +20,20 @@ const (
 	idleDecisionDelay = 2 * time.Millisecond
 	decisionGroups    = 4
 	maxDecisionDelay  = 10 * time.Millisecond
-	// hurriedDecisions is how many commit decisions are sent without delay after [Pipeline.Hurry].
-	// It is 2 because a request may be waiting for the parallel commit that is in flight, or for
-	// the next one.
+	// hurriedDecisions is how many commit decisions are sent without their usual delay after a
+	// request has begun to wait ([Pipeline.Hurry]). It is 2 because the request may be waiting for
+	// the parallel commit that is now in flight, or for the parallel commit after that.
 	hurriedDecisions = 2
 )
 
 // decisionDelay tracks the period during which the commit decisions of parallel commits are held
 // back, so that they can be sent along with other log entries. GroupCommitter.mu guards it.
 type decisionDelay struct {
-	// pipelines are the pipelines that have queued a delayed decision during this period. The
-	// period lasts while the list is not empty.
+	// pipelines lists the pipelines that have queued a commit decision that is being delayed. The
+	// delay is over when the list is empty.
 	pipelines []*Pipeline
-	// groups counts the groups of cross-shard writes that were proposed during this period.
+	// groups counts the groups of cross-shard writes that were proposed while the commit decisions
+	// were being delayed.
 	groups   int
 	deadline time.Time
 	timer    *time.Timer
@@ -60,9 +61,9 @@ func (p *Pipeline) Decided() {
 	p.advance()
 }
 
-// extendDelay is called when another group of cross-shard writes is about to be proposed. It lets
-// the delayed commit decisions wait until their deadline, or sends them now if decisionGroups
-// groups have passed.
+// extendDelay is called when another group of cross-shard writes is about to be proposed. It
+// postpones the delayed commit decisions until their deadline. If the number of groups proposed
+// during the delay has reached decisionGroups, it sends the decisions now instead.
 func (c *GroupCommitter) extendDelay() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,8 +136,9 @@ func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 	}
 }
 
-// leadingLazyLocked counts the steps at the head of the queue that have [Step.Lazy] set. They
-// include all such steps that were queued when openLocked last returned true.
+// leadingLazyLocked counts the steps at the head of the queue that may wait for the next log entry
+// ([Step.Lazy]). The count includes every such step that was already queued when the pipeline was
+// last found ready to request revisions (openLocked).
 func (p *Pipeline) leadingLazyLocked() (n int) {
 	for n < len(p.mu.steps) && p.mu.steps[n].Lazy {
 		n++

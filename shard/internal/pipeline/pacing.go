@@ -28,8 +28,9 @@ const (
 	latencySamples = 4
 	sampleWrites   = 16
 	sampleBytes    = 64 << 10
-	// A larger batch may be slow because the CPUs are busy. It is sampled only if it took longer
-	// than these generous costs explain, assuming that all busy pipelines send such batches.
+	// cpuPerWrite and cpuPerByte are generous estimates of a batch's CPU cost. A large batch may be
+	// slow only because the CPUs are busy. So its latency is sampled only if it exceeds the
+	// estimated CPU cost, multiplied by the number of the member's busy pipelines.
 	cpuPerWrite = 100 * time.Microsecond
 	cpuPerByte  = 100 * time.Nanosecond
 )
@@ -39,7 +40,8 @@ const (
 type pacer struct {
 	// latency is the commit latency, or 0 while it is unknown.
 	latency time.Duration
-	// shortest is the shortest of the samples since latency was last replaced.
+	// shortest is the lowest commit latency that was sampled since the estimate (the field latency)
+	// was last replaced.
 	shortest time.Duration
 	samples  int
 	// armed is set while a timer runs for the next batch.

@@ -20,10 +20,16 @@ type Pipeline struct {
 	env Env
 	// wake wakes the pipeline's goroutine.
 	wake chan struct{}
-	// turn is held by the goroutine that requests revisions or proposes. It is taken before all
-	// other locks, and no callee takes it.
+	// turn is the mutex that a goroutine must hold to request revisions or to propose for this
+	// pipeline. It is locked before all other locks. No function that is called under it locks it
+	// again.
 	turn sync.Mutex
-	// These flags belong to the [GroupCommitter], whose mutex guards them.
+	// These flags record the pipeline's state in the [GroupCommitter], and the committer's mutex
+	// guards them:
+	//   - joined: the pipeline waits for the next group commit.
+	//   - asks: the pipeline takes part in the running sequencer request.
+	//   - watched: the committer polls the outcomes of the pipeline's proposals.
+	//   - delays: the pipeline has a commit decision that is being delayed.
 	joined, asks, watched, delays bool
 	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
 	crossWrites atomic.Int64
@@ -47,13 +53,14 @@ type Pipeline struct {
 		// eager is how many of the next commit decisions are sent immediately, although they could
 		// wait for another log entry ([Step.Lazy]).
 		eager int
-		// passable counts the Prepares in held that no longer block writes, because their commit
-		// decision is already queued or in flight ahead of those writes.
+		// passable is the number of prepared transactions in mu.held that no longer block the
+		// queued writes. Their commit decisions are already queued or in flight, and so will reach
+		// the log before those writes.
 		passable int
-		// held has the batch numbers (tickets) of the Prepares that are sent but undecided, which
-		// keep queued writes from requesting revisions. heldSince is when Gate first found the
-		// writes blocked. gated has the new transactions that Gate delays until the writes can
-		// proceed.
+		// held lists the cross-shard transactions that are prepared but undecided, by the batch
+		// number of their Prepare. They keep the queued writes from requesting revisions. heldSince
+		// is when [Pipeline.Gate] first found the writes blocked. gated holds the callbacks of new
+		// transactions, which Gate delays until the writes can proceed.
 		held      []uint64
 		heldSince time.Time
 		gated     []func()
@@ -68,8 +75,8 @@ type Pipeline struct {
 		inflight []*batch
 		nextSeq  uint64
 		pacer    pacer
-		// settling has the raft proposals that no batch waits for any longer, until poll has
-		// collected their outcomes.
+		// settling holds the raft proposals of batches that are already finished. They stay here
+		// until the method poll has collected their outcomes.
 		settling []Proposal
 		// paused means that the pipeline is backing off after a rejected or lost attempt. moved
 		// means that a batch has applied since the last pause.
@@ -202,7 +209,7 @@ type next uint8
 
 const (
 	nothing next = iota
-	// ownNext is for the pipeline's goroutine, committerNext for the committer.
+	// ownNext selects the pipeline's own goroutine, and committerNext selects the [GroupCommitter].
 	ownNext
 	committerNext
 )

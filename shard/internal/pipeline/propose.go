@@ -126,8 +126,9 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()
 	p.mu.asking = 0
-	// If the pipeline has stopped while a transaction is undecided, fail the writes. Stop has
-	// dropped the queued commit decisions, and the writes must not reach the log without them.
+	// If the pipeline has stopped while a cross-shard transaction is undecided, fail the writes.
+	// They must follow that transaction's commit decision in the log, but Stop has dropped the
+	// queued decisions.
 	stopped, handed := p.mu.stopped, p.mu.handed || p.mu.stopped && len(p.mu.held) > 0
 	if !handed {
 		b.lazy = p.launchLazyLocked(ticket)
@@ -136,7 +137,7 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	p.mu.Unlock()
 	switch {
 	case handed:
-		// The revisions stay unused.
+		// Fail the writes. The revisions that they were assigned are never used.
 		for _, w := range writes {
 			w.Sender.Abandon(p.env.NotOwner())
 		}

@@ -109,8 +109,9 @@ func (p *Pipeline) launchSteps() *batch {
 		if s.Prepare != nil {
 			size += proto.Size(s.Prepare)
 		} else if n < len(p.mu.steps) && p.mu.steps[n].Prepare != nil {
-			// Apply handles a command's Prepares first, so a Prepare that was queued after a
-			// decision must go into a later command.
+			// End the command here. A replica applies all Prepares of a command before its other
+			// steps. So a Prepare that was queued after a commit or abort decision must go into a
+			// later command, to keep their order.
 			break
 		}
 	}
