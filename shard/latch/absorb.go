@@ -71,7 +71,7 @@ func (m *Manager) TryAdd(g *Guard, latches []Latch) bool {
 }
 
 // conflictsLocked reports whether a guard other than g holds or waits for a latch that conflicts
-// with l. p is the point of l's key, or nil.
+// with l. p is the manager's entry for the key of l, or nil if there is none.
 func (m *Manager) conflictsLocked(g *Guard, p *point, l *Latch) (conflicts bool) {
 	if p != nil && (p.last != nil || l.Write && slices.ContainsFunc(p.readers, func(r *Guard) bool { return r != g })) {
 		return true

@@ -15,8 +15,8 @@
 //  4. On a single key, a request only needs to wait for the last writer, or for the readers that
 //     came after that writer, because those wait for everything before them. A queue of n writers
 //     therefore needs n links instead of n squared.
-//  5. A waiting request that is canceled keeps its position as a ghost, and releases itself when
-//     its turn comes. This keeps point 4 true.
+//  5. A waiting request that is canceled keeps its position (as a ghost), and releases itself once
+//     it is no longer blocked. This keeps point 4 true.
 //
 // [Manager.Absorb] lets a holder take over the latches of the request that is next in line, so that
 // both can be committed together. [Manager.TryAdd] gives it that request's latches in another

@@ -33,8 +33,9 @@ const (
 type Guard struct {
 	waiter Waiter
 	state  state
-	// inherited is a temporary flag that inheritBlocked uses to find the guards that wait for both
-	// of its arguments.
+	// inherited is a temporary flag of the function inheritBlocked. When one guard takes over the
+	// latches of a second guard, the flag marks the waiters of the second guard, so that a waiter
+	// of both guards is counted once.
 	inherited bool
 	blockers  int
 	// blocked lists the guards that wait for this one.
@@ -60,7 +61,8 @@ type point struct {
 	refs int
 	// holder is the guard that holds the key for writing.
 	holder *Guard
-	// last is the most recent writer, held or waiting. readers are the unreleased readers after it.
+	// last is the most recent guard that holds or waits for a write latch on the key. readers lists
+	// the guards that requested a read latch after that guard and have not released it.
 	last    *Guard
 	readers []*Guard
 }

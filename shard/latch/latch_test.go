@@ -311,7 +311,7 @@ func TestLatchManagerMatchesReferenceModel(t *testing.T) {
 
 // If two requests have n overlapping range latches each, the second request is queued behind the
 // first only once, not n squared times.
-func TestRequestWithManyLatchesIsQueuedOncePerBlocker(t *testing.T) {
+func TestRequestIsQueuedOnlyOnceBehindHolderOfManyConflictingLatches(t *testing.T) {
 	m, latches := New(), slices.Repeat([]Latch{range1("a", "z", true)}, 1000)
 	var first, second recorder
 	require.Equal(t, Granted, first.acquire(m, latches...))

@@ -5,9 +5,9 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/spanset"
 )
 
-// wideFrom is the number of latches from which a request is wide. The latches of a wide request are
-// merged first, so that each latch in the table is visited once and not once per latch of the
-// request.
+// wideFrom is the number of latches at which a request counts as wide. The overlapping latches of a
+// wide request are merged before the search for conflicts. The search then visits each existing
+// latch once, instead of once for every latch of the request.
 const wideFrom = 16
 
 // Coverage is the set of keys that a request has latched.
