@@ -29,7 +29,8 @@ import (
 // damage is the state of a corrupt replica.
 type damage struct {
 	err error
-	// seen means that Config.Fencing was called. Only the manager's main goroutine uses it.
+	// seen is set once this corruption was reported through the callback Config.Fencing. Only the
+	// manager's main goroutine uses it.
 	seen bool
 	// again is the earliest time for the next attempt to replace the replica, on the monotonic
 	// clock of package monotime.

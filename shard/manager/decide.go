@@ -31,7 +31,8 @@ type observed struct {
 
 	// The remaining fields are set only for a running replica.
 
-	// pending is the child of the replica's pending split, or zero.
+	// pending is the ID of the child shard if the replica has an unfinished split, and otherwise
+	// zero.
 	pending uint64
 	// serving is set if this member is the shard's serving owner. epoch is the epoch of that
 	// ownership.
@@ -74,9 +75,10 @@ const (
 type action struct {
 	kind  kind
 	shard uint64
-	// replica is this member's replica id, for prepare, seed, confirm, start, retire and lost.
+	// replica is the ID of this member's replica. It is set for the action kinds prepare, seed,
+	// confirm, start, retire and lost.
 	replica uint64
-	// child is the split's child shard, for done and abort.
+	// child is the ID of the split's child shard. It is set for the action kinds done and abort.
 	child uint64
 	// first is set for a replica's first start, which uses the shard's initial replica list.
 	first bool
@@ -112,8 +114,8 @@ type replicaID struct{ shard, replica uint64 }
 func decide(v situation) []action {
 	var actions []action
 	byID := make(map[uint64]*kvdpb.Descriptor, len(v.shards))
-	// orphans lists, by parent shard, the children reserved for a split whose initial store no
-	// member has created yet.
+	// orphans maps a parent shard to the child shards that were reserved for a split, but for which
+	// no member has created an initial store yet.
 	orphans := map[uint64][]uint64{}
 	for _, d := range v.shards {
 		byID[d.Shard] = d
@@ -182,7 +184,8 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 	case o.started || o.hasLog:
 		return action{kind: lost, shard: d.Shard, replica: replica}, true
 	case d.Restored && !o.hasSeed && slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica }):
-		// The restored data is missing here, and the log does not contain it.
+		// The shard was restored from a backup, but this member has no store with the restored
+		// data. The raft log does not contain that data, so the replica cannot start.
 		return action{kind: lost, shard: d.Shard, replica: replica}, true
 	case joined:
 		// Start the joining replica, unless it is already being removed again.

@@ -11,7 +11,8 @@
 //  1. Split asks the placement group to reserve the child (BeginSplit), then has the parent's owner
 //     log the split. If the split was not logged, it calls AbortSplit.
 //  2. Each member whose replica of the parent shows the child as pending builds the child's seed
-//     from the frozen span and confirms it (ConfirmSeed).
+//     from the keys that the parent has stopped serving (the frozen span) and confirms it
+//     (ConfirmSeed).
 //  3. The entry that completes a majority of confirmations makes the child live and shrinks the
 //     parent in the range map. Every member then starts the child's raft group. The member that
 //     owns the parent campaigns at once, to avoid waiting for an election timeout.
@@ -36,9 +37,9 @@
 //
 //   - A seed is built, or a replica is started for the first time, only after a linearizable read
 //     of the placement group shows the replica ID in the shard's current descriptor, and never if
-//     the member has a durable mark that this replica ID was started or removed before. So a
-//     parent's store that a crash rewound to before SplitDone cannot bring back a child that has
-//     moved away.
+//     the member has a marker file that shows that this replica ID was started or removed before.
+//     So a parent's store that a crash rewound to before SplitDone cannot bring back a child that
+//     has moved away.
 //   - A replica that is marked as started but has lost its raft log is not started again, because
 //     it may have voted and acknowledged entries.
 //   - A first start uses the shard's initial replica list, however late it happens.
@@ -56,16 +57,18 @@
 //   - The owners exchange no messages. Both shards are on the same members, so each owner observes
 //     the other shard through its local replica, which may lag but is never wrong. If necessary,
 //     the right shard's replicas are moved first.
-//   - Most data is copied before the freeze. Each pass copies the events since the previous pass.
-//     If a compaction has removed events that a pass needs, the copy restarts.
-//   - A sealed copy is never replaced. The right shard does not change between Freeze and Unfreeze,
-//     so all sealed copies of an attempt are equivalent.
+//   - Most data is copied before the right shard stops serving (the freeze). The data is copied in
+//     passes, and each pass copies the events since the previous pass. If a compaction has removed
+//     events that a pass needs, the copy restarts.
+//   - A complete (sealed) copy is never replaced. The right shard does not change between Freeze
+//     and Unfreeze, so all sealed copies of an attempt are equivalent.
 //   - The left owner starts a new epoch after Absorb, without waiting, so that it keeps no
 //     in-memory state that was built for the old range.
-//   - Transactions are settled before the freeze, so none that is anchored in a frozen shard has
-//     committed unnoticed. Inquiries about a transaction with a failed coordinator wait until the
-//     merge ends. The merge in turn waits for the left shard, so the left shard aborts its parts of
-//     such transactions after Surrender.
+//   - Cross-shard transactions are finished before the freeze. So a frozen shard has decided no
+//     commit that another shard has yet to learn of. Queries for the outcome of a transaction with
+//     a failed coordinator wait until the merge ends. The merge in turn waits for the left shard,
+//     so the left shard aborts such transactions once the right shard has given up its keys
+//     (Surrender).
 //   - The remaining time of leases is logged before the shard stops, so leases may live slightly
 //     longer.
 //

@@ -47,8 +47,8 @@ func (m *Manager) follow() {
 	}
 }
 
-// mayGo reports whether a locally owned shard would move to another member once that member is
-// available or a delay has passed.
+// mayGo reports whether a shard that this member owns should have a different owner. Its ownership
+// would then move as soon as the other member is available, or after a delay.
 func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	p := m.cfg.Placement
 	if p.Corrupt(d.GetShard(), m.cfg.Member) {
@@ -60,10 +60,10 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && d.VoterOn(p.Sequencer()) != nil
 }
 
-// home returns the member that should own a shard, or zero if any member may. That is the preferred
-// owner if it is alive, and otherwise the sequencer's member. Members that are stopping, or whose
-// replica has diverged, are avoided. asked means that the ownership transfer should start without
-// the usual delay.
+// home returns the member that should own a shard, or zero if any member may. That is the shard's
+// preferred owner if it is alive, and otherwise the sequencer's member. Members that are stopping,
+// or whose replica has diverged, are avoided. The second result is true if the ownership transfer
+// should start without the usual delay.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
 		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
@@ -142,7 +142,7 @@ type failedHandOver struct {
 func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 	m.background(id, func(ctx context.Context) {
 		err := fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
-		// The previous step may have removed that replica.
+		// Check the target again, because the shard's previous step may have removed that replica.
 		if m.stays(id, to) {
 			err = m.giveTo(ctx, r, to)
 		}

@@ -30,8 +30,8 @@ func openDisk(dir string) (*disk, error) {
 			return nil, fmt.Errorf("create directory of the shards: %w", err)
 		}
 	}
-	// Also sync the parent directory. For a tenant, no other code syncs it, and all stores would be
-	// lost if a crash dropped its entry for dir.
+	// Also sync the parent directory, because no other code does so for a tenant. Otherwise a crash
+	// could lose the directory entry of dir, and with it all stores.
 	return d, errors.Join(durable.SyncDir(dir), durable.SyncDir(filepath.Dir(dir)))
 }
 

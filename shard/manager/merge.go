@@ -242,8 +242,8 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 		return false, fmt.Errorf("%s, to merge shard %d into shard %d: %w", step, g.Right, g.Left, err)
 	}
 	m.log.Info("completed a merge step", zap.String("step", string(step)), zap.Uint64("left", g.Left), zap.Uint64("right", g.Right))
-	// After an update of the placement state, do not run the next step right away. This member sees
-	// the update only once it has applied it.
+	// After a step that updated the placement state, report that the next step should not run right
+	// away. This member's copy of that state may not include the update yet.
 	told := step == mergeTellSurrendered || step == mergeTellDone || step == mergeTellAborted
 	return !told, nil
 }

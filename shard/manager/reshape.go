@@ -37,8 +37,8 @@ const (
 	changeGiveUp change = "give up"
 	// changeHandOver transfers the ownership, because the owner's own replica is being removed.
 	changeHandOver change = "hand over"
-	// changeLetGo reports to placement that the replica under rebuild can be removed, because the
-	// others have a quorum without it.
+	// changeLetGo reports to the placement group that the replica that is being rebuilt can be
+	// removed, because the shard's other replicas have a quorum without it.
 	changeLetGo change = "let go"
 	// changeRemove removes the replica from the raft group.
 	changeRemove change = "remove"
@@ -122,7 +122,8 @@ func successor(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, a
 	return best
 }
 
-// survives reports whether a majority of the voters without r is alive.
+// survives reports whether the group would keep its quorum if r were removed: a majority of the
+// remaining voters must be alive.
 func survives(g multiraft.Membership, r *kvdpb.Replica, alive func(uint64) bool) bool {
 	rest, up := 0, 0
 	for replica, member := range g.Voters {
@@ -294,8 +295,9 @@ func (m *Manager) change(
 	return fmt.Errorf("unknown change %q", step.change)
 }
 
-// canSpare checks that the replica out can be removed. It returns an error unless a majority of the
-// remaining voters satisfy sound and have reached the owner's applied index.
+// canSpare returns an error unless the given replica (out) can be removed safely. A majority of the
+// remaining voters must have reached the owner's applied index, and be on members for which the
+// function sound returns true.
 func (m *Manager) canSpare(
 	ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool,
 ) error {

@@ -12,7 +12,7 @@ import (
 )
 
 // Any owner can resume a move in any phase, from the descriptor and the Raft membership alone.
-func TestNextMembershipChangeFollowsFromDescriptorAndRaft(t *testing.T) {
+func TestMembershipChangesMoveRaftGroupTowardShardDescriptor(t *testing.T) {
 	shape := func(edit func(rs []*kvdpb.Replica)) *kvdpb.Descriptor {
 		d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30, 40)}
 		edit(d.Replicas)
@@ -110,7 +110,7 @@ func TestNewReplicaJoinsOnlyAfterFormerReplicaIsRemoved(t *testing.T) {
 
 // A member may be assigned a new replica of a shard while it still runs its former replica. The
 // former replica's applied index must not count for the new replica.
-func TestCatchUpCheckIgnoresFormerReplicaOnSameMember(t *testing.T) {
+func TestOldReplicaOnSameMemberDoesNotMakeNewReplicaLookCaughtUp(t *testing.T) {
 	answer := &kvdpb.ReplicaStatus{Shard: 2, Replica: 2, AppliedIndex: 100}
 	m := &Manager{cfg: Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}}
 	to := &kvdpb.Replica{Member: 20, Replica: 4}

@@ -66,9 +66,9 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 		if err == nil {
 			return m.awaitLive(ctx, parent.Shard, child.Shard)
 		}
-		// Retry only if the placement group was busy and the shard's replicas have changed since.
-		// The scheduler may start another replica change as soon as the one that m.reserve waited
-		// for has ended.
+		// Retry only if the placement group rejected the split because of another operation on the
+		// shard, and the shard's set of replicas has changed since. m.reserve waits for a running
+		// replica change, but the scheduler may start the next change immediately afterward.
 		if !errors.As(err, &busyError{}) || m.cfg.Placement.Barrier(s.ctx) != nil || m.described(parent.Shard).GetConfig() == config {
 			return nil, nil, s.reason(err)
 		}
@@ -191,7 +191,8 @@ func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descri
 		return m.passSplit(s)
 	})
 	if errors.Is(err, shard.ErrSplitAborted) {
-		// The split was not proposed and never will be, so the next step aborts the reservation.
+		// The split was not proposed and never will be. Forget the proposal, so that the manager's
+		// next step removes the reserved child shard.
 		m.note(r.Shard(), func(known *record) { known.proposed = proposal{} })
 	}
 	if err != nil {

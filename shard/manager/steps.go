@@ -48,8 +48,9 @@ func (m *Manager) step() {
 	m.mergeAll()
 }
 
-// look collects the input of decide for the shard with the ID only, or for all shards if only is 0.
-// When it collects all shards, it does not inspect the disk for those that have a step running.
+// look collects the input for [decide]. It covers the shard with the given ID, or all shards if the
+// ID is 0. When it covers all shards, it does not inspect the disk for shards that have a step
+// running.
 func (m *Manager) look(only uint64) (situation, error) {
 	v := situation{member: m.cfg.Member, shards: m.cfg.Placement.Shards(), local: map[uint64]observed{}}
 	if len(v.shards) == 0 {
@@ -182,8 +183,8 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		}
 		return r.SplitDone(ctx, a.child)
 	case lost:
-		// The decision that the replica is lost was made twice (see wanted), because a concurrent
-		// first start or removal can briefly make a replica look incomplete.
+		// A concurrent first start or removal can briefly make a replica look as if its data were
+		// lost. That is ruled out here, because m.wanted has checked the decision again.
 		desc := m.described(a.shard)
 		if desc == nil {
 			return nil // merged into its neighbor since then
