@@ -74,7 +74,8 @@ type Lease struct {
 	// it started the ReadIndex for this lease.
 	SeqEpoch uint64
 	Begin    time.Duration
-	// Duration is State.ReadLease of the ownership. Zero means LeaseDuration.
+	// Duration is how long the lease lasts, as the owner declared for its epoch
+	// ([State.ReadLease]). Zero means LeaseDuration.
 	Duration time.Duration
 }
 
@@ -112,8 +113,9 @@ type WaitOut struct {
 	lease   time.Duration
 	base    Stamp
 	hasBase bool
-	// provenEpoch is the epoch of a sequencer that responded "not yet serving". That response
-	// proves that the sequencer gives its first clock reading after the owner's claim applied.
+	// provenEpoch is the highest epoch of a sequencer that has told the new owner that it is not
+	// serving yet. Such a sequencer gives out its first clock reading only after the owner's claim
+	// has applied. So no earlier owner can hold a read lease on that sequencer's clock.
 	provenEpoch uint64
 	ready       bool
 }
@@ -138,8 +140,10 @@ func (w *WaitOut) Answer(s Stamp) bool {
 	case s.SeqEpoch == w.provenEpoch:
 		w.ready = true
 	case !w.hasBase:
-		// This sequencer's epoch is above provenEpoch. So it started after the sequencer of
-		// provenEpoch responded "not yet serving", and therefore after the claim applied.
+		// If an earlier sequencer has reported that it was not serving yet (provenEpoch), the wait
+		// is over. This sequencer has a higher epoch, so it started after that report, and
+		// therefore after the owner's claim applied. No earlier owner can hold a read lease on its
+		// clock.
 		if w.provenEpoch != 0 {
 			w.ready = true
 			break

@@ -69,7 +69,7 @@ func TestOwnershipClaimWithStaleEpochIsRejected(t *testing.T) {
 	require.Equal(t, before, s)
 }
 
-func TestClaimReportsWhetherSameProcessOwnedPreviousEpoch(t *testing.T) {
+func TestNewOwnerIsDirectSuccessorOnlyIfSameProcessOwnedLastEpoch(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.True(t, mustClaim(t, &s, 1, 10))
@@ -115,7 +115,7 @@ func TestReadLeaseCoversOnlyItsEpochAndDuration(t *testing.T) {
 	require.False(t, Lease{}.Covers(at(0, 0), 0), "the zero lease covers nothing")
 }
 
-func TestNewOwnerWaitEndsAfterReadLeaseDuration(t *testing.T) {
+func TestNewOwnerMayServeOnceReadLeaseDurationHasPassed(t *testing.T) {
 	w := NewWaitOut(true)
 	require.False(t, w.Answer(at(2, 100)))
 	require.False(t, w.Answer(at(2, 499)))
@@ -124,7 +124,7 @@ func TestNewOwnerWaitEndsAfterReadLeaseDuration(t *testing.T) {
 	require.True(t, NewWaitOut(false).Ready())
 }
 
-func TestNewOwnerWaitEndsEarlyAfterSequencerFailover(t *testing.T) {
+func TestNewOwnerStopsWaitingForReadLeasesAfterSequencerFailover(t *testing.T) {
 	w := NewWaitOut(true)
 	w.NotYetServing(3)
 	require.False(t, w.Answer(at(2, 100)), "late answer of the lost sequencer")
@@ -163,7 +163,7 @@ func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 
 // Once Spares is true, it stays true until the next claim. A member may therefore propose Serving
 // together with its claim.
-func TestRightToSkipReadLeaseWaitLastsUntilNextOwnerChange(t *testing.T) {
+func TestMemberThatNeedNotWaitForReadLeasesStaysExemptUntilNextClaim(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s State
 		number := func() uint64 { return rapid.Uint64Range(1, 3).Draw(t, "number") }

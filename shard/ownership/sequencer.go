@@ -9,7 +9,8 @@ type Grant struct {
 	// First is the first assigned revision. In a response to Current it is the current revision,
 	// and all later assignments are larger.
 	First int64
-	// Stamp is the sequencer's clock and versions at that moment.
+	// Stamp holds the sequencer's clock reading and the versions of the cluster state at the time
+	// of the response.
 	Stamp Stamp
 }
 

@@ -133,10 +133,11 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 }
 
 // Spares reports whether member can claim the next epoch without waiting for read leases to expire.
-// That requires that there was no previous owner, or that the previous owner has served, and so had
-// waited for all earlier leases. The previous owner's own lease is over if it released the shard.
-// It is harmless if that owner was the same member: an earlier run of the process is gone, and the
-// current run claims again only after it has stopped serving.
+// That is the case if there was no previous owner. Otherwise the previous owner must have served,
+// which proves that it had waited for all earlier leases. In addition, its own lease must be
+// harmless. That lease is over if the owner released the shard. It is also harmless if that owner
+// was the same member: an earlier run of the process is gone, and the current run claims again only
+// after it has stopped serving.
 //
 // The result stays true whatever applies before the claim, so the Serving command may follow the
 // claim immediately. If another member's claim applies first, that Serving command makes the other
