@@ -41,13 +41,13 @@ import (
 //     copy from its local replica.
 //  3. Only an owner that has logged Serving can propose Freeze, and it stops serving requests
 //     first. Later owners serve nothing either while the shard is frozen.
-//  4. A shard that freezes has no prepared part and no recorded outcome of a cross-shard
-//     transaction, because they could no longer be queried.
+//  4. A shard that freezes has no prepared cross-shard transaction and no recorded outcome of one,
+//     because they could no longer be queried.
 //  5. A sealed copy is complete and never changes. An owner proposes Surrender only after it has
-//     seen the seal. The copy is made in passes (type copier of package shard). A chunk is accepted
-//     only in sequence and in the current epoch, so all chunks of a pass come from one snapshot. A
-//     marked copy holds every version from its first revision up to the mark. A pass starts from
-//     scratch, or from the mark that is current when its first chunk applies.
+//     seen that the copy is sealed. The copy is made in passes (type copier of package shard). A
+//     chunk is accepted only in sequence and in the current epoch, so all chunks of a pass come
+//     from one snapshot. A marked copy holds every version from its first revision up to the mark.
+//     A pass starts from scratch, or from the mark that is current when its first chunk applies.
 //  6. Unfreeze and Surrender of one attempt exclude each other: the first to apply wins. The left
 //     shard discards its copy only after Unfreeze applied, and absorbs it only after Surrender did.
 //  7. When Absorb applies, every write of the left shard that has requested a revision has applied,

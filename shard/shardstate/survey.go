@@ -13,8 +13,8 @@ import (
 // Survey summarizes what a stopped replica's store and raft log show about its shard.
 // --force-new-cluster uses it.
 type Survey struct {
-	// Begun is set if the store has the shard's state. Otherwise the state must be read from the
-	// log.
+	// Begun is set if the store holds the shard's replicated state. Otherwise that state must be
+	// read from the raft log.
 	Begun bool
 	// Revision is an upper bound on the replica's last revision once it has applied its whole log.
 	// Compacted is the highest compaction revision.

@@ -13,7 +13,7 @@ import (
 
 // A Survey reports the highest revision and the highest compaction revision that occur anywhere in
 // the log.
-func TestOfflineLogScanFindsHighestRevisions(t *testing.T) {
+func TestScanOfRaftLogFindsHighestWriteAndCompactionRevisions(t *testing.T) {
 	s := &Survey{Revision: 5, Compacted: 2}
 	encoded := func(c *kvdpb.ShardCommand) []byte {
 		b, err := proto.Marshal(c)
