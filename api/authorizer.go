@@ -35,9 +35,9 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	r := a.permissionOf(info.FullMethod)
 	switch m := req.(type) {
 	case *pb.LeaseGrantRequest:
-		// Use call even if authentication seems to be disabled. The owner of the lease's shard may
-		// know of newer users and roles than this member, and call then repeats the permission
-		// check.
+		// Go through a.call even if authentication seems to be disabled. The owner of the lease's
+		// shard may know of newer users and roles than this member. In that case, a.call repeats
+		// the permission check.
 		return a.call(ctx, r, req, handler)
 	case *pb.LeaseRevokeRequest:
 		return a.call(ctx, &feature.Permission{Check: a.leaseCheck(ctx, m.ID)}, req, handler)

@@ -30,8 +30,9 @@ const (
 	// outage, that this member's users and roles are current.
 	confirmRetry = 100 * time.Millisecond
 	// confirmTimeout is how long a response is delayed if its data may be newer than this member's
-	// users and roles. If the sequencer stays unreachable that long, then the new data did not come
-	// from a healed partition, and it is safe to send.
+	// copy of the users and roles. A healed partition would also make the sequencer reachable
+	// again. So if the sequencer stays unreachable for this long, the new data did not arrive
+	// through a healed partition, and it is safe to send.
 	confirmTimeout = 3 * time.Second
 )
 
@@ -42,8 +43,9 @@ type outage struct {
 	// before and after are the versions of the users and roles at the start and the end of the
 	// outage. after is valid only once the channel over is closed.
 	before, after uint64
-	// These channels are closed as the outage progresses: measured when revision has been set,
-	// regained when the sequencer responds again, and over when the outage ends.
+	// These channels mark the phases of the outage. The channel measured is closed once o.revision
+	// is set. The channel regained is closed when the sequencer responds again. The channel over is
+	// closed when the outage ends.
 	measured, regained, over chan struct{}
 	// revision is the highest revision that clients may read with the permissions from before the
 	// outage.
@@ -150,8 +152,8 @@ func (g *outageGuard) checkRead(ctx context.Context, revision int64) error {
 }
 
 // awaitRevision waits until clients may read data of the given revision, but for at most
-// confirmTimeout. It deliberately takes no context: the wait continues after a client with a
-// shorter timeout has given up, so that the client's retry succeeds.
+// confirmTimeout. It deliberately takes no context. A client with a shorter timeout may give up,
+// but the wait still completes and marks the revision as readable, so the client's retry succeeds.
 func (o *outage) awaitRevision(revision int64) error {
 	timer := time.NewTimer(confirmTimeout)
 	defer timer.Stop()
@@ -217,8 +219,9 @@ type outageStream struct {
 	guard *outageGuard
 	// opened is the version of the users and roles when the stream was opened.
 	opened uint64
-	// checked is the most recent outage that this stream has already been checked against, or that
-	// ended before the stream was opened.
+	// checked is the last outage (loss of contact with the sequencer) that needs no further
+	// permission check on this stream. Either the stream was already checked after it, or it ended
+	// before the stream was opened.
 	checked *outage
 }
 

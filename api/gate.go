@@ -101,8 +101,9 @@ func (g *gate) check(ctx context.Context, a feature.Availability) error {
 	return nil
 }
 
-// availability returns whether a request needs quorum, and whether learners serve it. That is the
-// policy of its method (ofMethod), unless the client asks for a non-linearizable read.
+// availability returns whether a request needs quorum, and whether learners serve it. The result is
+// the default of the request's method (ofMethod), unless the client asks for a non-linearizable
+// read.
 func availability(req any, ofMethod feature.Availability) feature.Availability {
 	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
 		return feature.OnLearners
@@ -154,8 +155,8 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	return resp, err
 }
 
-// trackedStream is a server stream with a replaced context, through which the gate type can cancel
-// the stream.
+// trackedStream is a server stream with a cancelable context, so that the server can end the
+// stream, for example when quorum is lost.
 type trackedStream struct {
 	grpc.ServerStream
 	ctx context.Context

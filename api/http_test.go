@@ -83,7 +83,7 @@ func TestLearnersAreNotReady(t *testing.T) {
 }
 
 // /readyz fails until the replicas have caught up. /livez depends only on the local process.
-func TestReadinessWaitsForReplicas(t *testing.T) {
+func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 	lacks, stuck := errors.New("the replica of shard 7 has not caught up"), error(nil)
 	f := newFixture(t, func(c *Config) {
 		c.Ready = func() error { return lacks }

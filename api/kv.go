@@ -103,8 +103,9 @@ func kvMethod[T any, M interface {
 	}
 }
 
-// serve admits and executes a KV request, and fills in reply. The memory and concurrency slot of
-// the request are tracked in the admission.Request of ctx if there is one, and in own otherwise.
+// serve admits and executes a KV request, and fills in reply. It tracks the request's memory and
+// concurrency slot in the admission.Request stored in ctx. If ctx has none, it uses the parameter
+// own.
 func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, own *admission.Request) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err

@@ -23,44 +23,52 @@ const (
 	connectionBytes = 48 << 10
 	callBytes       = 16 << 10
 	streamBytes     = 32 << 10
-	// waiterBytes is a call that waits for a lock or an election, with its internal client.
+	// waiterBytes is the estimated memory of a call that waits for a lock or an election, including
+	// the in-process etcd client that the call uses.
 	waiterBytes = 96 << 10
-	// listBytes is reserved for a list whose size is not known before it is complete.
+	// listBytes is the memory reserved in advance for a response that contains a list of unknown
+	// size.
 	listBytes = 1 << 20
-	// chunkBytes is a chunk of a stream of keys that ends with a value of the largest default size.
-	// Besides the encoded chunk, such a stream holds decodedChunks: the same one, and the next.
+	// chunkBytes is the estimated size of one chunk of a key stream, if the chunk ends with a value
+	// of the default maximum size. decodedChunks is how many decoded chunks a stream holds in
+	// addition to the encoded one: the chunk that is being sent, and the next.
 	chunkBytes    = 2 << 20
 	decodedChunks = 2
-	// responseOverhead is what gRPC keeps for a response that the client has not read.
+	// responseOverhead is the estimated memory that gRPC needs, in addition to the message, for a
+	// response that the client has not read yet.
 	responseOverhead = 1 << 10
-	// Headers and requests up to smallBytes are included in callBytes.
+	// Headers and requests of up to smallBytes are not charged separately, because the fixed charge
+	// per call (callBytes) covers them.
 	smallBytes = 4 << 10
 )
 
 const (
-	// tenantWindow is how much of a request a tenant's client can send before the call has memory
-	// for the request. It is the smallest window that gRPC supports.
+	// tenantWindow is the HTTP/2 flow control window of a tenant's streams. It limits how many
+	// bytes a client can send before memory is reserved for its request. gRPC supports no smaller
+	// window.
 	tenantWindow = 64 << 10
-	// freeReceivers is how many requests of a tenant can be received at a time without a
-	// reservation, so that a quiet tenant never waits.
+	// freeReceivers is how many requests of a tenant can be received concurrently without reserving
+	// memory first, so that a lightly loaded tenant never waits.
 	freeReceivers = 4
 )
 
-// tenantMemory charges the memory that a tenant's clients occupy to the tenant's budget, according
-// to each policy. This file handles unary calls.
+// tenantMemory counts the memory that a tenant's clients occupy against the tenant's budget,
+// according to each method's policy. This file handles unary calls.
 type tenantMemory struct {
 	*room.Budget
 	admit      *admission.Control
 	maxMessage int64
 	features   *featureSet
-	// receivers counts the calls that use one of the freeReceivers.
+	// receivers counts the calls that are receiving their request without a memory reservation. The
+	// limit is freeReceivers.
 	receivers atomic.Int32
 	// gatewayCalls maps IDs to the *httpCall of each request that the JSON gateway is serving.
 	gatewayCalls sync.Map
 	lastCall     atomic.Uint64
 }
 
-// admitConn charges a connection until it is closed. m may be nil.
+// admitConn counts a connection against the tenant's memory budget until the connection is closed.
+// It returns an error if the budget is used up. m may be nil.
 func (m *tenantMemory) admitConn(conn net.Conn) (net.Conn, error) {
 	if m == nil {
 		return conn, nil
@@ -80,7 +88,8 @@ func (m *tenantMemory) admitConn(conn net.Conn) (net.Conn, error) {
 	return &vouched, nil
 }
 
-// tap charges large headers, and links a call of the JSON gateway to its HTTP request.
+// tap runs before each gRPC call. It counts large headers against the tenant's memory budget. For a
+// call from the JSON gateway, it also adds the originating HTTP request to the context.
 func (m *tenantMemory) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if bytes := headerBytes(info.Header); bytes > smallBytes {
 		headers := &admission.Request{Control: m.admit}
@@ -106,8 +115,9 @@ func headerBytes(header map[string][]string) (bytes int64) {
 	return bytes
 }
 
-// chargedRegistrar registers services so that their unary calls are charged. An interceptor could
-// not do that, because it runs after the request has been received.
+// chargedRegistrar registers gRPC services with handlers that count each unary call against the
+// tenant's memory budget. An interceptor could not do that, because it runs only after the request
+// has been received.
 type chargedRegistrar struct {
 	grpc.ServiceRegistrar
 	memory *tenantMemory
@@ -135,7 +145,7 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.ServiceRegistrar.RegisterService(&charged, impl)
 }
 
-// unaryCall is one unary call of a tenant.
+// unaryCall tracks the memory of one unary call to a tenant.
 type unaryCall struct {
 	admission.Request
 	memory *tenantMemory
@@ -144,7 +154,7 @@ type unaryCall struct {
 	dec    func(any) error
 }
 
-// receive admits the call and decodes its request.
+// receive counts the call against the tenant's memory budget, and decodes its request.
 func (c *unaryCall) receive(req any) error {
 	bytes, use := int64(callBytes), room.ForCall
 	if c.holds == feature.HoldsWaiter {
@@ -162,8 +172,8 @@ func (c *unaryCall) receive(req any) error {
 	return c.AwaitUnread(c.ctx)
 }
 
-// decode receives the request. Its size is not known before that, so memory is reserved for the
-// largest possible request and then adjusted.
+// decode receives and decodes the request. The request's size is not known in advance, so decode
+// reserves memory for the largest possible request, and adjusts the reservation afterwards.
 func (c *unaryCall) decode(req any) error {
 	m, conn := c.memory, connOf(c.ctx)
 	if call := httpCallOf(c.ctx); call != nil && call.reserved != nil {
@@ -194,7 +204,8 @@ func (c *unaryCall) decode(req any) error {
 	if conn != nil {
 		conn.backlog.unread.Add(-size)
 	}
-	// A request exists at least twice: as it was received, and in the raft log or a peer's queue.
+	// Charge twice the request's size, because it is in memory at least twice: as it was received,
+	// and in the Raft log or the send queue to a peer.
 	switch waits := size > smallBytes && c.holds == feature.HoldsKeys; {
 	case waits && c.Body != nil:
 		c.Body.Resize(2 * size)
@@ -209,9 +220,10 @@ func (c *unaryCall) decode(req any) error {
 	return c.Charge(c.ctx, 2*size, room.ForCall)
 }
 
-// respond charges a response's memory until it is written. Large KV responses are already charged.
-// Small responses are summed per connection, and the one that takes the sum to room.Step is charged
-// for all of them.
+// respond counts a response against the tenant's memory budget until the response is written. It
+// skips large KV responses, which are already counted. Small responses are counted in batches:
+// their sizes are summed per connection, and the response that brings the sum to room.Step is
+// charged for the whole sum.
 func (c *unaryCall) respond(resp any) any {
 	reply, _ := resp.(*codec.Reply)
 	if reply != nil && reply.Sent != nil {

@@ -41,7 +41,7 @@ func TestBurstOfSmallRequestsWaitsForMemory(t *testing.T) {
 	f.awaitMemory("all memory is released", isZero)
 }
 
-func TestBacklogRejectsOnlyCallsThatDoNotFit(t *testing.T) {
+func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing.T) {
 	for name, c := range map[string]struct{ calls, bytesPerCall, minKept int64 }{
 		"large requests":                     {calls: 1000, bytesPerCall: tenantWindow, minKept: 300},
 		"tiny requests that fill the budget": {calls: 2048, bytesPerCall: 100, minKept: 2000},
@@ -76,7 +76,7 @@ func TestBacklogRejectsOnlyCallsThatDoNotFit(t *testing.T) {
 	}
 }
 
-func TestTimeToLiveDoesNotWaitForLists(t *testing.T) {
+func TestLeaseTimeToLiveSucceedsWhenResponseMemoryIsFull(t *testing.T) {
 	f, _, conn := smallTenant(t, nil)
 	for {
 		a, _ := f.server.room.Reserve(listBytes, nil)

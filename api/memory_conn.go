@@ -10,17 +10,18 @@ import (
 	"github.com/kvd-io/kvd/internal/room"
 )
 
-// backlog charges the bytes that gRPC has buffered for the calls of one connection that wait for
-// memory. A client can send tenantWindow bytes for each such call, but most requests are far
-// smaller, and gRPC does not reveal how much it holds. So the charge is what the connection has
-// received and no call has decoded, up to tenantWindow for each waiting call.
+// backlog accounts for the request bytes that gRPC has buffered on one connection while calls wait
+// for memory. gRPC does not reveal that amount. A client can send tenantWindow bytes per waiting
+// call, but most requests are far smaller. So backlog charges the tenant for the bytes that the
+// connection has received but not yet decoded, up to tenantWindow per waiting call.
 type backlog struct {
-	// unread estimates the bytes that were received and not decoded. It is too high, because it
-	// includes headers and the messages of streams, and settleLocked trims it.
+	// unread estimates the bytes that were received but not yet decoded. The estimate is too high,
+	// because it includes headers and stream messages, so settleLocked caps it.
 	unread atomic.Int64
-	// active is set while calls are waiting.
+	// active is true while any call on this connection is waiting for memory.
 	active atomic.Bool
-	// flow lets the connection take turns with others in the queue for memory.
+	// flow identifies this connection in the queue for memory, which serves connections
+	// round-robin.
 	flow room.Flow
 
 	mu      sync.Mutex
@@ -39,7 +40,8 @@ func (b *backlog) received(bytes int) {
 	}
 }
 
-// during calls wait, and cancels it with room.ErrExhausted if the backlog does not fit the account.
+// during calls the function wait, and meanwhile charges the connection's buffered bytes to account.
+// If those bytes do not fit, the wait is canceled with room.ErrExhausted.
 func (b *backlog) during(ctx context.Context, account *room.Account, wait func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -62,12 +64,14 @@ func (b *backlog) during(ctx context.Context, account *room.Account, wait func(c
 	return err
 }
 
-// settleLocked updates the charge, and rejects the newest calls until it fits. Those calls release
-// their own memory only later, so it counts as freed already.
+// settleLocked updates the tenant's charge for the connection's buffered bytes. While the charge
+// does not fit, it rejects the newest waiting call. A rejected call releases its own memory only
+// later, so settleLocked treats that memory as already free.
 func (b *backlog) settleLocked() {
 	for freed := int64(0); ; freed += callBytes {
 		windows, unread := int64(b.waiting.Len())*tenantWindow, b.unread.Load()
-		// Calls whose handlers have not started yet can account for another connWindow.
+		// Cap the estimate at the most that gRPC can have buffered: one stream window per waiting
+		// call, plus connWindow for calls whose handlers have not started yet.
 		b.unread.Add(min(max(unread, 0), windows+connWindow) - unread)
 		more := min(max(unread, 0), windows) - b.charged
 		if more <= freed {

@@ -24,35 +24,42 @@ import (
 )
 
 const (
-	// gatewayCallHeader tells the gRPC server which HTTP request a call of the gateway belongs to.
+	// gatewayCallHeader is the gRPC header that links a call from the JSON gateway to the HTTP
+	// request that caused it.
 	gatewayCallHeader = "kvd-gateway-call"
-	// gatewayCopies is the memory that a response takes on its way through the gateway, as a
-	// multiple of its size: received, decoded, and encoded as JSON in a growing buffer.
+	// gatewayCopies is the memory that a response needs in the JSON gateway, as a multiple of its
+	// size. The gateway holds the received bytes, the decoded message, and the JSON text in a
+	// growing buffer.
 	gatewayCopies = 6
-	// bodyCopies is the same for the body of an HTTP request.
+	// bodyCopies is the memory that the body of an HTTP request needs, as a multiple of its size.
 	bodyCopies = 3
-	// writeStep is how much is written to a client between two reports of progress.
+	// writeStep is the maximum number of bytes per write to a client. Progress is recorded after
+	// each write, so that a slow client is not mistaken for a stalled one.
 	writeStep = 128 << 10
 )
 
-// httpCall is the memory of one HTTP request to a tenant, and its ResponseWriter.
+// httpCall wraps the ResponseWriter of one HTTP request to a tenant, and tracks the memory that the
+// request uses.
 type httpCall struct {
 	http.ResponseWriter
 	memory *tenantMemory
 	// ctx ends with the request.
 	ctx context.Context
-	// id is set for requests to the JSON gateway.
+	// id identifies a request to the JSON gateway in the gRPC calls that the gateway makes for it.
+	// It is empty for other HTTP requests.
 	id     string
 	abort  func()
 	body   *room.Hold
 	sender *room.Sender
-	// response is set once the gateway has a large response, which holds memory until the request
-	// ends.
+	// response is the memory reservation of a large response that passes through the JSON gateway,
+	// or nil. It is released when the HTTP request ends.
 	response atomic.Pointer[room.Answer]
 	written  atomic.Int64
-	// reserved is the memory of a large body and of the gRPC request that is made from it, or nil.
+	// reserved is the memory reservation for a large request body and for the gRPC request that is
+	// built from it, or nil.
 	reserved *room.Answer
-	// turn is held while the gateway parses a large request or encodes a large response.
+	// turn is the concurrency slot that the JSON gateway holds while it parses a large request or
+	// encodes a large response.
 	turn atomic.Pointer[admission.Turn]
 }
 
@@ -64,7 +71,8 @@ func httpCallOf(ctx context.Context) *httpCall {
 	return call
 }
 
-// copiesOf returns how many times the response to a call is in memory before the client has it.
+// copiesOf returns the memory that a call's response needs while it is being sent, as a multiple of
+// the response's size.
 func copiesOf(ctx context.Context) int64 {
 	if call := httpCallOf(ctx); call != nil && call.id != "" {
 		return gatewayCopies
@@ -72,7 +80,8 @@ func copiesOf(ctx context.Context) int64 {
 	return 1
 }
 
-// serveHTTP charges a tenant for the requests that next serves, according to the route's cost.
+// serveHTTP wraps an HTTP handler so that each request counts against the tenant's memory budget
+// and, depending on the route, against its traffic limit.
 func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		cost := m.features.routeCosts[firstSegment(r.URL.Path)]
@@ -115,8 +124,9 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 	})
 }
 
-// receive charges the body of a request. It reads a large JSON body and then waits for a turn, so
-// that the turn covers the parsing and does not depend on the client.
+// receive counts the request body against the tenant's memory budget. A large JSON body also needs
+// a concurrency slot for parsing. receive reads such a body before it waits for the slot, so that a
+// slow client cannot keep the slot occupied.
 func (c *httpCall) receive(r *http.Request, held *admission.Request) error {
 	size := r.ContentLength
 	large := size >= admission.LargeMessage && c.id != ""
@@ -148,7 +158,8 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) error {
 	return err
 }
 
-// keepTurn takes over the turn of a request, until the gateway has finished its step.
+// keepTurn moves the concurrency slot of r to this HTTP call, which holds it until the JSON gateway
+// has finished parsing or encoding.
 func (c *httpCall) keepTurn(r *admission.Request) {
 	c.turn.Swap(r.Turn).Release()
 	if r.Turn = nil; c.ctx.Err() != nil {
@@ -184,7 +195,8 @@ func (c *httpCall) chargeBody(bytes int64) error {
 	return c.body.Grow(bodyCopies*bytes, use)
 }
 
-// consumed releases the part of the body that a stream has received as a message of some size.
+// consumed is called when a stream has decoded a message of the given size from the request body.
+// It releases the memory that was charged for that part of the body.
 func (c *httpCall) consumed(size int64) {
 	const prefix = 5 // of each gRPC message
 	if c.id != "" {  // the gateway reads one message at a time
@@ -205,7 +217,8 @@ func (c *httpCall) read(from io.Reader, p []byte) (int, error) {
 	return n, err
 }
 
-// write holds memory for p, and records whether the client reads.
+// write writes p to the client, and counts p against the tenant's memory budget in the meantime. It
+// records the progress of the write, so that a client that has stopped reading can be detected.
 func (c *httpCall) write(to io.Writer, p []byte) (n int, err error) {
 	c.endTurn()
 	c.written.Add(int64(len(p)))
@@ -237,7 +250,7 @@ func (c *httpCall) Write(p []byte) (int, error) { return c.write(c.ResponseWrite
 // Flush implements http.Flusher.
 func (c *httpCall) Flush() { _ = http.NewResponseController(c.ResponseWriter).Flush() }
 
-// Unwrap serves http.ResponseController.
+// Unwrap returns the underlying ResponseWriter, for http.ResponseController.
 func (c *httpCall) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 // Hijack implements http.Hijacker, for WebSockets.
@@ -264,8 +277,9 @@ type chargedSocket struct {
 func (s chargedSocket) Read(p []byte) (int, error)  { return s.call.read(s.Conn, p) }
 func (s chargedSocket) Write(p []byte) (int, error) { return s.call.write(s.Conn, p) }
 
-// tenantGatewayOptions make the gateway name the HTTP request of each call, and keep it from
-// buffering what a client has not read.
+// tenantGatewayOptions returns the dial options for a tenant's JSON gateway. They tag each gRPC
+// call with the ID of its HTTP request. They also keep the flow control window small, so that the
+// gateway does not buffer responses that a client has not read.
 func tenantGatewayOptions() []grpc.DialOption {
 	named := func(ctx context.Context) context.Context {
 		if call := httpCallOf(ctx); call != nil {

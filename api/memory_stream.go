@@ -14,15 +14,18 @@ import (
 )
 
 const (
-	// maxUnwritten is how much of a stream gRPC may have queued when SendMsg returns. The memory of
-	// larger messages stays with the sender, who is charged for it, until they are written.
+	// maxUnwritten is how many bytes of a stream may still be queued in gRPC when SendMsg returns.
+	// Beyond that, SendMsg blocks until the message is written, so that the message's memory stays
+	// charged to the tenant.
 	maxUnwritten = 16 << 10
-	// frameOverhead is what gRPC keeps for each queued message.
+	// frameOverhead is the estimated memory that gRPC needs for each queued message, in addition to
+	// the message itself.
 	frameOverhead = 128
 )
 
-// interceptStream charges a stream. It must be the outermost interceptor, so that it sees only the
-// time that a stream waits for its client.
+// interceptStream counts a stream against the tenant's memory budget. It must be the outermost
+// interceptor. Otherwise it would mistake time spent in other interceptors for time spent waiting
+// for a slow client.
 func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
 	s := &chargedStream{ServerStream: ss, memory: m, holds: m.features.policies.of(info.FullMethod).Memory, abort: abortOf(ctx)}
@@ -44,19 +47,21 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 	return handler(srv, s)
 }
 
-// chargedStream is a stream of a tenant's client.
+// chargedStream is a gRPC stream whose messages count against a tenant's memory budget.
 type chargedStream struct {
 	grpc.ServerStream
 	memory *tenantMemory
 	holds  feature.Memory
 	abort  func()
-	// request is the memory of the last message that was received.
+	// request is the memory reservation for the most recently received message.
 	request *room.Hold
-	// held has a Response, for the chunks in flight, once a stream of keys has its first request.
+	// held tracks the resources that the stream has acquired. On a stream of keys, held.Response
+	// reserves memory for the chunks in flight, once the first request has arrived.
 	held admission.Request
-	// sender is set for streams of events.
+	// sender detects a client that has stopped reading. It is nil unless the stream sends events.
 	sender *room.Sender
-	// unwritten is how much was sent since gRPC's queue was last known to be empty.
+	// unwritten is the number of bytes passed to gRPC since its send queue was last known to be
+	// empty.
 	unwritten int
 }
 
@@ -74,7 +79,8 @@ func (s *chargedStream) RecvMsg(m any) error {
 			return err
 		}
 	}
-	// A sorted range is built in one piece, and reserves its own memory.
+	// Reserve memory for chunks only once, and only for a stream in key order. A range with another
+	// sort order is built in one piece, and reserves its own memory.
 	if r, _ := m.(*pb.RangeRequest); s.holds != feature.HoldsChunks || s.held.Response != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
 		return nil
 	}
@@ -104,7 +110,8 @@ func (s *chargedStream) SendMsg(m any) error {
 	return s.held.Await(ctx, admission.StreamRead, 1)
 }
 
-// send sends a message, and waits until it is written if gRPC may have queued much.
+// send sends a message. If gRPC may have queued maxUnwritten bytes or more, send also waits until
+// the message is written.
 func (s *chargedStream) send(m any, size int) error {
 	if s.sender != nil {
 		s.sender.Begin()

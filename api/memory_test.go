@@ -51,9 +51,9 @@ func (f *fixture) awaitMemory(why string, holds func(bytes int64) bool) {
 
 func isZero(bytes int64) bool { return bytes == 0 }
 
-// TestEveryMethodAndRouteIsCharged calls everything that is registered, with a budget that is used
-// up.
-func TestEveryMethodAndRouteIsCharged(t *testing.T) {
+// TestEveryMethodAndRouteIsRejectedWhenTenantMemoryIsUsedUp calls everything that is registered,
+// with a budget that is used up.
+func TestEveryMethodAndRouteIsRejectedWhenTenantMemoryIsUsedUp(t *testing.T) {
 	cfg, budget := withAllFeatures(t), room.NewPools(256<<20).Open()
 	cfg.Tenancy.Memory = budget
 	s, err := New(cfg)
@@ -148,7 +148,7 @@ func (endlessStream) RangeStream(_ context.Context, _ *pb.RangeRequest, send fun
 	}
 }
 
-func TestStalledRangeStreamsHoldTheirShare(t *testing.T) {
+func TestStalledRangeStreamsStayWithinResponseMemoryBudget(t *testing.T) {
 	f, _, conn := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = endlessStream{c.Router.(*fakeRouter)}, 8<<20 })
 	for range 20 {
 		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
@@ -171,7 +171,7 @@ func TestRangeStreamsOfLargeValuesFitIntoTheResponseMemory(t *testing.T) {
 	require.Eventually(t, func() bool { return streams-f.server.room.Stats().Waiting <= (roomBytes+exemptBytes)/streamBytes }, time.Minute, time.Millisecond)
 }
 
-func TestGatewayIsChargedForItsCopies(t *testing.T) {
+func TestJSONGatewayBuffersCountAgainstTenantMemoryBudget(t *testing.T) {
 	f, _, _ := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = longLists{c.Router.(*fakeRouter)}, 8<<20 })
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	list := func(limit int64) (int, []byte) {

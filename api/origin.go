@@ -16,7 +16,8 @@ func ownPath(path string) bool {
 	return !etcd || gateway.Own(path)
 }
 
-// names reports whether the set contains the name itself. Unlike has, it ignores the wildcard "*".
+// names reports whether the set lists the given name explicitly. Unlike the method has, it does not
+// treat "*" as a wildcard.
 func (s nameSet) names(name string) bool { return name != "*" && slices.Contains(s, name) }
 
 // crossOrigin reports whether a request for a kvd-specific path comes from a web page of another

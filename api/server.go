@@ -147,7 +147,8 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// openHTTP creates the HTTP servers. New calls it for the host cluster, and Take for a tenant.
+// openHTTP creates the HTTP servers. For the host cluster, New calls it. For a tenant, Server.Take
+// calls it on demand.
 func (s *Server) openHTTP() (err error) {
 	if err := s.registerMetrics(); err != nil {
 		return err
@@ -170,7 +171,8 @@ func (s *Server) openHTTP() (err error) {
 	}
 	s.httpServer, s.metrics = s.newHTTPServer(s.cfg.Tenancy.checkHost(pages)), s.newHTTPServer(s.httpHandler(true))
 	if s.cfg.Tenancy.Tenant {
-		// The host has already terminated TLS.
+		// Accept HTTP/2 without TLS, because the host terminates TLS before it hands a connection
+		// to a tenant.
 		s.httpServer.Protocols = &http.Protocols{}
 		s.httpServer.Protocols.SetHTTP1(true)
 		s.httpServer.Protocols.SetUnencryptedHTTP2(true)

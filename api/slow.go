@@ -38,8 +38,9 @@ type slowLog struct {
 	// recent keeps the slowest recent requests, and user returns the user of a request.
 	recent *slowest.List[*kvdpb.SlowRequest]
 	user   func(ctx context.Context) string
-	// These fields limit the rate of warnings. count is the number of warnings in the Unix second
-	// given by second. omitted is the number suppressed since the last logged warning.
+	// These fields limit the rate of warnings. The field second is the current Unix time in
+	// seconds, and count is the number of warnings within that second. omitted is the number of
+	// warnings suppressed since the last logged one.
 	second, count, omitted atomic.Int64
 }
 

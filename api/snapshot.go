@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// snapshotChunk is the data in one message of a snapshot. It is larger than etcd's 32 KiB, which
-// saves CPU on both sides, and leaves room for the other fields in a pooled buffer of 256 KiB.
+// snapshotChunk is the number of data bytes in one snapshot message. It is larger than etcd's 32
+// KiB, which saves CPU on both sides. It is just below 256 KiB, so that the whole message fits into
+// a pooled buffer of that size.
 const snapshotChunk = 255 << 10
 
 // Snapshot implements pb.MaintenanceServer. It sends the file in chunks, and then its SHA-256.
@@ -32,7 +33,8 @@ func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerSt
 		return snapshotError(err)
 	}
 	defer func() {
-		// A file that could not be removed is removed at the next start.
+		// Ignore the error. If Close cannot delete the snapshot file, the member deletes it at its
+		// next start.
 		_ = f.Close()
 	}()
 	w.version, w.left = f.Version(), f.Size
@@ -90,13 +92,14 @@ const (
 	// trickleEvery is how often the client gets a byte while the file is built, so that proxies do
 	// not close the connection as idle.
 	trickleEvery = 2 * time.Second
-	// trickleShare slows down the sending of bytes during a long build: the interval between two
-	// bytes grows to the elapsed time divided by trickleShare. The bytes of the first page then
-	// last for twelve hours.
+	// trickleShare slows down the keep-alive bytes that are sent while a snapshot is being built.
+	// The interval between two bytes grows to the elapsed time divided by trickleShare. At that
+	// rate, the file's first page has enough bytes for twelve hours.
 	trickleShare = 1000
 )
 
-// trickle sends a page byte by byte until ctx is canceled. It never sends the last byte.
+// trickle keeps the connection alive by slowly sending a page of the snapshot file, one byte at a
+// time, until ctx is canceled. It never sends the page's last byte.
 func (w *snapshotWriter) trickle(ctx context.Context, page []byte) error {
 	began := time.Now()
 	for ; len(page) > 1; page = page[1:] {
@@ -168,8 +171,8 @@ func (w *snapshotWriter) flush() error {
 	if w.left < 0 {
 		return errors.New("the file is longer than expected")
 	}
-	// Skip the bytes that trickle has already sent. They are all in the first chunk, which is
-	// longer than the first page.
+	// Skip the keep-alive bytes that were sent while the file was being built. They come from the
+	// file's first page, so they are all in the first chunk.
 	b, w.ahead = b[min(w.ahead, len(b)):], 0
 	return w.send(&pb.SnapshotResponse{RemainingBytes: uint64(w.left), Blob: b, Version: w.version})
 }

@@ -17,7 +17,7 @@ import (
 
 // While the snapshot is being built, the client gets at least one byte per minute, for up to 12
 // hours. In the end it has received exactly the file.
-func TestSnapshotSendsBytesWhileBuilding(t *testing.T) {
+func TestSnapshotStreamSendsKeepAliveBytesWhileFileIsBuilt(t *testing.T) {
 	page := etcdfile.FirstPage()
 	file := append(bytes.Clone(page), bytes.Repeat([]byte("rows"), snapshotChunk)...)
 	for _, took := range []time.Duration{0, time.Millisecond, time.Minute, 12 * time.Hour, 100 * time.Hour} {

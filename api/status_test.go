@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWorkCountsAllAndFailedKVRequests(t *testing.T) {
+func TestRequestStatisticsCountTotalAndFailedKVRequests(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	for range 3 {

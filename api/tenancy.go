@@ -38,7 +38,7 @@ type Tenancy struct {
 	// runtime metrics.
 	Tenant bool
 	// Whose reports which cluster a host name refers to. The name may include a port. If Whose is
-	// nil, every name is treated as AnybodysName.
+	// nil, no name identifies a particular cluster (see AnybodysName).
 	Whose func(host string) Name
 	// AdmitWatch returns an error if no watch may be created now. If it is nil, all watches are
 	// admitted.

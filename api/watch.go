@@ -36,8 +36,8 @@ type watchServer struct {
 	admit func() error
 }
 
-// Watch implements pb.WatchServer. This goroutine sends and another one receives, because Recv does
-// not return before the call has ended.
+// Watch implements pb.WatchServer. It sends responses in this goroutine and receives requests in
+// another one, because a blocked Recv cannot be interrupted until the handler has returned.
 func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
@@ -65,7 +65,7 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 	}
 	switch {
 	case err == nil:
-		// The hub was closed.
+		// The watch hub was closed, so report that the server has stopped.
 		return rpctypes.ErrGRPCStopped
 	case errors.Is(err, context.Canceled), status.Code(err) == codes.Canceled:
 		return rpctypes.ErrGRPCWatchCanceled
@@ -134,9 +134,9 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		}
 	}
 	if service := s.admission.Auth; service != nil {
-		// If users or roles change while this watch is being created, guardedStreams may recheck
-		// the stream before the watch is added to it. In that case, recheck the stream again
-		// afterwards.
+		// When users or roles change, the permissions of all watches are checked again. That check
+		// can miss a watch that is still being created. So if they change during this call, repeat
+		// the check at the end.
 		before := service.Rules().Version()
 		defer func() {
 			if rules := service.Rules(); rules.Version() != before {

@@ -20,7 +20,8 @@ type webCalls struct {
 	running sync.RWMutex
 }
 
-// or returns a handler that serves gRPC calls, and passes all other HTTP requests to pages.
+// or returns a handler that serves gRPC calls itself, and passes all other HTTP requests to the
+// given handler.
 func (c *webCalls) or(pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !isGRPC(r) {
