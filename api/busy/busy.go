@@ -34,8 +34,8 @@ type Sampler struct {
 	// requests that the sample represents. It must be set before the first request, and must not
 	// keep the key.
 	Seen func(key []byte, write bool, weight float64)
-	// SeenFrom is like Seen, but also receives the client's host and user name, which are empty if
-	// unknown.
+	// SeenFrom is a callback for each sampled request, like the field Seen. It also receives the
+	// client's host and user name, which are empty if unknown.
 	SeenFrom func(key []byte, write bool, weight float64, client, user string)
 
 	// User, if set, returns the user of a sampled request, or "". It must be set before the first
@@ -49,14 +49,16 @@ type Sampler struct {
 	mu struct {
 		sync.Mutex
 		prefixes, clients, users tally
-		// notes counts the samples since the last tick. last is the time of that tick.
+		// notes counts the samples since the rates were last computed. The field last is the time
+		// of that computation.
 		notes int
 		last  time.Time
 	}
 }
 
-// rates holds the traffic of one prefix, client or user, as [reads, writes] pairs. now has the
-// counts since the last tick. before has the smoothed rates per second as of that tick.
+// rates holds the traffic of one prefix, client or user, as [reads, writes] pairs. The field now
+// counts the requests since the rates were last computed. The field before holds the smoothed rates
+// per second from that computation.
 type rates struct{ now, before [2]float64 }
 
 func (r *rates) weight() float64 { return r.now[0] + r.now[1] + r.before[0] + r.before[1] }
