@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 )
 
-// Codec implements encoding.CodecV2.
+// Codec is the gRPC codec of the client port. It implements encoding.CodecV2.
 type Codec struct {
 	// Bytes, if set, counts the bytes of all encoded and decoded messages.
 	Bytes *Bytes
@@ -40,7 +40,7 @@ type Request struct {
 type Reply struct {
 	Header  pb.ResponseHeader
 	Message proto.Message
-	// Body is freed once it is written.
+	// Body is the encoded response without its header. The buffer is freed once it is written.
 	Body mem.Buffer
 	// Sent, if set, is called once the reply is written or dropped. It may be called more than
 	// once.
@@ -69,8 +69,8 @@ type Watch struct {
 	Events [][]byte
 }
 
-// joinBelow is the size up to which a body is copied into the header's buffer, which is cheaper
-// than sending a second buffer.
+// joinBelow is the size up to which an encoded response body is copied into the buffer of the
+// response header. For a small body, copying is cheaper than sending a second buffer.
 const joinBelow = 4 << 10
 
 // longReply is the size in bytes above which a range response is encoded into several buffers
