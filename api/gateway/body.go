@@ -29,8 +29,8 @@ type jsonBody struct {
 
 type jsonBodyKey struct{}
 
-// boundBody returns the request with a size-limited body, which is also stored in its context, and
-// a function to call when the request has ended.
+// boundBody returns a copy of the request whose body has a size limit. The limited body is also
+// stored in the request's context. Call the returned function when the request has ended.
 func boundBody(r *http.Request, limit int64) (*http.Request, context.CancelFunc) {
 	b := &jsonBody{ReadCloser: r.Body, limit: limit}
 	b.renew()
@@ -41,8 +41,8 @@ func boundBody(r *http.Request, limit int64) (*http.Request, context.CancelFunc)
 	return r, cancel
 }
 
-// renew resets the limit for the next value. The extra byte distinguishes a value of exactly the
-// limit from a larger one.
+// renew resets the size limit for the next JSON value. It allows one extra byte, to distinguish a
+// value of exactly the limit from a larger one.
 func (b *jsonBody) renew() { b.left = b.limit + 1 }
 
 // Read implements io.Reader.
@@ -61,7 +61,8 @@ func jsonTooLarge(limit int64) error {
 	return status.Errorf(codes.ResourceExhausted, "kvd: request is too large: --max-request-bytes allows %d bytes of JSON", limit)
 }
 
-// tooLarge replaces the error of a request that failed because of its size.
+// tooLarge returns a "request is too large" error if the request body exceeded its size limit, and
+// err otherwise.
 func tooLarge(ctx context.Context, err error) error {
 	if b, ok := ctx.Value(jsonBodyKey{}).(*jsonBody); ok && b.exceeded.Load() {
 		return jsonTooLarge(b.limit)
@@ -69,7 +70,8 @@ func tooLarge(ctx context.Context, err error) error {
 	return err
 }
 
-// boundedJSON gives each value of a bounded body its own limit.
+// boundedJSON is a marshaler that applies the size limit to each JSON value in a request body
+// separately.
 type boundedJSON struct{ *runtime.HTTPBodyMarshaler }
 
 // NewDecoder implements runtime.Marshaler.

@@ -22,10 +22,11 @@ import (
 // and values, and field names add to small operations.
 const Factor = 2
 
-// Gateway serves paths below /v3/.
+// Gateway is the HTTP handler that translates JSON requests for paths below /v3/ into gRPC calls.
 type Gateway struct {
 	mux *runtime.ServeMux
-	// maxJSON limits the size of a request, which is read before authentication.
+	// maxJSON limits the size of a JSON request. The limit is needed because requests are read
+	// before the client is authenticated.
 	maxJSON int64
 }
 

@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// bearer is the first subprotocol of a client that sends a token: "Bearer, TOKEN".
+	// bearer is the WebSocket subprotocol with which a client sends its auth token, in the form
+	// "Sec-WebSocket-Protocol: Bearer, TOKEN".
 	bearer = "Bearer"
-	// tokenCookie is the cookie that can carry the token instead.
+	// tokenCookie is the name of the cookie in which a WebSocket client can send its auth token.
 	tokenCookie = "token"
 )
 
@@ -41,7 +42,7 @@ func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	go func() {
 		defer close(read)
 		readMessages(conn, messages, !streams[r.URL.Path])
-		// The call ends when the client disconnects.
+		// The client has disconnected, so cancel the gRPC call.
 		cancel()
 	}()
 	defer func() {
@@ -60,15 +61,16 @@ func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	out.end()
 }
 
-// readMessages writes the client's messages as lines until it disconnects. A unary call uses only
-// the first message.
+// readMessages copies each WebSocket message to the pipe as one line, until the client disconnects.
+// If single is set, as for a unary call, it copies only the first message.
 func readMessages(conn *websocket.Conn, to *io.PipeWriter, single bool) {
 	for {
 		_, message, err := conn.ReadMessage()
 		if err != nil {
 			break
 		}
-		// This fails only once the call has stopped reading.
+		// The write fails only if the call has stopped reading the pipe, so the error can be
+		// ignored.
 		if _, err := to.Write(append(message, '\n')); err == nil && single {
 			_ = to.Close()
 		}
@@ -76,8 +78,9 @@ func readMessages(conn *websocket.Conn, to *io.PipeWriter, single bool) {
 	_ = to.Close()
 }
 
-// callHeader returns the headers of the call. A script in a browser cannot set Authorization, so
-// the token can also be a subprotocol or a cookie.
+// callHeader returns the HTTP headers for the call that a WebSocket carries. A script in a browser
+// cannot set the Authorization header, so callHeader builds it from a token in the WebSocket
+// subprotocol or in a cookie.
 func callHeader(r *http.Request) http.Header {
 	h := make(http.Header)
 	for _, name := range []string{"Origin", "Referer"} {
@@ -94,7 +97,8 @@ func callHeader(r *http.Request) http.Header {
 	return h
 }
 
-// messageWriter sends each line of a response as a message.
+// messageWriter is an http.ResponseWriter that sends each line of the response as one WebSocket
+// message.
 type messageWriter struct {
 	conn   *websocket.Conn
 	header http.Header
@@ -109,7 +113,8 @@ func (w *messageWriter) Header() http.Header { return w.header }
 // WriteHeader implements http.ResponseWriter.
 func (w *messageWriter) WriteHeader(int) {}
 
-// Flush implements http.Flusher: lines are sent at once.
+// Flush implements http.Flusher. It does nothing, because Write sends each complete line
+// immediately.
 func (w *messageWriter) Flush() {}
 
 // Write implements http.ResponseWriter.
@@ -136,7 +141,8 @@ func (w *messageWriter) send() error {
 	return err
 }
 
-// end sends the rest and closes the WebSocket. The client may have disconnected.
+// end sends any buffered text and closes the WebSocket. It ignores errors, because the client may
+// have disconnected.
 func (w *messageWriter) end() {
 	if w.send() == nil {
 		_ = w.conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""))
