@@ -62,7 +62,7 @@ func mergeShares(a, b []share, limit int) []share {
 // tally sums the requests of each client over several time intervals.
 type tally map[unique.Handle[Client]]*kvdpb.Traffic
 
-// add adds the per-client request counts of a key range, multiplied by part.
+// add adds the per-client request counts of a key range to the tally, scaled by the given fraction.
 func (t tally) add(s spot, part float64) {
 	for _, c := range s.clients {
 		sum := t[c.client]

@@ -79,8 +79,8 @@ func (j *journal) open(now time.Time) ([][]column, error) {
 	return past, j.file.Truncate(j.size)
 }
 
-// read adds the time intervals in the file to past, and stops at the first corrupt record. It skips
-// intervals that end in the future, which can happen if the system clock was set back.
+// read adds the file's time intervals to the given history, and stops at the first corrupt record.
+// It skips intervals that end in the future, which can happen if the system clock was set back.
 func (j *journal) read(from io.Reader, past [][]column, now time.Time) [][]column {
 	for {
 		step, length, err := readRecord(from)
@@ -111,8 +111,8 @@ func (j *journal) read(from io.Reader, past [][]column, now time.Time) [][]colum
 	}
 }
 
-// add appends a completed time interval to the file. After maxAdded records, it rewrites the file
-// from past instead.
+// add appends a completed time interval to the file. After maxAdded appends, it instead rewrites
+// the file from the full history (the parameter past).
 func (j *journal) add(c column, past [][]column) {
 	if j.file == nil || j.added >= maxAdded {
 		j.report(j.rewrite(past))
@@ -127,7 +127,7 @@ func (j *journal) add(c column, past [][]column) {
 	j.report(err)
 }
 
-// rewrite replaces the file with one that contains only the time intervals in past.
+// rewrite replaces the file with one that contains only the given time intervals.
 func (j *journal) rewrite(past [][]column) error {
 	j.close()
 	var all []byte

@@ -12,7 +12,8 @@ import (
 // since the process started. Count must be called before Run.
 func (r *Recorder) Count(sums func() *kvdpb.Work) { r.sums = sums }
 
-// work returns the current totals, or nil if Count was not called.
+// work returns the running totals of requests and their durations, or nil if Recorder.Count has not
+// enabled them.
 func (r *Recorder) work() *kvdpb.Work {
 	if r.sums == nil {
 		return nil

@@ -44,9 +44,9 @@ type Recorder struct {
 	// because client requests wait for mu.
 	mu struct {
 		sync.Mutex
-		// These fields hold the current time interval, which started at since. fresh has the newly
+		// These fields hold the samples of the current time interval. The field fresh has the newly
 		// buffered samples, moving has the samples that flush is merging, and present has those
-		// already merged.
+		// already merged. The field since is the interval's start time.
 		fresh, moving, present []spot
 		since                  time.Time
 		// before holds the request totals at the start of the current time interval.
@@ -156,9 +156,9 @@ func (r *Recorder) flush(now time.Time, last bool) {
 	r.mu.moving, r.mu.present, r.mu.since, r.mu.past, r.mu.before = nil, present, since, past, before
 }
 
-// advance returns a copy of the history past with the completed time interval c added. If a
-// resolution (tier) then has too many intervals, its oldest are merged into the next, coarser tier.
-// The coarsest tier drops its oldest interval.
+// advance returns a copy of the history with the completed time interval c added. If one resolution
+// (tier) of the history then has too many intervals, its oldest ones are merged into the next,
+// coarser tier. The coarsest tier drops its oldest interval.
 func advance(past [][]column, c column) [][]column {
 	past = slices.Clone(past)
 	past[0] = append(slices.Clip(past[0]), c)

@@ -142,7 +142,7 @@ func BenchmarkAdd(b *testing.B) {
 }
 
 // A traffic peak has the same height in the report, no matter when the report is requested.
-func TestTrafficPeakKeepsItsHeightAcrossReports(t *testing.T) {
+func TestSuccessiveHeatReportsShowSameCountForTrafficPeak(t *testing.T) {
 	begin := time.Unix(1_000_000_020, 0)
 	r := New(begin)
 	r.Add([]byte("k"), true, 600)
