@@ -52,8 +52,8 @@ func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests b
 	return p.need, p.need == 0 && p.usedRate == 0 && p.refusedRate == 0
 }
 
-// roundToZero returns 0 for a decaying average rate once it is negligible and the last measurement
-// was zero. Otherwise it returns rate.
+// roundToZero returns 0 if a moving average (rate) has become negligible compared with the allowed
+// rate, and the last measurement was zero. Otherwise it returns the average unchanged.
 func roundToZero(rate, last, allowed float64) float64 {
 	if last == 0 && rate < negligible*allowed {
 		return 0

@@ -31,14 +31,16 @@ type lane struct {
 	// queued is the total number of tokens that the waiting requests need.
 	queued                float64
 	used, waited, refused uint64
-	// returned is the number of refunded tokens. They are not added to used when they are taken
-	// again, so that a refund never has to decrease used.
+	// returned is the number of tokens that were refunded. Those tokens are already included in the
+	// usage counter n.used, so they are not counted when they are taken again. That way, the
+	// counter never has to decrease.
 	returned    float64
 	measurement measurement
 }
 
-// newLane returns a lane for the cluster-wide rate allowed. share is this member's part of that
-// rate until the sequencer assigns one.
+// newLane returns the token bucket and queue for one rate of a limit. The parameter allowed is the
+// rate for the whole cluster. This member enforces the rate given by share until the sequencer
+// assigns it a new share.
 func newLane(allowed, share float64, now time.Time) *lane {
 	return &lane{turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
 }

@@ -32,11 +32,12 @@ func allowed(l *kvdpb.Limit) Amount {
 
 // Limiter enforces this member's share of each rate limit on its clients.
 type Limiter struct {
-	// table is nil while there are no limits.
+	// table finds the limits that apply to a request. It is nil while there are no limits.
 	table atomic.Pointer[table]
 	// places counts the queue slots in use across all limits (see maxPlaces).
 	places atomic.Int64
-	// The first request after an idle period sets busy and signals the channel begun.
+	// The first request after an idle period sets l.busy and signals the channel l.begun, so that
+	// the measuring of demand resumes.
 	busy  atomic.Bool
 	begun chan struct{}
 
@@ -114,8 +115,8 @@ func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Dura
 	return err
 }
 
-// Admit is like Enter, but also returns the time at which the request was queued. The time is zero
-// if the request did not wait.
+// Admit waits until the rate limits admit a request, like Enter. It also returns the time at which
+// the request was queued, or the zero time if the request did not wait.
 func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Duration) (queued time.Time, err error) {
 	if len(b) == 0 {
 		return queued, nil
@@ -148,13 +149,13 @@ func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Dura
 // Begun returns a channel that is signaled when a request uses a rate limit after an idle period.
 func (l *Limiter) Begun() <-chan struct{} { return l.begun }
 
-// Measure returns this member's demand for each rate limit. After the channel from Begun is
-// signaled, call Measure at the interval [Every] until rests is true, which means that all limits
-// are idle.
+// Measure returns this member's demand for each rate limit. The result rests is true if all limits
+// are idle. After the channel returned by Begun is signaled, call Measure periodically (see
+// [Every]) until all limits are idle.
 func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Clear busy, so that the next request signals the channel begun again.
+	// Clear l.busy, so that the next request signals the channel l.begun again.
 	l.busy.Store(false)
 	past := min(max(now.Sub(l.mu.last), Every/2), 4*Every)
 	l.mu.last, rests = now, true

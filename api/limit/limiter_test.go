@@ -99,7 +99,7 @@ func TestFullRateLimitQueueRejectsRequestsImmediately(t *testing.T) {
 	})
 }
 
-func TestResponseBytesDelayLaterRequests(t *testing.T) {
+func TestResponseThatExceedsByteRateLimitDelaysLaterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Bytes: 1000})
 		bill := l.Payer(nil).Charge(nil, []byte("x"), read)

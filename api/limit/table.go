@@ -30,8 +30,9 @@ func newTable(limits []*limit) *table {
 	return t
 }
 
-// prefixes is a list of limits, sorted by key prefix. All prefixes that match one key are nested,
-// so following outer from the longest match finds all other matches.
+// prefixes is a list of limits, sorted by key prefix. The prefixes that match a key are all
+// prefixes of each other. So a lookup finds the longest match, and then follows the links in the
+// field outer to the shorter ones.
 type prefixes struct {
 	limits []*limit
 	// outer[i] is the index of the limit with the longest prefix that encloses the prefix of
