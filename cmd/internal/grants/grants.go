@@ -19,7 +19,8 @@ type User struct {
 	PasswordFile string `yaml:"password-file"`
 }
 
-// Check returns an error if the user cannot be limited to its prefixes.
+// Check returns an error if the user has no name, is root (which cannot be limited to prefixes), or
+// has an empty prefix.
 func (u *User) Check() error {
 	switch {
 	case u.Name == "":
@@ -70,7 +71,8 @@ func Add(ctx context.Context, auth clientv3.Auth, u User, password string) error
 	if err != nil {
 		return err
 	}
-	// Any change makes clients with JWT tokens log in again, so skip the permissions that exist.
+	// Skip the permissions that the role already has, because any change forces clients with JWT
+	// tokens to log in again.
 	missing := u.permissions()
 	for _, p := range role.Perm {
 		key := string(p.Key)
