@@ -71,7 +71,8 @@ func rejectUnknownSubcommands(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// editContexts applies change to the contexts file, and prints the message done if that succeeds.
+// editContexts applies a change to the contexts file. If that succeeds, it prints the given
+// message.
 func editContexts(cmd *cobra.Command, done string, change func(*contexts.Editor) error) error {
 	path, err := contextsPath(cmd)
 	if err == nil {

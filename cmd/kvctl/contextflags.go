@@ -121,8 +121,8 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	for _, setting := range []struct {
 		flag, value string
-		// rivals lists other flags that, if given, also disable this setting of the context. That
-		// prevents mixing the credentials of two users.
+		// rivals lists the flags that conflict with this setting. If the user gives one of them,
+		// the saved context's value is ignored, so that the credentials of two users are not mixed.
 		rivals []string
 	}{
 		{"cacert", c.CACert, nil},

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestDefragReportsRejections(t *testing.T) {
+func TestDefragReportsServerErrorsWithExitCodeAndExplanation(t *testing.T) {
 	serverAdvice.printImmediately(nil) // another test may have run an etcdctl command
 	busy, err := status.Convert(rpctypes.ErrGRPCRequestTooManyRequests).WithDetails(&errdetails.LocalizedMessage{Message: "try later"})
 	require.NoError(t, err)

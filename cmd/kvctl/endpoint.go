@@ -31,8 +31,8 @@ func newEndpointCommand(global *command.GlobalFlags) *cobra.Command {
 }
 
 // askEach wraps an etcdctl command that queries each endpoint in turn. The wrapper skips
-// unreachable endpoints, and reports each of them with the format string complaint, like etcdctl's
-// other failures.
+// unreachable endpoints, and reports each of them in the style of etcdctl's other failures. The
+// parameter complaint is the format string for that report.
 func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) {
 	run := cmd.Run
 	cmd.Run = nil

@@ -54,10 +54,10 @@ func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *za
 	return enterTenant(cmd, global)
 }
 
-// pinFlags makes command-line flags take precedence over their environment variables. etcdctl exits
-// if both are set. The variables cannot be unset, because the programs that lock and watch start
-// must inherit them. So pinFlags marks each such flag as not given, and makes it ignore the
-// variable's value.
+// pinFlags makes command-line flags take precedence over their environment variables, because
+// etcdctl exits if both are set. The variables cannot be unset, because the child processes of
+// `kvctl lock` and `kvctl watch` must inherit them. So pinFlags marks each such flag as not given,
+// and makes it ignore the variable's value.
 func pinFlags(cmd *cobra.Command) {
 	cmd.InheritedFlags().VisitAll(func(flag *pflag.Flag) {
 		variable := flags.FlagToEnv(etcdctlPrefix, flag.Name)

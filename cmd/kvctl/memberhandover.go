@@ -41,8 +41,8 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 }
 
 // heldBy counts the shard replicas and tenants on a member, and returns zero for a member that is
-// down. If running is true, the member is known to be up, so its tenants are counted even without a
-// report: a busy member can fail to report on them.
+// down. A busy member can fail to report on its tenants. So if the caller knows that the member is
+// up (running is true), the tenants are counted even without such a report.
 func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64, running bool) (replicas, tenants int, err error) {
 	shards, err := kvdpb.NewShardAdminClient(conn).List(ctx, &kvdpb.ShardListRequest{})
 	if err != nil {

@@ -70,8 +70,9 @@ const markBytes = 6
 
 var savedName = regexp.MustCompile(`^snapshot-\d{8}T\d{6}\.\d{3}Z-([0-9a-f]{12})\.db$`)
 
-// removeOlder deletes the oldest saved snapshots in the directory of the file newest, until only
-// keep snapshots remain. The file newest is always kept, and counts as one of them.
+// removeOlder deletes the oldest saved snapshots in a directory, until only the given number
+// remain. The parameter newest is the path of the latest snapshot in that directory. That file is
+// never deleted, and counts toward the number.
 func removeOlder(newest string, keep int, report io.Writer) error {
 	older, err := savedIn(filepath.Dir(newest))
 	if err != nil {

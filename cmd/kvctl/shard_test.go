@@ -113,7 +113,7 @@ func kvctl(args ...string) (stdout, stderr string, code int) {
 	return out.String(), errs.String(), code
 }
 
-func TestShardListTextOutput(t *testing.T) {
+func TestShardListPrintsAlignedColumnsOrTable(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	out, _, code := kvctl("--endpoints", address, "shard", "list")
 	require.Zero(t, code)
@@ -135,7 +135,7 @@ ID  START     END         GENERATION  OWNER  REPLICAS                           
 `, "\n"+out)
 }
 
-func TestShardListJSONOutput(t *testing.T) {
+func TestShardListPrintsShardDetailsAsJSON(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	out, _, code := kvctl("shard", "list", "-w", "json", "--endpoints="+address)
 	require.Zero(t, code)

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestMigrationPlanComparesFaultTolerance(t *testing.T) {
+func TestMigrationPlanWarnsIfDestinationToleratesFewerFailures(t *testing.T) {
 	for want, destination := range map[string]*kvdpb.FaultTolerance{
 		"":                                       {Failures: 2, EtcdFailures: 2},
 		"5 voting members survives 2: add":       {Failures: 1, EtcdFailures: 1},

@@ -51,7 +51,7 @@ type undoRun struct {
 	in                  io.Reader
 	out, messages       io.Writer
 	// person makes the command ask for confirmation even if its input is not a terminal. Tests set
-	// it.
+	// this field.
 	person bool
 	// inContext is the text " in context NAME" for the confirmation prompt, or empty if no kvctl
 	// context is in use.

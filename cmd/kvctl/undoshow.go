@@ -80,8 +80,8 @@ func changeKeys(n int64) string {
 	return many(n, "key") + " change"
 }
 
-// showActions prints the number of keys that the undo will restore, revert and delete, and so
-// explains the columns of the plan's table.
+// showActions prints how many keys the undo will restore, revert and delete. These lines also serve
+// as the legend for the columns of the plan's table.
 func showActions(out *strings.Builder, total *kvdpb.UndoCount) {
 	for _, action := range []struct {
 		keys int64
@@ -159,13 +159,14 @@ func firstDifference(a, b []byte) int {
 	return from
 }
 
-// showValue formats an excerpt of a value on one line. known is a prefix of the value, and size its
-// full length. Binary data is described instead of shown.
+// showValue formats an excerpt of a value on one line. The parameter known holds the first bytes of
+// the value, and size is the value's full length. Binary data is described instead of shown.
 func showValue(object string, known []byte, size int64, from int) string {
 	if object != "" {
 		return fmt.Sprintf("%s (%s)", oneLine(object), showSize(size))
 	}
-	// The prefix may end in the middle of a UTF-8 character.
+	// If only the start of the value is known, it may end in the middle of a UTF-8 character. Drop
+	// that partial character.
 	whole := int64(len(known)) == size
 	text := known
 	for cut := 0; !whole && cut < utf8.UTFMax && !utf8.Valid(text) && len(text) > 0; cut++ {
@@ -203,7 +204,8 @@ func showNote(n *kvdpb.UndoNote) string {
 	return out.String()
 }
 
-// showSkipped lists keys that an undo skipped. others is the number of keys skipped before these.
+// showSkipped lists keys that an undo skipped. The parameter others is the number of keys that were
+// skipped earlier, which count toward the limit of maxSkippedShown.
 func showSkipped(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 	var out strings.Builder
 	for i, d := range left[:min(len(left), max(maxSkippedShown-others, 0))] {
@@ -216,8 +218,8 @@ func showSkipped(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 	return err
 }
 
-// showWritten prints the result of an undo and how to revert it. left is the number of skipped
-// keys.
+// showWritten prints the result of an undo and how to revert it. The parameter left is the number
+// of keys that the undo skipped.
 func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress, left int) error {
 	var out strings.Builder
 	if left > maxSkippedShown {

@@ -54,8 +54,8 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	case until.Revision < to.Revision:
 		return nil, &codedError{cobrautl.ExitBadArgs, errors.New("--until is before --to")}
 	}
-	// The cluster no longer has the --until revision, so make it compare with its current state
-	// instead. Record the current revision now, so that all steps of the undo use the same one.
+	// The cluster no longer has the --until revision, so pass it the current revision as the end of
+	// the undo instead. Fix that revision now, so that all steps of the undo use the same one.
 	until.Prefix, u.until, u.req.Until, u.untilStored = to.Prefix, "", reach.Newest.GetRevision(), until.Revision
 	return &until, nil
 }
@@ -130,7 +130,8 @@ func sameValue(a, b *kvdpb.HistoryKey) bool {
 	return (a == nil) == (b == nil) && bytes.Equal(a.GetValue(), b.GetValue())
 }
 
-// next returns the versions of the next key in the three states.
+// next advances to the next key, and returns its versions at --to, at --until and now. An entry is
+// nil if the key did not exist at that point.
 func (k *keptSince) next(first bool) (row [3]*kvdpb.HistoryKey, err error) {
 	var least []byte
 	for i := range k.states {
