@@ -140,7 +140,7 @@ func TestCheckRejectsUnknownSecuritySettings(t *testing.T) {
 	require.True(t, checkedJSON(t, exitStopped, "--config-file=kvd.yaml").Starts)
 }
 
-func TestCheckInspectsDataDirAndCertificates(t *testing.T) {
+func TestConfigCheckReportsMemberIdentityAndCertificateValidity(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir, err := datadir.Open("d")
 	require.NoError(t, err)

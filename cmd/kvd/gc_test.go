@@ -29,7 +29,7 @@ func TestBlockCacheAndMemtablesDoNotRaiseGCHeapTarget(t *testing.T) {
 }
 
 // GOGC falls when the live heap is large, and rises again when the heap shrinks.
-func TestGOGCFollowsLiveHeap(t *testing.T) {
+func TestGOGCIsLoweredWhileLiveHeapIsLarge(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(defaultGCPercent))
 	tuneGC(16 << 20)
 	setting := func() int {

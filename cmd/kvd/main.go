@@ -28,7 +28,8 @@ const (
 	exitUsage   = 2
 )
 
-// stopTimeout limits a graceful stop. Supervisors kill a process after 30 s or more.
+// stopTimeout limits a graceful stop. It is shorter than the 30 s or more that supervisors wait
+// before they kill a process.
 const stopTimeout = 20 * time.Second
 
 // brokenStopTimeout limits the shutdown after a fatal error, when parts of the member may hang.
@@ -254,9 +255,9 @@ type outcome struct {
 	err    error
 }
 
-// endWith runs the shutdown function work and returns the exit code. It returns without waiting for
-// work if a second signal arrives or the stop timeout expires. asked is true if the first signal
-// has already been received.
+// endWith runs the shutdown function work and returns the exit code. It stops waiting for that
+// function if a second signal arrives or the stop timeout expires. The parameter asked is true if
+// the first signal has already been received.
 func endWith(p *process, logger *zap.Logger, asked bool, work func()) int {
 	done := make(chan struct{})
 	go func() {

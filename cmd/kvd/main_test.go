@@ -210,7 +210,7 @@ func TestMemberFailureSetsFailureExitCode(t *testing.T) {
 	require.Contains(t, log, `"error":"disk is gone"`)
 }
 
-func TestSystemdIsNotified(t *testing.T) {
+func TestSystemdIsNotifiedWhenMemberIsReadyAndStopping(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	listener, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)

@@ -107,9 +107,9 @@ func ownGroups(lines []string) (unified, legacy string) {
 	return unified, legacy
 }
 
-// below returns the path of the cgroup group relative to the cgroup that is mounted, or "/" if
-// group is not inside it. The mounted cgroup is not always the root: a container may have only its
-// own cgroup mounted, under the path that it has on the host.
+// below returns the path of a cgroup (group) relative to the cgroup that is mounted, or "/" if it
+// lies outside. The mounted cgroup is not always the root: a container may have only its own cgroup
+// mounted, under the path that the cgroup has on the host.
 func below(mounted, group string) string {
 	rest, ok := strings.CutPrefix(path.Clean("/"+group), strings.TrimSuffix(path.Clean("/"+mounted), "/"))
 	if !ok || (rest != "" && rest[0] != '/') {

@@ -22,7 +22,8 @@ import (
 // code runs, so it has the slack that the process started with. That is why calmMonitor re-executes
 // the program.
 const (
-	// defaultSlack is Linux's default.
+	// defaultSlack is Linux's default timer slack: how late the kernel may fire a timer. calmSlack
+	// is the larger value that kvd sets.
 	defaultSlack = 50 * time.Microsecond
 	calmSlack    = 500 * time.Microsecond
 )
