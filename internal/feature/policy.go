@@ -88,8 +88,8 @@ const (
 	HoldsList
 	// HoldsChunks marks a method that streams keys. It reserves memory for the chunks in flight.
 	HoldsChunks
-	// HoldsEvents marks a method that has watches and queued events. Package watch charges their
-	// memory.
+	// HoldsEvents marks a method that creates watches and queues their events. Package watch counts
+	// their memory against the tenant's budget.
 	HoldsEvents
 	// HoldsWaiter marks a method that can wait for other clients indefinitely, and uses an internal
 	// client of its own while it waits.
@@ -103,7 +103,7 @@ type Storage uint8
 
 const (
 	// StoresData marks a method whose data counts toward the storage quota, which the handler
-	// checks. Splits are bounded by the tenant's limit on the number of shards.
+	// checks. For shard splits, the tenant's limit on the number of shards applies.
 	StoresData Storage = iota + 1
 	// StoresAuth marks a method that adds users, roles or permissions. Their total size is limited
 	// in a tenant.
@@ -130,7 +130,8 @@ const (
 type AuditLine struct {
 	// Target is what the request acts on. It defaults to the request's name, prefix or ID.
 	Target string
-	// Tenant defaults to the tenant that serves the call.
+	// Tenant is the name of the tenant that the call acts on. It defaults to the tenant that serves
+	// the call.
 	Tenant string
 	// Omit suppresses the line, for a request that changes nothing.
 	Omit bool
