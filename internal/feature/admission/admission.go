@@ -15,7 +15,8 @@ import (
 	"github.com/kvd-io/kvd/internal/room"
 )
 
-// Control admits the requests of one cluster's clients. Its copies share their state.
+// Control decides whether and when the requests of one cluster's clients may run. A Control may be
+// copied, and all copies use the same limits and budgets.
 type Control struct {
 	// Auth is nil on a server without authentication, and Limiter on one without rate limits.
 	Auth    *auth.Service
@@ -23,9 +24,10 @@ type Control struct {
 	// TenantLimit is the name of the rate limit that the host cluster imposes on a tenant.
 	TenantLimit string
 	Guard       Guard
-	// Responses is the cluster's memory for responses. Only a Request needs it.
+	// Responses is the cluster's memory budget for responses. It is used only through a Request.
 	Responses *room.Share
-	// Tenant and Memory are nil for the host cluster.
+	// Tenant limits a tenant's concurrent requests, and Memory is the tenant's memory budget. Both
+	// are nil for the host cluster.
 	Tenant *Tenant
 	Memory *room.Budget
 }
@@ -57,7 +59,8 @@ func (c *Control) Run(ctx context.Context, check auth.Check, do func(context.Con
 	return c.Auth.Run(ctx, check, do)
 }
 
-// RunConfirmed is Run for work that does not contact the sequencer. See
+// RunConfirmed is like Run, but first confirms with the sequencer that this member's users and
+// roles are current. Use it for work that does not contact the sequencer itself. See
 // [auth.Service.RunConfirmed].
 func (c *Control) RunConfirmed(ctx context.Context, check auth.Check, do func(context.Context) error) error {
 	if c.Auth == nil {
@@ -85,12 +88,14 @@ func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.
 	})
 }
 
-// errStreamOutdated has a message that auth.IsOld does not match.
+// errStreamOutdated ends a stream of keys after users or roles have changed. auth.IsOld does not
+// match its message, so RunKV does not retry the stream.
 var errStreamOutdated = status.Error(codes.Unavailable, "kvd: users or roles changed while the keys were being streamed: repeat the request")
 
-// StreamError converts the result of streaming keys within RunKV. sent says whether the client has
-// received any. RunKV repeats a request after users or roles have changed, which would then send
-// those keys twice.
+// StreamError returns the error that a stream of keys should return to RunKV. sent says whether the
+// client has already received keys. RunKV retries a request after users or roles have changed,
+// which would send those keys twice. So if sent is true, StreamError replaces that error with one
+// that is not retried.
 func StreamError(err error, sent bool) error {
 	if sent && auth.IsOld(err) {
 		return errStreamOutdated
@@ -98,8 +103,8 @@ func StreamError(err error, sent bool) error {
 	return err
 }
 
-// CheckAlarms checks a request of the KV service, of the given size, with the guard. As in etcd,
-// reads continue during any alarm, and deletions need no space.
+// CheckAlarms returns an error if an alarm or a lack of disk space forbids a KV request of the
+// given size. As in etcd, reads continue during any alarm, and deletions need no space.
 func (c *Control) CheckAlarms(ctx context.Context, req proto.Message, size int) error {
 	var grows bool
 	switch r := req.(type) {

@@ -18,18 +18,22 @@ import (
 )
 
 const (
-	// LargeMessage is the size from which a request or a message of a stream needs a turn.
+	// LargeMessage is the size in bytes from which a request or a stream message counts as large,
+	// and must wait for a concurrency slot (Turn).
 	LargeMessage = 32 << 10
-	// largeRead is how much a request may read, in bytes of memory, before it needs a turn.
+	// largeRead is how much a request may read, in bytes of memory, before it counts as large and
+	// needs a concurrency slot (Turn).
 	largeRead = 256 << 10
 )
 
-// errNoTurn ends an attempt that turns out to be large while no turn is free.
+// errNoTurn aborts a request that turns out to be large while no concurrency slot (Turn) is free.
+// The request is retried once it has a slot.
 var errNoTurn = status.Error(codes.ResourceExhausted, "kvd: the request is large and has to wait for its turn")
 
-// Execute passes a request for keys, of size bytes, through the stages from RateLimit on. run
-// executes the request and returns the size of its response. It is called again if an attempt had
-// to be discarded. After a success, Response is set if the response holds memory.
+// Execute runs a KV request of size bytes, subject to the rate limits, the response memory budget
+// and the concurrency limits. The function run executes the request and returns the size of its
+// response. run is called again if an attempt had to be discarded. After a success, r.Response is
+// set if memory is reserved for the response.
 func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run func(context.Context) (int64, error)) (err error) {
 	var bill limit.Bill
 	if !r.Limiter.None() {
@@ -39,7 +43,8 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 			return err
 		}
 	}
-	// The results of an earlier call are obsolete if authentication was enabled meanwhile.
+	// Drop the response of an earlier Execute. The caller executes a request again if
+	// authentication was enabled in the meantime.
 	r.Response.Release()
 	r.Response = nil
 	if r.Tenant != nil {
@@ -63,7 +68,8 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 	}
 }
 
-// awaitTurn waits for the turn that the request needs, as far as its size is known.
+// awaitTurn waits for a concurrency slot (Turn) if the request is already known to be large, or if
+// its tenant has too many requests in flight.
 func (r *Request) awaitTurn(ctx context.Context, m proto.Message, size int) error {
 	switch {
 	case r.Tenant == nil:
@@ -77,7 +83,8 @@ func (r *Request) awaitTurn(ctx context.Context, m proto.Message, size int) erro
 	return nil
 }
 
-// largeStage returns the stage of a large request, and the cost of its turn.
+// largeStage returns the queue (LargeRead or LargeWrite) in which a large request waits, and how
+// much the request counts toward that queue's limit.
 func largeStage(m proto.Message, size int) (Stage, int64) {
 	switch {
 	case !mayWrite(m):
@@ -105,7 +112,8 @@ func (r *Request) attempt(ctx context.Context, m proto.Message, size int, run fu
 	}
 	responseSize, err := run(ctx)
 	if err == nil && r.Tenant != nil && responseSize >= largeRead {
-		// A single value, or another member's response, is not counted while it is read.
+		// The response is large. Count its size now, because a single value, or a response from
+		// another member, is not counted while it is being read.
 		if r.flight.large(); !mayWrite(m) {
 			if read == nil {
 				read = r.newReading(m, size)
@@ -142,12 +150,13 @@ func (r *Request) newReading(m proto.Message, size int) *reading {
 	return read
 }
 
-// prepareRetry releases the memory of an attempt that has failed. It returns nil if the request
-// should run again, after waiting for memory if the attempt lacked it.
+// prepareRetry releases the memory of a failed attempt, and returns nil if the request should run
+// again. If the attempt failed for lack of memory, prepareRetry first waits for memory.
 func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 	failed := r.Response
 	if r.Response = nil; failed != nil && failed.Lacked(cause) {
-		// A response that fits is never rejected, however long the responses before it take.
+		// Wait without the usual timeout. A response that fits into the memory budget is never
+		// rejected, however long the responses ahead of it take.
 		defer r.Tenant.countWait(ResponseMemory, time.Now())()
 		r.Response, err = failed.Again(ctx, cause)
 		return r.Tenant.clientError(ctx, ResponseMemory, err)
@@ -162,20 +171,23 @@ func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 	return cause
 }
 
-// reading is the room.Taker of one attempt of a tenant's request. It takes a turn as soon as the
-// request turns out to be large.
+// reading tracks how much data one attempt of a tenant's request has read, and implements
+// room.Taker. It acquires a concurrency slot (Turn) as soon as the request turns out to be large.
 type reading struct {
 	flight *flight
-	// memory may be nil.
+	// memory is the memory reservation of the response. It may be nil, as for a forwarded request.
 	memory *room.Answer
-	// stage and cost describe the turn that a large request needs.
+	// If the request turns out to be large, it needs a concurrency slot in the queue given by
+	// stage. cost is how much it counts toward that queue's limit.
 	stage Stage
 	cost  int64
 
 	mu sync.Mutex
-	// work is the number of bytes that were read, and paced the part of them that needs a turn.
+	// work is the number of bytes that the request has read. paced counts only those bytes that
+	// decide whether the request needs a concurrency slot (Turn) on this member.
 	work, paced int64
-	// hasTurn is set if the request had a turn before the attempt, or has taken turn.
+	// hasTurn is set if the request has a concurrency slot: either from before this attempt, or
+	// acquired during the attempt and stored in the field turn.
 	hasTurn, ended bool
 	turn           *Turn
 }
@@ -214,7 +226,8 @@ func (g *reading) count(work, paced int64) error {
 	return nil
 }
 
-// end returns the turn that the attempt has taken, or nil. g may be nil.
+// end marks the attempt as finished. It returns the concurrency slot (Turn) that was acquired
+// during the attempt, or nil. g may be nil.
 func (g *reading) end() *Turn {
 	if g == nil {
 		return nil

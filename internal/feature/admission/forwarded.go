@@ -9,11 +9,12 @@ import (
 	"github.com/kvd-io/kvd/internal/room"
 )
 
-// Owner returns the admission for the requests that other members forward to the tenant. It is nil
-// if t is.
+// Owner returns the function that admits the tenant's requests which other members forward to a
+// shard's owner on this host. It returns nil if t is nil.
 //
-// A gateway cannot see the keys that a shard's owner reads only to filter or compare them, so the
-// owner takes turns for that work. The owner's host also protects small forwarded requests.
+// A gateway cannot see the keys that the owner reads only to filter or compare them. So the owner
+// acquires a concurrency slot (Turn) for that work itself. The owner's host also protects small
+// forwarded requests from busy tenants.
 func (t *Tenant) Owner() room.Admitter {
 	if t == nil {
 		return nil
@@ -29,7 +30,8 @@ func (t *Tenant) Owner() room.Admitter {
 	}
 }
 
-// forwarded implements room.Admitted.
+// forwarded is the admission state of a request that another member has forwarded. It implements
+// room.Admitted.
 type forwarded struct {
 	reading
 	flight flight

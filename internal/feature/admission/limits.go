@@ -13,7 +13,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Traffic returns a bill for the traffic limit of a tenant, or nil if there is no such limit.
+// Traffic returns the charge (Bill) for the given bytes under the tenant's traffic limit, or nil if
+// there is no such limit.
 func (c *Control) Traffic(bytes int) limit.Bill {
 	if c.TenantLimit == "" {
 		return nil
@@ -21,18 +22,19 @@ func (c *Control) Traffic(bytes int) limit.Bill {
 	return c.Limiter.Traffic(c.TenantLimit, bytes)
 }
 
-// Limit waits until the rate limits admit a request, and returns the bill that its response is
-// charged to. Call it after the permission check. size is the memory that the request holds while
-// it waits.
+// Limit waits until the rate limits admit a request. It returns the request's charges (a Bill),
+// with which the caller later charges the response. Call Limit after the permission check. size is
+// the memory that the request occupies while it waits.
 func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Duration) (limit.Bill, error) {
 	if c.Limiter.None() {
 		return nil, nil
 	}
 	bill := charge(c.Limiter.Payer(func() string { return c.User(ctx) }), req)
 	if RateLimit.Exempt(ctx, req) {
-		// A tenant pays for the response to a deletion too. The deletion waits only if it also
-		// reads and the tenant is far beyond its limit, so that deletions cannot be used to bypass
-		// the limit.
+		// Deletions are exempt from rate limits, but their responses count toward the tenant's
+		// traffic limit. A transaction that both deletes and reads does wait if the tenant is far
+		// over that limit. Otherwise a client could bypass the limit by adding a deletion to its
+		// reads.
 		txn, _ := req.(*pb.TxnRequest)
 		if bill = c.Traffic(0); !bill.Overdrawn() || !contains(txn, (*pb.RequestOp).GetRequestRange) {
 			return bill, nil
@@ -44,13 +46,14 @@ func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Dur
 	return bill, nil
 }
 
-// AwaitTraffic passes the stage Traffic, and charges bytes. size is the memory that the request
-// holds while it waits.
+// AwaitTraffic waits until the tenant's traffic limit admits a request, and counts the given bytes
+// against the limit. size is the memory that the request occupies while it waits.
 func (c *Control) AwaitTraffic(ctx context.Context, bytes, size int) error {
 	return c.wait(ctx, Traffic, c.Traffic(bytes), size, limit.Patience)
 }
 
-// Pace is AwaitTraffic for a message of a stream, which is never rejected.
+// Pace waits until the tenant's traffic limit admits a stream message of the given size. Unlike
+// AwaitTraffic, it keeps waiting instead of rejecting the message.
 func (c *Control) Pace(ctx context.Context, bytes int) error {
 	for {
 		queued, err := c.Limiter.Admit(ctx, c.Traffic(bytes), 0, time.Hour)
@@ -82,7 +85,7 @@ func freesSpace(req any) bool {
 	return false
 }
 
-// ChargeResponse charges a part of a response.
+// ChargeResponse counts the size of one response message against the byte rate limits in bill.
 func ChargeResponse(bill limit.Bill, m proto.Message) {
 	if len(bill) > 0 {
 		bill.Read(proto.Size(m))

@@ -7,45 +7,53 @@ import (
 )
 
 const (
-	// A small request is slow if it takes slowMargin longer than twice the tenant's fastest ones.
+	// A small request counts as slow if its latency exceeds 2 × the tenant's lowest recent latency
+	// + slowMargin.
 	slowMargin = 10 * time.Millisecond
-	// fastestDecay is about how many requests it takes to forget a low latency.
+	// fastestDecay is roughly the number of requests after which the estimate of a tenant's lowest
+	// latency forgets an old minimum.
 	fastestDecay = 256
-	// protectFor is how long after a slow request the tenant's small requests are protected.
+	// protectFor is how long a tenant's small requests are protected after one of them was slow.
+	// Protection means that other tenants get lower concurrency limits.
 	protectFor = 10 * time.Second
-	// maxGap is the longest pause between a tenant's requests that its protection bridges.
+	// maxGap is the longest pause between two requests of a tenant during which the tenant stays
+	// protected from busy tenants.
 	maxGap = 25 * time.Millisecond
-	// A tenant with more than maxQueued requests waiting for turns is busy, and is not protected.
+	// A tenant with more than maxQueued requests waiting for concurrency slots counts as busy
+	// itself, so other tenants are not throttled in its favor.
 	maxQueued = 2
 )
 
-// neighbor is the part of a Tenant that decides whether it is protected. Times are those of
-// Host.now.
+// neighbor holds the state that decides whether a tenant is protected, that is, whether other
+// tenants are throttled in its favor. Its times are values of Host.now.
 type neighbor struct {
-	// inFlight counts the tenant's requests for keys, including those that wait for a turn.
+	// inFlight counts the tenant's KV requests in progress, including those that wait for a
+	// concurrency slot.
 	inFlight atomic.Int64
 	// fastest estimates the latency of a small read, and of a small write, on an idle host.
 	fastest [2]atomic.Int64
-	// slowUntil is protectFor after the last slow request. lastEnd is when a small request last
-	// ended.
+	// slowUntil is the time until which the tenant's small requests are protected from busy
+	// tenants: the end of its last slow request plus protectFor. lastEnd is the time at which its
+	// last small request ended.
 	slowUntil, lastEnd atomic.Int64
 
-	// guarded counts the protected requests in flight. bridgedUntil extends the protection after
-	// them.
+	// guarded counts the tenant's requests in flight that are protected from busy tenants. After
+	// they have ended, the tenant stays protected until the time bridgedUntil.
 	guarded      int
 	bridgedUntil time.Duration
 }
 
-// flight is a request for keys that is in flight.
+// flight tracks one KV request of a tenant while the request is in progress.
 type flight struct {
 	tenant *Tenant
 	began  time.Duration
-	// crowded is set if the tenant had too many requests in flight to need no turn.
+	// crowded is set if the tenant had so many requests in flight that even a small request needs a
+	// concurrency slot.
 	crowded bool
 	// frequent is set if the request began within maxGap of the previous one.
 	frequent bool
-	// small is cleared when the request turns out to be large, and guarded when it loses
-	// protection.
+	// small is true until the request turns out to be large. guarded is true while other tenants
+	// are throttled in favor of this request.
 	small, guarded atomic.Bool
 }
 
@@ -73,8 +81,8 @@ func (f *flight) large() {
 	f.unguard(0)
 }
 
-// end records the latency of a small request that has succeeded. Errors have many causes that no
-// neighbor is responsible for.
+// end marks the request as finished. It records the latency only if the request was small and
+// succeeded, because a failure has many possible causes besides load from other tenants.
 func (f *flight) end(write, succeeded bool) {
 	t := f.tenant
 	t.inFlight.Add(-1)
@@ -109,8 +117,9 @@ func (f *flight) unguard(bridgedUntil time.Duration) {
 	}
 }
 
-// protectedLocked reports whether any tenant is protected. If exactly one is, it returns that
-// tenant, to which the wide limits still apply.
+// protectedLocked reports whether any tenant is protected, which lowers the concurrency limits of
+// all other tenants. If exactly one tenant is protected, it also returns that tenant, whose own
+// limits are not lowered.
 func (h *Host) protectedLocked(now time.Duration) (protected bool, only *Tenant) {
 	h.protected = slices.DeleteFunc(h.protected, func(t *Tenant) bool { return t.guarded == 0 && t.bridgedUntil <= now })
 	h.protecting.Store(len(h.protected) > 0)

@@ -7,25 +7,31 @@ import (
 	"github.com/kvd-io/kvd/internal/room"
 )
 
-// Request is what one call holds: memory, and a turn. End releases all of it. Set Control before
-// using a Request, and do not use it concurrently.
+// Request tracks the resources that one call has acquired: memory and a concurrency slot (Turn).
+// End releases them. Set Control before using a Request, and do not use it concurrently.
 type Request struct {
 	*Control
-	// Copies is how many times the response is in memory before the client has it. Zero means once.
+	// Copies is the number of copies of the response that exist in memory while it is being sent.
+	// Zero means one.
 	Copies int64
-	// Body is the memory of the request and Response that of the response. Each of them, and Turn,
-	// may be nil. A caller that takes one over sets the field to nil.
+	// Body and Response are the memory reservations for the request and for its response. Turn is
+	// the request's concurrency slot. Each may be nil. A caller that takes ownership of one of them
+	// sets the field to nil.
 	Body, Response *room.Answer
 	Turn           *Turn
-	// Throttled is how long the request has waited for rate limits and for Concurrency.
+	// Throttled is how long the request has waited for rate limits and for the limit on its
+	// tenant's concurrent small requests.
 	Throttled time.Duration
 
-	// Short is set for unary calls, whose memory counts only against other calls.
+	// Short is set for unary calls. Their memory is short-lived, so it can cause the rejection only
+	// of other calls, and not of connections, watches or leases.
 	Short bool
-	// Flow is the call's connection in the queue for request memory. It may be nil.
+	// Flow identifies the call's connection, so that the queue for request memory can serve
+	// connections round-robin. It may be nil.
 	Flow *room.Flow
 
-	// charged is the number of bytes that Charge has charged. forCall is the short-lived part.
+	// charged is the number of bytes that Charge has added to the tenant's memory budget. forCall
+	// is the part of those bytes that is marked as belonging to a short-lived unary call.
 	charged, forCall int64
 	flight           flight
 }
@@ -43,7 +49,8 @@ func Of(ctx context.Context) *Request {
 	return r
 }
 
-// Charge passes the stage ClientMemory.
+// Charge counts bytes against the tenant's memory budget until End is called. It never waits, and
+// returns an error if the bytes do not fit (stage ClientMemory).
 func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	if ClientMemory.Exempt(ctx, nil) {
 		r.Memory.Sessions.Add(bytes)
@@ -57,23 +64,27 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	return nil
 }
 
-// Holder calls wait, and charges what a request occupies meanwhile.
+// Holder wraps a request's wait for memory. It calls the function wait, and charges the tenant for
+// the buffers that the request occupies while it is waiting.
 type Holder func(ctx context.Context, wait func(context.Context) error) error
 
-// ReserveBody passes the stage RequestMemory. holder may be nil.
+// ReserveBody waits until the given bytes can be reserved for the request message (stage
+// RequestMemory), and stores the reservation in r.Body. holder may be nil.
 func (r *Request) ReserveBody(ctx context.Context, bytes int64, holder Holder) (err error) {
 	r.Body, err = r.reserve(ctx, RequestMemory, r.Memory.Requests, r.Flow, bytes, holder)
 	return err
 }
 
-// ReserveResponse passes the stage ResponseMemory, for a response that needs a fixed amount.
+// ReserveResponse waits until a fixed number of bytes can be reserved for the response (stage
+// ResponseMemory), and stores the reservation in r.Response.
 func (r *Request) ReserveResponse(ctx context.Context, bytes int64) (err error) {
 	r.Response, err = r.reserve(ctx, ResponseMemory, r.Responses, nil, bytes, nil)
 	return err
 }
 
-// AwaitUnread passes the stage UnreadResponses. It waits for a reservation that it does not need,
-// because waiting triggers the eviction of clients that do not read.
+// AwaitUnread delays a call while the cluster's unread responses exceed their memory budget (stage
+// UnreadResponses). It does so by waiting for a dummy reservation, because clients that do not read
+// their responses are disconnected only while some request waits for memory.
 func (r *Request) AwaitUnread(ctx context.Context) error {
 	const probeBytes = 2 << 20
 	if !r.Responses.Overdrawn() || UnreadResponses.Exempt(ctx, nil) {
@@ -102,14 +113,15 @@ func (r *Request) reserve(ctx context.Context, s Stage, from *room.Share, flow *
 	return a, err
 }
 
-// Await exchanges the request's turn, if it has one, for a turn at a stage. See Tenant.Await.
+// Await releases the request's concurrency slot (Turn), if it has one, and waits for a slot in the
+// queue of stage s. See Tenant.Await.
 func (r *Request) Await(ctx context.Context, s Stage, cost int64) (err error) {
 	r.Turn.Release()
 	r.Turn, err = r.Tenant.Await(ctx, s, cost)
 	return err
 }
 
-// End releases all that the request holds.
+// End releases the request's memory and its concurrency slot.
 func (r *Request) End() {
 	r.Turn.Release()
 	r.Body.Release()

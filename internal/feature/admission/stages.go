@@ -21,38 +21,49 @@ type Stage uint8
 
 // The stages, in the order in which a request passes them.
 const (
-	// ClientMemory charges connections, calls, watches and leases. It rejects, and never waits.
+	// ClientMemory is the stage that counts connections, calls, watches and leases against a
+	// tenant's memory budget. It never waits, and rejects whatever does not fit.
 	ClientMemory Stage = iota
-	// RequestMemory holds a request while it is received and executed.
+	// RequestMemory is the stage at which a request waits for the memory that it needs while it is
+	// received and executed.
 	RequestMemory
-	// UnreadResponses delays all calls while responses that could not be rejected exceed the
-	// budget.
+	// UnreadResponses is the stage that delays all calls while responses that clients have not read
+	// yet exceed the memory budget. That can happen because some responses, such as those of
+	// completed writes, cannot be rejected.
 	UnreadResponses
 	// RateLimit applies the rate limits to requests for keys and leases, and Traffic applies a
 	// tenant's traffic limit to other calls.
 	RateLimit
 	Traffic
-	// ResponseMemory holds a response while it is built and sent.
+	// ResponseMemory is the stage at which a request waits for the memory to build and send its
+	// response.
 	ResponseMemory
 
-	// A request holds a turn of at most one of the following stages.
+	// The following stages limit concurrency. A request holds a slot (Turn) in at most one of them
+	// at a time.
 
-	// Concurrency is for the small requests of a tenant that has many in flight.
+	// Concurrency is the stage at which small requests wait if their tenant has many requests in
+	// flight.
 	Concurrency
 	LargeWrite
 	LargeRead
-	// ForwardedRead and ForwardedWrite are requests that read much on a shard's owner. The gateway
-	// may hold a turn meanwhile, so two hosts could deadlock if both used the same stage.
+	// ForwardedRead and ForwardedWrite limit the forwarded requests that read a lot of data on a
+	// shard's owner. They are separate from LargeRead and LargeWrite, because the forwarding member
+	// may hold a slot of those stages while it waits for the owner. With shared stages, two hosts
+	// could deadlock.
 	ForwardedRead
 	ForwardedWrite
-	// StreamMessage is a large message of a watch, a range stream or a snapshot.
+	// StreamMessage is the stage that limits the concurrent sending of large messages on watch,
+	// range and snapshot streams.
 	StreamMessage
-	// StreamRead is the reading of a stream's next chunk of keys or past events, after a large one.
+	// StreamRead is the stage at which a stream that has just sent a large chunk of keys or past
+	// events waits before it reads the next chunk.
 	StreamRead
-	// Scan is a call that reads or rewrites all of the tenant's data.
+	// Scan is the stage that limits concurrent calls which read or rewrite all of a tenant's data.
 	Scan
-	// A snapshot file is as large as the tenant's data, so each member keeps at most one for the
-	// tenant's clients and one for administrators.
+	// Snapshot and AdminSnapshot allow one snapshot at a time for a tenant's clients, and one for
+	// administrators, on each member. The reason is that a snapshot file is as large as the
+	// tenant's data.
 	Snapshot
 	AdminSnapshot
 
@@ -72,11 +83,12 @@ const (
 var stages = [stageCount]struct {
 	// reason is the name under which operators see the stage's waits and rejections.
 	reason string
-	// advice is the error detail of a request that has waited for maxWait. A stage without advice
-	// has no such timeout.
+	// advice is the explanation attached to the error of a request that times out after maxWait. If
+	// advice is empty, the stage has no such timeout.
 	advice string
-	// Administrators of the host cluster are exempt where they could otherwise not repair or back
-	// up a tenant. Deletions are exempt because they free space.
+	// exemptsAdministrators lets the host cluster's administrators skip a stage that could keep
+	// them from repairing or backing up a tenant. exemptsDeletions lets deletions skip the stage,
+	// because they free space.
 	exemptsAdministrators, exemptsDeletions bool
 }{
 	ClientMemory:    {reason: "client-memory", exemptsAdministrators: true},
@@ -105,8 +117,8 @@ func (s Stage) Exempt(ctx context.Context, req any) bool {
 // counters count what has happened to a tenant's requests at one stage.
 type counters struct{ waits, nanoseconds, rejections atomic.Uint64 }
 
-// wait calls block, which blocks at a stage, with the stage's timeout. It counts the wait, and
-// returns the error for the client. t may be nil.
+// wait calls the blocking function block, with the timeout of stage s. It records the wait in the
+// tenant's statistics, and converts a failure to the error for the client. t may be nil.
 func (t *Tenant) wait(ctx context.Context, s Stage, block func(context.Context) error) error {
 	waiting := ctx
 	if stages[s].advice != "" {
@@ -118,8 +130,8 @@ func (t *Tenant) wait(ctx context.Context, s Stage, block func(context.Context) 
 	return t.clientError(ctx, s, block(waiting))
 }
 
-// countWait counts a wait at once, so that operators see those that never end. The result adds its
-// duration.
+// countWait counts a wait as soon as it begins, so that operators also see waits that never end.
+// The returned function records the wait's duration.
 func (t *Tenant) countWait(s Stage, since time.Time) (end func()) {
 	if t == nil {
 		return func() {}
@@ -157,7 +169,8 @@ func (t *Tenant) clientError(ctx context.Context, s Stage, err error) error {
 // Report adds the tenant's waits and rejections to a report.
 func (t *Tenant) Report(r *kvdpb.SeatReport) {
 	memory := t.Control.Memory
-	// Package room counts what it rejects for other packages, and the clients that it disconnects.
+	// Take the memory rejections and the disconnected clients from the counters of package room,
+	// because other packages cause them too.
 	Count(r, stages[ClientMemory].reason, 0, 0, memory.Sessions.Rejected())
 	for s := range stageCount {
 		n := &t.counts[s]

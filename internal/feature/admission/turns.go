@@ -11,58 +11,68 @@ import (
 )
 
 const (
-	// Writes and stream messages are limited by their bytes in flight.
+	// These constants set the concurrency limits of large writes and stream messages, which are
+	// measured in bytes in flight instead of in requests.
 	narrowBytes    = 1 << 20
 	wideWriteBytes = 8 << 20
-	// requestsPerCPU is how many small requests of a tenant may be in flight without a turn.
+	// requestsPerCPU is how many small requests a tenant may have in flight per CPU before further
+	// ones need a concurrency slot (Turn).
 	requestsPerCPU = 16
-	// turnExpiry is how long a turn counts for the host. A stream's turn expires sooner, because
-	// the stream may be waiting for its client.
+	// turnExpiry is how long a granted concurrency slot (Turn) counts toward the host-wide limit.
+	// The slot of a stream message expires sooner (streamExpiry), because the stream may only be
+	// waiting for its client.
 	turnExpiry   = 100 * time.Millisecond
 	streamExpiry = 10 * time.Millisecond
-	// pollInterval is how often waiting requests notice that turns or protections have expired.
+	// pollInterval is how often the queues are checked again while requests are waiting. A request
+	// may become runnable when another request's slot or another tenant's protection expires.
 	pollInterval = 5 * time.Millisecond
 )
 
-// Host gives turns to the tenants of one host. It has no goroutine, and runs a timer only while
-// requests are waiting.
+// Host hands out concurrency slots (turns) to the requests of all tenants on one host. It has no
+// goroutine, and runs a timer only while requests are waiting.
 type Host struct {
 	origin time.Time
-	// protecting is set while protected is not empty.
+	// protecting is true while the list h.protected is not empty. It can be read without the lock.
 	protecting atomic.Bool
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
 	mu     sync.Mutex
 	queues [stageCount]queue
-	// protected holds the tenants that are protected, or were until the last check.
+	// protected lists the tenants in whose favor the other tenants are throttled. An entry whose
+	// protection has ended stays until the next call of protectedLocked.
 	protected []*Tenant
 	polling   bool
 }
 
-// queue limits the total cost of the turns of one stage. A turn is granted while the total is below
-// the limit, so a request of any cost can run.
+// queue limits the total cost of the requests that run concurrently at one stage. A request is
+// admitted whenever the current total is below the limit, so even a request that costs more than
+// the limit can run.
 type queue struct {
-	// narrow is the limit while another tenant is protected, and wide the limit otherwise. If wide
-	// is 0, there is no such limit.
+	// wide is the normal limit on the total cost, or 0 for no limit. narrow is the lower limit that
+	// applies while another tenant is being protected from delays.
 	narrow, wide int64
 	expiry       time.Duration
-	// perTenant applies the limit to each tenant too, including its expired turns.
+	// perTenant also applies the limit to each tenant's own total. That total includes the
+	// long-running requests that no longer count toward the host-wide total.
 	perTenant bool
 
-	// running holds the turns that have not expired, oldest first. cost is their total.
+	// running lists the granted concurrency slots (*Turn) that still count toward the limit, oldest
+	// first. cost is the sum of their costs.
 	running list.List
 	cost    int64
-	// rotation holds the tenants that have waiting requests. The first that fits is served next.
+	// rotation lists the tenants that have waiting requests, in round-robin order. The first tenant
+	// that is within its limit is served next.
 	rotation []*Tenant
 }
 
-// NewHost returns a Host for a number of CPUs. Zero means those of this process.
+// NewHost returns a Host whose limits suit the given number of CPUs. Zero means GOMAXPROCS.
 func NewHost(cpus int) *Host {
 	if cpus == 0 {
 		cpus = runtime.GOMAXPROCS(0)
 	}
 	h, all := &Host{origin: time.Now()}, int64(cpus)
-	// Twice as many reads as CPUs keep the CPUs busy while some reads wait for a disk or a peer.
+	// The normal limit (wide) is two reads per CPU, so that the CPUs stay busy while some reads
+	// wait for a disk or a peer.
 	most := max(all-max(all/4, 1), 1)
 	for _, s := range []Stage{LargeRead, ForwardedRead, ForwardedWrite, Scan} {
 		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
@@ -79,40 +89,45 @@ func NewHost(cpus int) *Host {
 
 func (h *Host) now() time.Duration { return time.Since(h.origin) }
 
-// Tenant is the state of one tenant on a Host. It needs no closing.
+// Tenant holds one tenant's queued requests and admission statistics on a Host. It does not need to
+// be closed.
 type Tenant struct {
-	// Control is that of the tenant's API server, which sets it before it serves.
+	// Control is the admission control of the tenant's API server. The server sets this field
+	// before it serves requests.
 	Control *Control
 
 	host   *Host
 	counts [stageCount]counters
 	neighbor
-	// waiting holds the *Turn of each waiting request, in order of arrival. queued is their number.
+	// waiting holds one queue per stage, with a *Turn for each waiting request, in order of
+	// arrival. queued is the total length of these queues.
 	waiting [stageCount]list.List
 	queued  int
-	// cost is the total of the tenant's granted turns.
+	// cost is, for each stage, the total cost of the concurrency slots that the tenant currently
+	// holds.
 	cost [stageCount]int64
 }
 
-// Tenant adds a tenant.
+// Tenant returns the admission state for a new tenant on this host.
 func (h *Host) Tenant() *Tenant { return &Tenant{host: h} }
 
-// Turn is the permission to run at one stage. A nil Turn means that none was needed.
+// Turn is a concurrency slot: the permission for one request to run at a stage that limits
+// concurrency. A nil Turn means that the request needed no slot.
 type Turn struct {
 	tenant *Tenant
 	stage  Stage
 	cost   int64
-	// ready is closed when a waiting turn is granted.
+	// ready is closed when the slot is granted to the waiting request.
 	ready chan struct{}
-	// place is the element in Tenant.waiting, and later that in queue.running until the turn
-	// expires.
+	// place is this Turn's list element: in Tenant.waiting while the request waits, and then in
+	// queue.running until the Turn expires.
 	place             *list.Element
 	expires           time.Duration
 	granted, released bool
 }
 
-// Await waits for a turn, which the caller must release. cost is the size in bytes for LargeWrite
-// and StreamMessage, and otherwise 1. t may be nil.
+// Await waits for a concurrency slot (Turn) at stage s. The caller must release the slot. cost is
+// the size in bytes for LargeWrite and StreamMessage, and otherwise 1. t may be nil.
 func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) {
 	if t == nil || (t.host.queues[s].wide == 0 && !t.host.protecting.Load()) || s.Exempt(ctx, nil) {
 		return nil, nil
@@ -136,13 +151,14 @@ func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) 
 	return turn, nil
 }
 
-// AwaitStreamRead is Await for the stage StreamRead, for packages that do not know this one.
+// AwaitStreamRead calls Await for the stage StreamRead. It returns a plain release function, so
+// that callers need not import this package.
 func (t *Tenant) AwaitStreamRead(ctx context.Context) (release func(), err error) {
 	turn, err := t.Await(ctx, StreamRead, 1)
 	return turn.Release, err
 }
 
-// try returns a turn if one is free, and nil otherwise.
+// try returns a concurrency slot (Turn) if one is free right now, and nil otherwise.
 func (t *Tenant) try(s Stage, cost int64) *Turn {
 	turn, granted := t.enqueue(s, cost)
 	if !granted {
@@ -165,7 +181,8 @@ func (t *Tenant) enqueue(s Stage, cost int64) (_ *Turn, granted bool) {
 	return turn, turn.granted
 }
 
-// Release ends a turn, or the wait for it. It may be called more than once.
+// Release frees the concurrency slot or, if the slot has not been granted yet, leaves the queue. It
+// may be called more than once.
 func (turn *Turn) Release() {
 	if turn == nil {
 		return
@@ -194,7 +211,7 @@ func (turn *Turn) dequeueLocked() {
 	}
 }
 
-// expireLocked stops counting a granted turn for the host.
+// expireLocked stops counting a granted concurrency slot toward the host-wide limit.
 func (turn *Turn) expireLocked() {
 	if q := &turn.tenant.host.queues[turn.stage]; turn.place != nil {
 		q.running.Remove(turn.place)
@@ -202,7 +219,8 @@ func (turn *Turn) expireLocked() {
 	}
 }
 
-// grantLocked grants all turns of a stage that fit, and starts the timer if some are left.
+// grantLocked admits as many waiting requests of a stage as its limit allows. If some requests must
+// keep waiting, it starts a timer to check again.
 func (h *Host) grantLocked(s Stage) {
 	q, now := &h.queues[s], h.now()
 	for q.running.Len() > 0 && q.running.Front().Value.(*Turn).expires <= now {

@@ -138,7 +138,7 @@ func share(done *atomic.Int64, began time.Time) float64 {
 	return float64(done.Load()) * 0.02 / cpus / time.Since(began).Seconds()
 }
 
-func TestBusyTenantsUseTheHostAndProtectQuietOnes(t *testing.T) {
+func TestBusyTenantsUseIdleCPUsWithoutDelayingQuietTenants(t *testing.T) {
 	for name, send := range loads {
 		t.Run(name+" next to rare requests", func(t *testing.T) {
 			onMachine(t, func(t *testing.T, m *machine) {
@@ -177,7 +177,7 @@ func TestBusyTenantsUseTheHostAndProtectQuietOnes(t *testing.T) {
 	}
 }
 
-func TestNeighborThatIsNotDelayedCostsNothing(t *testing.T) {
+func TestBusyTenantIsNotThrottledIfOtherTenantsAreNotDelayed(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		began, done, neighbor := time.Now(), m.startBusy(loads["lists"]), m.tenant()
 		for range 500 {
@@ -246,7 +246,7 @@ func (m *machine) protect() {
 	m.hang(1, neighbor, put, 10, room.Size{})
 }
 
-func TestSmallRequestsQueueOnlyForAProtectedNeighbor(t *testing.T) {
+func TestSmallRequestsAreThrottledOnlyWhileAnotherTenantIsDelayed(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		c := m.tenant()
 		burst := func(req proto.Message) time.Duration {
@@ -268,7 +268,7 @@ func TestSmallRequestsQueueOnlyForAProtectedNeighbor(t *testing.T) {
 	})
 }
 
-func TestStreamsThatDoNotReadDelayOthersBriefly(t *testing.T) {
+func TestStalledStreamsDelayOtherStreamsOnlyBriefly(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		c := m.tenant()
 		send := func(messages int) time.Duration {
@@ -285,7 +285,7 @@ func TestStreamsThatDoNotReadDelayOthersBriefly(t *testing.T) {
 	})
 }
 
-func TestCanceledRequestsHoldNothing(t *testing.T) {
+func TestCanceledRequestsReleaseMemoryAndConcurrencySlots(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		c := m.tenant()
 		ctx, cancel := context.WithCancel(m.ctx)
@@ -317,7 +317,7 @@ func TestForwardedWritesDoNotWaitBehindForwardedReads(t *testing.T) {
 	})
 }
 
-func TestWaitIsCountedBeforeItEnds(t *testing.T) {
+func TestWaitCounterIncludesRequestsThatAreStillQueued(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		tenant := m.tenant().Tenant
 		for range 2 {
