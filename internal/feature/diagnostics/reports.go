@@ -161,7 +161,7 @@ func (s *server) Leases(ctx context.Context, req *kvdpb.LeasesRequest) (*kvdpb.L
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			// The lease may have expired in the meantime.
+			// Ignore an error, because the lease may have expired since it was listed.
 			if keys, err := s.leases.Keys(ctx, one.Id); err == nil {
 				one.KeyCount, one.Keys = int64(len(keys)), keys[:min(len(keys), maxLeaseKeys)]
 			}
