@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// Answer is one attempt to build and send a response, with the memory that it holds.
+// Answer is the memory reservation for one attempt to build and send a response.
 type Answer struct {
-	// Urgent lets a response of up to exemptBytes pass those that wait. Set it before the first
-	// use.
+	// Urgent moves a small response (up to exemptBytes) to the front of the queue for memory. Set
+	// it before the Answer is first used.
 	Urgent bool
 
 	share  *Share
 	copies int64
-	// counted is set once the response may hold memory. Most responses never do, and never take the
-	// lock.
+	// counted is set once the response has tried to reserve memory. Most responses are too small
+	// for that, and so never take the Room's lock.
 	counted atomic.Bool
-	// progressed is when a part was last written, as a time.Duration since epoch.
+	// progressed is the time at which a part of the response was last written to the client, as a
+	// time.Duration since the package variable epoch.
 	progressed atomic.Int64
 
 	// The room's lock guards the remaining fields. taken is the memory that the response needs.
@@ -28,7 +29,8 @@ type Answer struct {
 	released                    bool
 	completed                   time.Time
 	abort                       func()
-	// arrival orders the requests of a share. All attempts of a request have the same.
+	// arrival is the request's position in the queue for memory. A retried request keeps its
+	// position.
 	arrival uint64
 	flow    *Flow
 }
@@ -97,7 +99,8 @@ func (a *Answer) arriveLocked() {
 	}
 }
 
-// rankLocked returns the position of a request in its share's queue. Lower ranks go first.
+// rankLocked returns the priority of a request in its cluster's queue for memory. Lower values go
+// first.
 func (a *Answer) rankLocked() uint64 {
 	if a.Urgent && a.taken <= exemptBytes*a.copies {
 		return 0
@@ -105,8 +108,9 @@ func (a *Answer) rankLocked() uint64 {
 	return a.arrival
 }
 
-// Lacked reports whether an attempt failed with cause because no memory was free. A write may be
-// retried only if it failed for this reason, which it does before it has any effect.
+// Lacked reports whether cause, the error of this attempt, means that no memory was free. That is
+// the only failure after which a write may be retried, because it happens before the write has any
+// effect.
 func (a *Answer) Lacked(cause error) bool {
 	if !isFull(cause) {
 		return false
@@ -116,9 +120,9 @@ func (a *Answer) Lacked(cause error) bool {
 	return a.wanted != 0
 }
 
-// Again releases the memory of an attempt that failed with cause. If the cause was a lack of free
-// memory, it waits for more than the attempt had and returns the next attempt. Otherwise it returns
-// cause.
+// Again releases the memory of an attempt that failed with the error cause. If the attempt failed
+// for lack of memory, Again waits until a larger amount is reserved, and returns the Answer for the
+// next attempt. Otherwise it returns cause.
 func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 	s, r := a.share, a.share.room
 	r.mu.Lock()
@@ -151,9 +155,10 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 	return nil, ctx.Err()
 }
 
-// Complete settles the memory of a finished response whose encoding has size bytes, and reports
-// whether it holds any. It fails like Take, unless the request has had effects and so cannot be
-// retried.
+// Complete reserves the final amount of memory for a finished response whose encoding has size
+// bytes. It reports whether the response holds a reservation. If the memory does not fit, Complete
+// fails like Take. The exception is a request that has had effects and so cannot be retried: its
+// response may exceed the budget.
 func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	if size < Step && !a.counted.Load() {
 		return false, nil
@@ -173,7 +178,8 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	return true, nil
 }
 
-// Resize makes the memory exactly bytes, whether they fit or not, and implies Idle.
+// Resize sets the reservation to exactly the given bytes, even if that exceeds the budget. Like
+// Idle, it also marks the response as not being sent.
 func (a *Answer) Resize(bytes int64) {
 	r := a.share.room
 	r.mu.Lock()
@@ -185,7 +191,8 @@ func (a *Answer) Resize(bytes int64) {
 	}
 }
 
-// settleLocked makes the response hold what it needs, and no more.
+// settleLocked sets the reservation to exactly the memory that the response needs. If fits is
+// false, it records any increase as exceeding the budget (overdraft).
 func (a *Answer) settleLocked(fits bool) {
 	a.exemptLocked(min(a.exempt, a.taken))
 	if more := a.taken - a.exempt - a.held; !fits && more > 0 {
@@ -209,7 +216,8 @@ func (a *Answer) Sending(abort func()) {
 	}
 }
 
-// Idle records that the memory no longer waits for the client, until the next call of Sending.
+// Idle marks the response as not being sent, until the next call of Sending. In that state, the
+// response is never aborted because of a slow client.
 func (a *Answer) Idle() {
 	r := a.share.room
 	r.mu.Lock()

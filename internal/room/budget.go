@@ -9,15 +9,18 @@ import (
 )
 
 const (
-	// The size of each pool is the heap limit divided by its constant.
+	// These divisors set the sizes of the three memory pools that tenants share. For example, the
+	// pool for requests is the heap limit divided by requestsOfHeap.
 	requestsOfHeap = 8
 	sessionsOfHeap = 2
 	eventsOfHeap   = 8
-	// An account may hold its pool's free memory divided by this constant. A tenant that is alone
-	// gets a quarter of the sessions, and many tenants together get nearly all.
+	// These divisors limit one tenant's use of a memory pool: the tenant may hold the pool's free
+	// memory divided by the divisor. So a single tenant can get a quarter of the sessions pool, and
+	// many tenants together can get nearly all of it.
 	sessionsOfFree = 3
 	eventsOfFree   = 1
-	// minAccount is what an account may hold however full its pool is.
+	// minAccount is the number of bytes that a tenant may always use in a memory pool, even if the
+	// pool is full.
 	minAccount = 2 << 20
 )
 
@@ -25,7 +28,8 @@ const (
 var ErrExhausted = status.Error(codes.ResourceExhausted,
 	"kvd: the tenant has used up its share of this member's memory: use fewer concurrent requests, connections, watches or leases")
 
-// Pools is the memory that the tenants of a host share, apart from that for responses.
+// Pools holds the memory pools that the tenants of a host share: for requests, for client sessions
+// and for watch events. Response memory is managed separately.
 type Pools struct {
 	requests         *Room
 	sessions, events pool
@@ -48,15 +52,16 @@ func NewPools(heap int64) *Pools {
 	}
 }
 
-// Budget is one tenant's part of the Pools.
+// Budget is one tenant's memory budget: its part of each of the host's shared Pools.
 type Budget struct {
-	// Requests holds large requests while they are received and executed.
+	// Requests accounts for the memory of large requests while they are received and executed.
 	Requests *Share
-	// Sessions holds connections, calls, watches, leases, users and roles.
+	// Sessions accounts for the memory of connections, calls, watches, leases, users and roles.
 	Sessions Account
-	// Events holds the watch events that wait for their clients.
+	// Events accounts for the memory of watch events that have not been sent to their clients yet.
 	Events Account
-	// EventWaits counts how often watches fell behind because Events was full.
+	// EventWaits counts how often watches fell behind because the tenant's memory budget for events
+	// was used up.
 	EventWaits atomic.Uint64
 
 	senders senders
@@ -67,7 +72,8 @@ func (p *Pools) Open() *Budget {
 	return &Budget{Requests: p.requests.Share(), Sessions: Account{pool: &p.sessions}, Events: Account{pool: &p.events}}
 }
 
-// Close ends the tenant's claim to a share. Memory that is still held is released by its holders.
+// Close removes the tenant from those among which request memory is divided. It frees no memory:
+// each outstanding reservation must still be released.
 func (b *Budget) Close() { b.Requests.Close() }
 
 // Bytes returns the memory that the tenant holds.
@@ -75,11 +81,12 @@ func (b *Budget) Bytes() int64 {
 	return b.Requests.Stats().Bytes + b.Sessions.Bytes() + b.Events.Bytes()
 }
 
-// Use is a purpose of memory. Its value is the part of an account, in eighths, that may be filled
-// for that purpose. So a tenant with too many leases or watches can still connect and remove them.
+// Use says what memory is requested for. Its value is how full a tenant's Account may get, in
+// eighths, before such requests are rejected. Leases and watches have lower values than connections
+// and calls, so a tenant with too many of them can still connect and remove them.
 type Use int64
 
-// The purposes, from the first to be rejected to the last.
+// The kinds of memory use, in the order in which they are rejected as a tenant's Account fills up.
 const (
 	ForState      Use = 4
 	ForWatch      Use = 6
@@ -87,34 +94,37 @@ const (
 	ForCall       Use = 8
 )
 
-// Account is one tenant's use of a pool. It never waits and takes no lock.
+// Account tracks how much memory one tenant uses in a pool that all tenants share. Its methods
+// never wait and take no lock.
 type Account struct {
 	pool           *pool
 	used, rejected atomic.Int64
-	// calls is the part of used that short calls hold.
+	// calls is how many of the used bytes belong to short-lived unary calls.
 	calls atomic.Int64
 }
 
 // Bytes returns the memory that the account holds.
 func (a *Account) Bytes() int64 { return a.used.Load() }
 
-// PoolBytes returns the size of the pool that the account shares.
+// PoolBytes returns the size of the memory pool that this account shares with other tenants'
+// accounts.
 func (a *Account) PoolBytes() int64 { return a.pool.bytes }
 
-// Rejected counts the charges that have failed.
+// Rejected returns how many requests for memory the account has rejected.
 func (a *Account) Rejected() uint64 { return uint64(a.rejected.Load()) }
 
-// Add records memory that cannot be refused, or releases memory if bytes is negative.
+// Add adds bytes to the account without checking its limit. A negative value releases memory.
 func (a *Account) Add(bytes int64) {
 	a.used.Add(bytes)
 	a.pool.used.Add(bytes)
 }
 
-// MarkCalls records that some of the account's bytes belong to short calls, or no longer do if
-// bytes is negative. Such bytes count only against other calls, so a burst rejects nothing else.
+// MarkCalls marks some of the account's bytes as belonging to short-lived calls. A negative value
+// removes the mark. Marked bytes count only when another call asks for memory, so a burst of calls
+// does not cause connections, watches or leases to be rejected.
 func (a *Account) MarkCalls(bytes int64) { a.calls.Add(bytes) }
 
-// Full reports whether the account holds more than is allowed for a purpose.
+// Full reports whether the account is over its limit for the given kind of use.
 func (a *Account) Full(use Use) bool { return a.usedFor(use) > a.limit(use) }
 
 func (a *Account) usedFor(use Use) int64 {
@@ -128,8 +138,8 @@ func (a *Account) limit(use Use) int64 {
 	return max((a.pool.bytes-a.pool.used.Load())/a.pool.ofFree, minAccount) / int64(ForCall) * int64(use)
 }
 
-// Used returns how close the account is to its first rejection, or the pool to being full, if that
-// is closer. It is 1 at that point.
+// Used returns how full the account or its pool is, whichever is fuller, as a fraction. 1 means
+// that the account starts to reject requests for memory, or that the pool is full.
 func (a *Account) Used() float64 {
 	return max(float64(a.usedFor(ForState))/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes))
 }
@@ -144,7 +154,7 @@ func (a *Account) Charge(bytes int64, use Use) error {
 	return nil
 }
 
-// Hold is a changing amount of memory in an account. It is safe for concurrent use.
+// Hold is a resizable memory reservation in an Account. It is safe for concurrent use.
 type Hold struct {
 	account  *Account
 	mu       sync.Mutex
@@ -152,10 +162,10 @@ type Hold struct {
 	released bool
 }
 
-// Hold returns an empty Hold, which must be released.
+// Hold returns a new, empty memory reservation in the account. The caller must release it.
 func (a *Account) Hold() *Hold { return &Hold{account: a} }
 
-// Grow charges more bytes, like Account.Charge.
+// Grow enlarges the reservation by the given bytes, or returns ErrExhausted if they do not fit.
 func (h *Hold) Grow(bytes int64, use Use) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -176,7 +186,7 @@ func (h *Hold) Shrink(bytes int64) {
 	h.setLocked(max(h.bytes-bytes, 0))
 }
 
-// Set changes the amount, whether it fits or not.
+// Set changes the reservation to the given size, even if that exceeds the account's limit.
 func (h *Hold) Set(bytes int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -20,7 +20,7 @@ func fillUp(a *Account, use Use) int64 {
 	return a.Bytes()
 }
 
-func TestAccountsShareTheirPool(t *testing.T) {
+func TestEachTenantGetsAFractionOfFreeMemoryAndAtLeastAMinimum(t *testing.T) {
 	pools := NewPools(256 << 20)
 	first := &pools.Open().Sessions
 	require.InDelta(t, 18<<20, fillUp(first, ForState), 1<<20)
@@ -33,7 +33,7 @@ func TestAccountsShareTheirPool(t *testing.T) {
 	require.EqualValues(t, 2, first.Rejected())
 }
 
-func TestBurstOfCallsRejectsOnlyCalls(t *testing.T) {
+func TestBurstOfCallsLeavesMemoryForLongLivedState(t *testing.T) {
 	a := &NewPools(256 << 20).Open().Sessions
 	a.MarkCalls(fillUp(a, ForCall))
 	require.Less(t, a.Used(), 0.5)
@@ -41,7 +41,7 @@ func TestBurstOfCallsRejectsOnlyCalls(t *testing.T) {
 	require.ErrorIs(t, a.Charge(64<<10, ForCall), ErrExhausted)
 }
 
-func TestFlowsTakeTurns(t *testing.T) {
+func TestWaitingConnectionsGetMemoryRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(8 * mega).Share()
 		blocker := stall(t, s, 9)
@@ -76,7 +76,7 @@ func TestFlowsTakeTurns(t *testing.T) {
 	})
 }
 
-func TestReleasedHoldStaysEmpty(t *testing.T) {
+func TestReleasedMemoryReservationCannotGrowAgain(t *testing.T) {
 	a := &NewPools(256 << 20).Open().Sessions
 	h := a.Hold()
 	require.NoError(t, h.Grow(100, ForCall))
@@ -89,7 +89,7 @@ func TestReleasedHoldStaysEmpty(t *testing.T) {
 	require.Zero(t, a.Bytes())
 }
 
-func TestOnlyStalledSendersAreEvicted(t *testing.T) {
+func TestOnlyClientsThatStopReadingEventsAreDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewPools(256 << 20).Open()
 		var evicted [3]atomic.Bool
@@ -110,7 +110,7 @@ func TestOnlyStalledSendersAreEvicted(t *testing.T) {
 	})
 }
 
-func TestOverdraftEndsWithItsResponse(t *testing.T) {
+func TestOverBudgetResponseBlocksReservationsUntilReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(16 << 20).Share()
 		a := s.Answer()

@@ -3,35 +3,41 @@
 //
 // # Building a response
 //
-// The size of a response is known only when it is complete. So a response reserves memory step by
-// step while it is read ([Answer.Take]) and never waits there, because a reader holds snapshots and
-// latches. If no memory is left, the response is discarded. The request then waits, holding
-// nothing, for twice the size it had reached or for the size of its share's last large response
-// ([Answer.Again]), and is evaluated again. A request that holds memory never waits for more, so
-// there is no deadlock. It keeps its place in the queue across attempts, and may grow while younger
-// requests wait. A response larger than the whole [Room] is rejected.
+// A [Room] is the memory budget for all responses of a process. The size of a response is known
+// only when it is complete, so a response reserves memory step by step while its keys are read
+// ([Answer.Take]). It never waits at that point, because it holds snapshots and latches. If no
+// memory is left, the response is discarded and its memory is released. The request then waits for
+// a larger reservation ([Answer.Again]) and runs again. That reservation is twice the size that the
+// response had reached, or the size of the cluster's last large response. A request that holds
+// memory never waits for more, so there is no deadlock. A request keeps its place in the queue
+// across attempts, and may reserve more memory while newer requests wait. A response larger than
+// the whole Room is rejected.
 //
-// The first megabyte of a response is exempt, so that small responses do not wait behind large
-// ones. Exempt bytes have limits of their own, beyond which they count like any others.
+// The first megabyte of a response is exempt from waiting, so that small responses do not wait
+// behind large ones. The total of these exempt bytes is limited too. Beyond that limit, they must
+// be reserved like all other bytes.
 //
 // # Fair shares
 //
-// Each cluster has a [Share]. While there are several, a share may hold no more than what remains
-// free, except for a single response. So one busy tenant leaves half of the memory to the others,
-// and two leave a quarter or more. Requests of one share wait in arrival order, except that
-// connections take turns ([Flow]). The share that holds the least goes first.
+// A [Share] tracks one cluster's use of the Room. If there are several clusters, each may hold no
+// more memory than remains free, unless it has only a single response. So one busy tenant leaves
+// half of the memory to the other tenants, and two leave a quarter or more. The requests of one
+// cluster wait in arrival order, except that its connections are served round-robin ([Flow]). Among
+// clusters, the one that holds the least memory goes first.
 //
 // # Clients that do not read
 //
 // A response holds its memory until it is written or its connection closes. While requests are
-// waiting, a response that makes no progress is aborted by closing its connection: soon if its
-// share is above an equal part and a waiting share is below, and after a longer timeout otherwise.
+// waiting, a response that makes no progress is aborted by closing its connection. The timeout is
+// short if the response's cluster uses more than an equal part of the memory while a waiting
+// cluster uses less. Otherwise the timeout is longer.
 //
 // # Tenants
 //
-// A tenant also has a [Budget] for all other memory that its clients occupy. Large requests wait in
-// a second Room. Connections, calls, watches and leases are charged to an [Account], and are
-// rejected if they do not fit. Watch events are charged to a second Account, and stay on disk while
-// it is full; clients that do not read their events are then disconnected ([Sender]). An account
-// may hold a fixed part of what is free in its pool, and always a small minimum.
+// A tenant also has a [Budget] for all other memory that its clients occupy. Large requests wait
+// for memory in a second Room. Connections, calls, watches and leases are counted in an [Account],
+// which is the tenant's part of a memory pool that all tenants share. They are rejected if they do
+// not fit. Watch events are counted in a second Account. While that Account is full, events stay on
+// disk, and clients that do not read their events are disconnected ([Sender]). An Account may hold
+// a fixed fraction of its pool's free memory, and always a small minimum.
 package room

@@ -5,8 +5,9 @@ import "time"
 const (
 	// stallTimeout is how long a response may make no progress while any request waits for memory.
 	stallTimeout = 30 * time.Second
-	// A response of a share that is above its fair part, while a share below its part waits, may
-	// make no progress for unfairStallTimeout, and take unfairSendTimeout in all.
+	// These shorter timeouts apply to the responses of a cluster that uses more than its fair share
+	// of the memory, while a cluster below its fair share is waiting. Such a response is aborted
+	// after unfairStallTimeout without progress, or after unfairSendTimeout in total.
 	unfairStallTimeout = 2 * time.Second
 	unfairSendTimeout  = 10 * time.Second
 
@@ -27,7 +28,8 @@ func (r *Room) evict() {
 	r.mu.Unlock()
 	for _, abort := range aborts {
 		if abort != nil {
-			// Closing a TLS connection whose peer does not read can take seconds.
+			// Abort in a goroutine, because closing a TLS connection can take seconds if the client
+			// does not read.
 			go abort()
 		}
 	}

@@ -8,12 +8,14 @@ import (
 const (
 	// gcThreshold is the amount of released response memory that justifies a garbage collection.
 	gcThreshold = 64 << 20
-	// gcDelay is the delay before that collection, to let large responses finish.
+	// gcDelay is how long a forced garbage collection is delayed, so that large responses in
+	// progress can finish first.
 	gcDelay = 5 * time.Second
 )
 
-// tidyLocked schedules a garbage collection after large responses. The runtime would run the next
-// one only when the heap has grown again.
+// tidyLocked records the given bytes as released, and schedules a garbage collection once the total
+// reaches gcThreshold. Without that, the runtime would not collect this memory until the heap has
+// grown again.
 func (r *Room) tidyLocked(given int64) {
 	before := r.mu.untidy
 	r.mu.untidy += given

@@ -2,20 +2,22 @@ package room
 
 import "context"
 
-// Step is how much of a response is read between two reservations. Smaller responses are not
-// counted.
+// Step is the granularity, in bytes, in which a response reserves memory while its keys are read. A
+// smaller response reserves no memory.
 const Step = 64 << 10
 
-// Reading counts what is read of a response and reserves memory for it.
+// Reading counts the keys and values that are read for a response, and reserves memory for them.
 type Reading struct {
 	taker      Taker
 	asked, new Size
 }
 
-// Read begins to read a response, or a part of one, for the Taker of ctx.
+// Read returns a Reading for a response or a part of one. It reserves memory from the Taker stored
+// in ctx.
 func Read(ctx context.Context) Reading { return Reading{taker: Of(ctx)} }
 
-// Add counts a key with its value, in a range response. An error ends the reading.
+// Add counts a key and a value of the given lengths toward a range response. If it returns an
+// error, the caller must stop reading.
 func (r *Reading) Add(key, value int) error {
 	if r.taker == nil {
 		return nil
@@ -24,7 +26,8 @@ func (r *Reading) Add(key, value int) error {
 	return r.report()
 }
 
-// Skip counts a key that was read but is not part of the response. An error ends the reading.
+// Skip counts a key that was read but is not part of the response. If it returns an error, the
+// caller must stop reading.
 func (r *Reading) Skip(key, value int) error {
 	if r.taker == nil {
 		return nil
@@ -33,7 +36,8 @@ func (r *Reading) Skip(key, value int) error {
 	return r.report()
 }
 
-// report passes the unreported size to the Taker once it reaches Step.
+// report reserves memory for the data that was read since the last reservation, once that data
+// amounts to Step bytes.
 func (r *Reading) report() error {
 	if r.new.Kept+r.new.Skipped < Step {
 		return nil
@@ -45,7 +49,8 @@ func (r *Reading) report() error {
 	return r.taker.Take(more)
 }
 
-// AddCopied is Add for any other response, whose encoding copies large values too.
+// AddCopied is like Add, for responses other than range responses. Their encoding copies large
+// values too, so such values count twice.
 func (r *Reading) AddCopied(key, value int) error {
 	if value >= Shared {
 		r.new.Kept += int64(key + value)
@@ -53,10 +58,10 @@ func (r *Reading) AddCopied(key, value int) error {
 	return r.Add(key, value)
 }
 
-// GiveUp reports that what was read has been discarded.
+// GiveUp returns the reserved memory after the caller has discarded the data that it read.
 func (r *Reading) GiveUp() {
 	if r.asked != (Size{}) {
-		// Giving memory back cannot fail in a way that matters.
+		// Ignore the error: a negative size only releases memory.
 		_ = r.taker.Take(r.asked.Less())
 		r.asked = Size{}
 	}

@@ -17,8 +17,9 @@ import (
 const (
 	// exemptBytes is how many bytes of each response are exempt from waiting for memory.
 	exemptBytes = 1 << 20
-	// A share's exempt bytes are limited to 1/exemptPerShare of the room. The limit for all shares
-	// together is exemptShares times as much.
+	// The first bytes of each response are exempt from waiting for memory. One cluster's exempt
+	// bytes may total 1/exemptPerShare of the Room's size. The limit for all clusters together is
+	// exemptShares times as much.
 	exemptPerShare = 16
 	exemptShares   = 4
 	// Responses may use 1/shareOfHeap of the heap limit.
@@ -28,50 +29,57 @@ const (
 )
 
 var (
-	// errFull ends the reading of a response that has to wait for memory.
+	// errFull aborts the building of a response when no memory is free. The request then waits for
+	// memory and is retried.
 	errFull = status.Error(codes.ResourceExhausted, "kvd: no memory is free for the response")
-	// errRequestEnded ends the reading of a response whose request has ended.
+	// errRequestEnded is returned if a response tries to reserve memory after its request has
+	// ended.
 	errRequestEnded = status.Error(codes.ResourceExhausted, "kvd: the request has ended before its response was complete")
 )
 
-// Room is the memory for the responses of one process.
+// Room is the memory budget for all responses of one process.
 type Room struct {
 	bytes       int64
 	errTooLarge error
 	mu          struct {
 		sync.Mutex
 		used, exempt int64
-		// shares counts the open shares, and queued holds those with waiting requests.
+		// shares is the number of clusters (open Shares) that use the Room. queued is the set of
+		// those that have requests waiting for memory.
 		shares int
 		queued map[*Share]struct{}
 		// sending holds the responses that are complete and not yet written.
 		sending map[*Answer]struct{}
-		// watching is set while the timer of evict runs.
+		// watching is true while a call of evict is scheduled, which aborts the responses of
+		// stalled clients.
 		watching bool
-		// untidy is what was released since the last garbage collection that tidy ran.
+		// untidy is the number of bytes released since the Room last forced a garbage collection.
 		untidy int64
 	}
 }
 
-// Share is one cluster's use of a Room.
+// Share tracks how much of the process's response memory (Room) one cluster uses.
 type Share struct {
 	room *Room
-	// overdraft is the memory of responses that did not fit and could not be refused.
+	// overdraft is the number of bytes reserved beyond the budget, for responses that could not be
+	// rejected.
 	overdraft atomic.Int64
 	// The rest is guarded by the room's lock.
 	used, exempt int64
 	aborted      uint64
 	closed       bool
-	// lastLarge is the size of the last large response. It predicts that of a response that has to
-	// wait. Otherwise many would each get a part of what they need, and none could finish.
+	// lastLarge is the size of the last large response. A request that has to wait for memory uses
+	// it as an estimate of its own size. Without the estimate, many requests would each get only
+	// part of the memory that they need, and none could finish.
 	lastLarge int64
-	// waiting holds *waiter, by rank. arrivals is the highest rank that a request has had.
+	// waiting is the queue of requests (*waiter) that wait for memory, sorted by waiter.rank.
+	// arrivals is the highest rank assigned so far.
 	waiting  list.List
 	arrivals uint64
 }
 
-// Flow is a source of requests to one share, such as a connection. Flows take turns in the queue,
-// so a request does not wait behind the whole backlog of another flow.
+// Flow identifies a source of requests, such as a connection. The queue for memory serves flows
+// round-robin, so a request does not wait behind the whole backlog of another flow.
 type Flow struct{ lastRank uint64 }
 
 // waiter is a request that waits for memory.
@@ -82,7 +90,8 @@ type waiter struct {
 	ready  chan struct{}
 }
 
-// New returns a room of the given size. Zero means a part of the heap's limit.
+// New returns a response memory budget of the given size in bytes. Zero means half of the heap
+// limit.
 func New(bytes int64) *Room {
 	if bytes <= 0 {
 		bytes = heapLimit() / shareOfHeap
@@ -105,10 +114,11 @@ func heapLimit() int64 {
 // Refused reports whether a response was discarded for lack of memory.
 func Refused(err error) bool { return status.Code(err) == codes.ResourceExhausted }
 
-// isFull reports whether err is errFull, which callers may have turned into an equal status.
+// isFull reports whether err is errFull, or a gRPC status error with the same code and message.
 func isFull(err error) bool { return errors.Is(err, errFull) }
 
-// Share opens the share of a cluster.
+// Share registers a cluster as a user of the Room's memory, and returns the Share that tracks its
+// use.
 func (r *Room) Share() *Share {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -116,7 +126,8 @@ func (r *Room) Share() *Share {
 	return &Share{room: r}
 }
 
-// Close stops reserving memory for the cluster. Responses under way are not affected.
+// Close removes the cluster from those among which the Room's memory is divided. Responses in
+// progress are not affected.
 func (s *Share) Close() {
 	r := s.room
 	r.mu.Lock()
@@ -128,10 +139,11 @@ func (s *Share) Close() {
 	}
 }
 
-// Answer begins a response.
+// Answer returns an empty memory reservation for a new response.
 func (s *Share) Answer() *Answer { return s.Copies(1) }
 
-// Copies begins a response that will be in memory n times.
+// Copies returns an empty memory reservation for a new response of which n copies will be in
+// memory.
 func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
 
 // Reserve takes a fixed amount of memory. If none is free, it returns a function that queues for it
@@ -146,13 +158,14 @@ func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, wait func(context.C
 	return nil, func(ctx context.Context) (*Answer, error) { return a.Again(ctx, errFull) }
 }
 
-// Overdrawn reports whether the share holds much memory that did not fit. The caller should then
-// wait for memory before it causes another response.
+// Overdrawn reports whether the cluster's responses exceed the memory budget by a large amount. If
+// so, the caller should wait for memory before it runs another request.
 func (s *Share) Overdrawn() bool { return s.overdraft.Load() > s.room.bytes/exemptPerShare }
 
-// Stats describes a share.
+// Stats describes one cluster's use of the response memory.
 type Stats struct {
-	// Bytes is the memory that its responses hold, exempt bytes included.
+	// Bytes is the memory that the cluster's responses occupy, including the bytes that were exempt
+	// from waiting.
 	Bytes int64
 	// Waiting counts the requests that wait for memory.
 	Waiting int
@@ -160,30 +173,34 @@ type Stats struct {
 	Aborted uint64
 }
 
-// Stats returns the current state of the share.
+// Stats returns the cluster's current use of the response memory.
 func (s *Share) Stats() Stats {
 	s.room.mu.Lock()
 	defer s.room.mu.Unlock()
 	return Stats{Bytes: s.used + s.exempt, Waiting: s.waiting.Len(), Aborted: s.aborted}
 }
 
-// TooLarge reports whether err rejects a response that is larger than the whole room.
+// TooLarge reports whether err means that a response is larger than the entire memory budget for
+// responses.
 func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.room.errTooLarge) }
 
-// fitsLocked reports whether a response that holds held bytes may have more.
+// fitsLocked reports whether a response may reserve additional memory. held is its current
+// reservation and more is the increase, both in bytes.
 func (s *Share) fitsLocked(held, more int64) bool {
 	r := s.room
 	free := r.bytes - r.mu.used - more
 	return free >= 0 && (r.mu.shares <= 1 || s.used == held || s.used+more <= free)
 }
 
-// exemptLeftLocked returns how many more bytes of the share can be exempt.
+// exemptLeftLocked returns how many more bytes the cluster's responses may use without waiting for
+// memory (see exemptBytes).
 func (s *Share) exemptLeftLocked() int64 {
 	limit := max(s.room.bytes/exemptPerShare, 4*exemptBytes)
 	return min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
 }
 
-// first returns the next request of a queued share.
+// first returns the request at the head of the cluster's queue for memory. The queue must not be
+// empty.
 func (s *Share) first() *waiter { return s.waiting.Front().Value.(*waiter) }
 
 func (s *Share) enqueueLocked(w *waiter) *list.Element {
@@ -202,7 +219,8 @@ func (s *Share) dequeueLocked(place *list.Element) {
 	}
 }
 
-// grantLocked gives memory to waiting requests, and watches for stalled clients if some are left.
+// grantLocked gives free memory to waiting requests. If some requests must keep waiting, it
+// schedules a check for clients that have stopped reading their responses.
 func (r *Room) grantLocked() {
 	for len(r.mu.queued) > 0 {
 		var next *Share

@@ -84,7 +84,7 @@ func TestOversizedResponseIsRejected(t *testing.T) {
 	require.Zero(t, s.Stats())
 }
 
-func TestShortResponsesPassUpToALimit(t *testing.T) {
+func TestSmallResponsesBypassFullMemoryBudgetUpToALimit(t *testing.T) {
 	s := New(8 * mega).Share()
 	stall(t, s, 9)
 	for range 3 {
@@ -98,7 +98,7 @@ func TestShortResponsesPassUpToALimit(t *testing.T) {
 	require.True(t, holds)
 }
 
-func TestOnlyALackOfMemoryIsRetried(t *testing.T) {
+func TestRequestIsRetriedOnlyIfItFailedForLackOfMemory(t *testing.T) {
 	s := New(8 * mega).Share()
 	stall(t, s, 9)
 	a, timeout := s.Answer(), errors.New("the outcome is unknown")
@@ -108,7 +108,7 @@ func TestOnlyALackOfMemoryIsRetried(t *testing.T) {
 	require.ErrorIs(t, a.Take(Size{Kept: mega}), errRequestEnded)
 }
 
-func TestWaitInOrder(t *testing.T) {
+func TestWaitingRequestsGetMemoryInArrivalOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(8 * mega).Share()
 		first := stall(t, s, 9)
@@ -138,7 +138,7 @@ func TestWaitInOrder(t *testing.T) {
 
 // A request that went to the back of the queue whenever it had to grow would be evaluated again for
 // each doubling of its size.
-func TestOlderResponseGrowsWhileYoungerOnesWait(t *testing.T) {
+func TestEarlierRequestGetsMoreMemoryAheadOfLaterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(16 * mega).Share()
 		blocker, older := stall(t, s, 5), s.Answer()
@@ -162,7 +162,7 @@ func TestOlderResponseGrowsWhileYoungerOnesWait(t *testing.T) {
 	})
 }
 
-func TestWaitingResponseExpectsTheSizeOfTheLastOne(t *testing.T) {
+func TestRetriedRequestReservesSizeOfLastLargeResponse(t *testing.T) {
 	s := New(64 * mega).Share()
 	stall(t, s, 12).Release()
 	blocker, _ := s.Reserve(64*mega, nil)
@@ -223,7 +223,7 @@ func TestStalledResponsesAreAborted(t *testing.T) {
 	}
 }
 
-func TestLimitAndTemporary(t *testing.T) {
+func TestDiscardedDataDoesNotCountTowardResponseSizeLimit(t *testing.T) {
 	ctx := With(t.Context(), &Limit{Bytes: 100, Err: context.Canceled})
 	var s Size
 	s.Add(10, 40)

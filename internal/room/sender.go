@@ -10,26 +10,28 @@ import (
 // for memory.
 const eventStallTimeout = 5 * time.Second
 
-// senders are a tenant's streams that hold events for their clients.
+// senders is the set of a tenant's streams that send events to clients.
 type senders struct {
 	mu      sync.Mutex
 	open    map[*Sender]struct{}
 	checked time.Time
 }
 
-// Sender records whether a stream is blocked by its client.
+// Sender tracks the writes of one event stream, to detect a client that has stopped reading.
 type Sender struct {
 	of    *senders
 	abort func()
-	// blocked is when the current write last made progress, as time since epoch. It is zero between
-	// writes.
+	// blocked is the time at which the current write last made progress, as a duration since the
+	// package variable epoch. It is zero between writes.
 	blocked atomic.Int64
 }
 
-// epoch makes the times of progress monotonic.
+// epoch is the reference time for progress timestamps. They are stored as durations since epoch, so
+// that they use the monotonic clock.
 var epoch = time.Now()
 
-// Sender registers a stream, which must be closed. abort disconnects its client.
+// Sender registers an event stream for stall detection. The function abort must disconnect the
+// stream's client. The caller must close the returned Sender.
 func (b *Budget) Sender(abort func()) *Sender {
 	s := &Sender{of: &b.senders, abort: abort}
 	s.of.mu.Lock()

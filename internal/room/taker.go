@@ -7,22 +7,25 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Size is how much of a response has been read.
+// Size measures the data that has been read so far to build a response.
 type Size struct {
-	// Sent is the bytes of keys and values, and Kept the memory that they take until they are sent.
+	// Sent is the total length of the keys and values in the response. Kept is the memory that they
+	// occupy until the response is sent.
 	Sent, Kept int64
-	// Skipped is the work for keys that were read only to be filtered or compared, in bytes.
+	// Skipped is the size in bytes of the data that was read only to be filtered or compared, and
+	// is not part of the response.
 	Skipped int64
 }
 
 const (
 	// perValue is the memory that a value takes besides its bytes.
 	perValue = 192
-	// Shared is the length from which a value is not copied when a range response is encoded.
+	// Shared is the minimum length of a value that an encoded range response references instead of
+	// copying.
 	Shared = 1 << 10
 )
 
-// Add counts a key with its value.
+// Add increases the size by one key and one value of the given lengths.
 func (s *Size) Add(key, value int) {
 	n := int64(key + value)
 	s.Sent += n
@@ -32,11 +35,12 @@ func (s *Size) Add(key, value int) {
 	}
 }
 
-// Less returns the size that cancels s.
+// Less returns s with Sent and Kept negated. Passing the result to Take releases the memory of s.
 func (s Size) Less() Size { return Size{Sent: -s.Sent, Kept: -s.Kept} }
 
-// Taker reserves memory for what has been read of a response. A negative size reports what was
-// discarded. An error ends the reading. Take is safe for concurrent use.
+// Taker reserves memory for the data that is read to build a response. A negative size releases the
+// memory of discarded data. If Take returns an error, the caller must stop reading. Take is safe
+// for concurrent use.
 type Taker interface{ Take(s Size) error }
 
 type contextKey struct{}
@@ -53,16 +57,18 @@ func Of(ctx context.Context) Taker {
 	return t
 }
 
-// Limit is a Taker that ends a response with Err once its keys and values exceed Bytes.
+// Limit is a Taker that limits the size of a response. Its Take method returns Err once the keys
+// and values exceed Bytes.
 type Limit struct {
 	Bytes int64
 	Err   error
-	// Next, unless nil, also takes every size that is within the limit.
+	// Next, if not nil, receives every call of Take that stays within the limit.
 	Next Taker
 	sent atomic.Int64
 }
 
-// Reset prepares for another attempt.
+// Reset sets the counted size back to zero, so that the Limit can be reused when the request is
+// retried.
 func (l *Limit) Reset() { l.sent.Store(0) }
 
 // Take implements Taker.
@@ -76,10 +82,12 @@ func (l *Limit) Take(s Size) error {
 	return nil
 }
 
-// Admitter begins the admission of a request of size bytes that another member has forwarded.
+// Admitter starts admission control for a request that another member has forwarded. size is the
+// request's size in bytes.
 type Admitter func(req proto.Message, size int) Admitted
 
-// Admitted is a forwarded request. Its Take ends an attempt that has to wait.
+// Admitted is the admission state of a request that another member has forwarded. Its Take method
+// returns an error if the request must stop, wait and then run again.
 type Admitted interface {
 	Taker
 	// Done ends an attempt. If it returns true, the caller must call Await, run the request again
@@ -88,8 +96,8 @@ type Admitted interface {
 	Await(ctx context.Context) error
 }
 
-// Temporary returns a context for reading data that may be discarded, and a function that reports
-// all of that data as discarded.
+// Temporary returns a context for reading data that may later be discarded. Calling discard
+// releases all memory that was reserved through that context.
 func Temporary(ctx context.Context) (_ context.Context, discard func()) {
 	parent := Of(ctx)
 	if parent == nil {
@@ -112,7 +120,7 @@ func (t *temporary) Take(s Size) error {
 
 func (t *temporary) discard() {
 	if s := (Size{Sent: t.sent.Swap(0), Kept: t.kept.Swap(0)}); s != (Size{}) {
-		// Giving memory back cannot fail in a way that matters.
+		// Ignore the error: a negative size only releases memory.
 		_ = t.parent.Take(s.Less())
 	}
 }
