@@ -41,8 +41,8 @@ type staged struct {
 	begin, newest int64
 }
 
-// stageStep is what a batch does with the neighbor's history that is staged for a merge: begin
-// staging it, continue, discard it or absorb it.
+// stageStep is a step in copying a neighboring shard's key versions into this store for a merge. A
+// batch can begin the copy, continue it, discard it, or make it part of the store (absorb it).
 type stageStep uint8
 
 const (
@@ -52,8 +52,9 @@ const (
 	stageAbsorbed
 )
 
-// staging is a batch's operation on the history that is staged for a merge, together with a
-// description of that history.
+// staging describes what one batch does for a shard merge. The embedded struct identifies the
+// versions that are being copied from the neighboring shard. step says whether the batch begins,
+// continues, discards or completes the copy.
 type staging struct {
 	staged
 	step stageStep
@@ -88,19 +89,21 @@ func (b *Batch) Stage(span keyspace.Span, begin int64) {
 	}
 	b.staging = &staging{staged: staged{span: span.Clone(), begin: begin}, step: stageBegins}
 	if before != nil {
-		// The revision index entries of the earlier staging attempt remain. Keep that attempt's
-		// revision range, so that the entries are eventually removed.
+		// An earlier attempt to copy the neighbor's versions has left entries in the revision
+		// index. Keep that attempt's revision range, so that those entries are eventually removed.
 		b.staging.begin, b.staging.newest = min(begin, before.begin), before.newest
 	}
-	// Increment the count of dropped spans, as DropSpan does. This invalidates the key counts of
-	// earlier snapshots.
+	// Increment meta.drops, as DropSpan does, because rows change without a new revision. Key
+	// counts that were computed from earlier snapshots then become invalid.
 	b.meta.drops++
 }
 
-// StageVersion adds a version to the history that is staged for a merge. newest is true if the key
-// has no later version so far. detach is the lease that the version detaches the key from, or 0. A
-// version may be staged again if all newer versions of its key are staged again after it. If one
-// revision changes a key several times, the last change must be staged last. The bytes are copied.
+// StageVersion copies one version of a neighboring shard's key into this store, for a merge that
+// [Batch.Stage] has begun. The version's bytes are copied. Pass true for newest if no later version
+// of the key exists so far. detach is the lease that the version detaches the key from, or 0.
+//
+// A version may be passed a second time, provided that all newer versions of its key are passed
+// again after it. If one revision changes a key several times, pass the last change last.
 func (b *Batch) StageVersion(v *Version, newest bool, detach int64) {
 	if b.err != nil {
 		return
@@ -155,7 +158,8 @@ func (b *Batch) checkStaged(v *Version) error {
 	return nil
 }
 
-// Unstage discards the history that [Batch.Stage] has staged for a merge, if there is any.
+// Unstage cancels a shard merge. It discards the key versions that have been copied into this store
+// since [Batch.Stage], if there are any.
 func (b *Batch) Unstage() {
 	if b.err != nil || b.g.staged.Load() == nil && b.staging == nil {
 		return
@@ -167,9 +171,10 @@ func (b *Batch) Unstage() {
 	b.meta.drops++
 }
 
-// Absorb makes the staged history of span part of the store. compact is that history's compaction
-// revision, and must not be below the revision passed to Stage. last is the largest revision that
-// the source store has applied.
+// Absorb completes a shard merge. The key versions of span that were copied in since [Batch.Stage]
+// become part of the store. compact is the compaction revision of those versions, and must not be
+// below the revision passed to Stage. last is the largest revision that the source store has
+// applied.
 func (b *Batch) Absorb(span keyspace.Span, compact, last int64) {
 	if b.err != nil {
 		return
@@ -190,8 +195,8 @@ func (b *Batch) Absorb(span keyspace.Span, compact, last int64) {
 	b.meta.drops++
 }
 
-// continueStaging makes step this batch's operation on the history that an earlier batch has staged
-// for a merge. It fails if nothing is staged. what names the caller in errors.
+// continueStaging assigns the given step of a shard merge to this batch. It fails unless an earlier
+// batch has begun the merge with [Batch.Stage]. The string argument names the caller in errors.
 func (b *Batch) continueStaging(step stageStep, what string) error {
 	if err := b.checkFirstChange(what); err != nil {
 		return err
@@ -204,7 +209,8 @@ func (b *Batch) continueStaging(step stageStep, what string) error {
 	return nil
 }
 
-// checkFirstChange returns an error if the batch has already changed keys or staged history.
+// checkFirstChange returns an error if the batch has already changed keys, or has already run a
+// step of a shard merge.
 func (b *Batch) checkFirstChange(what string) error {
 	if b.staging != nil || len(b.changes) > 0 || len(b.drops) > 0 || b.meta.last != b.g.published.Load().last {
 		return fmt.Errorf("mvcc: %s is not the first change of its batch", what)
@@ -220,9 +226,9 @@ func (b *Batch) deleteRows(span keyspace.Span) error {
 	return errors.Join(b.dropHeaders(span), b.dropLeased(span))
 }
 
-// stage writes the records that describe the staging operation to a batch that is about to be
-// committed. For every step except stageContinues, the caller holds generation.collecting, and
-// sweeps is the new list of dropped spans whose revision index entries must still be removed.
+// stage adds the records that track a shard merge's progress to b, just before b is committed.
+// Unless s.step is stageContinues, the caller holds the lock generation.collecting, and the result
+// is the new list of pending revision index cleanups.
 func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	g := b.g
 	switch s.step {
@@ -250,9 +256,9 @@ func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	return sweeps, diskError("write what is staged", err)
 }
 
-// publish updates the store's in-memory state for a batch that changes the staged history. It is
-// called just before the data is committed, like the in-memory updates for dropped spans and key
-// counts.
+// publish updates the store's in-memory state, such as its key counters, for a batch that takes
+// part in a shard merge. It is called just before the batch is committed, like the batch's other
+// in-memory updates.
 func (s *staging) publish(b *Batch, sweeps []sweep) {
 	g := b.g
 	switch s.step {

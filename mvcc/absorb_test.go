@@ -284,7 +284,7 @@ func TestMergePreservesLeaseIndex(t *testing.T) {
 	require.Equal(t, []string{"o"}, keys(8))
 }
 
-func TestBatchRejectsInvalidMergeStagingCalls(t *testing.T) {
+func TestBatchRejectsInvalidStepsOfAShardMerge(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
 	defer func() { require.NoError(t, s.Close()) }()

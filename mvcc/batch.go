@@ -32,8 +32,7 @@ type Batch struct {
 	// importing is set for an Import, which checks the revision order itself and may split a
 	// revision across batches.
 	importing bool
-	// staging is the batch's operation on the history that is staged for a merge, or nil
-	// (absorb.go).
+	// staging is the step of a shard merge that this batch performs, or nil (see absorb.go).
 	staging *staging
 }
 
@@ -63,7 +62,7 @@ func (b *Batch) SetLocal(name, value []byte) {
 	}
 }
 
-// DeleteLocal removes a local record.
+// DeleteLocal removes a local record: an unversioned record outside the key space.
 func (b *Batch) DeleteLocal(name []byte) {
 	if b.err == nil {
 		b.buf = appendLocalKey(b.buf[:0], name)
@@ -157,9 +156,9 @@ func (b *Batch) Commit() error {
 	defer g.newestCache.committing.Unlock()
 	g.newestCache.take(b)
 	g.turn.Add(1)
-	// Update the key counters and the list of sweeps before committing the data. A reader can
-	// ignore updates that are newer than its snapshot, but could not compensate for updates that
-	// are missing.
+	// Update the in-memory key counters and the list of pending index cleanups before committing
+	// the data. The in-memory state may safely be ahead of a reader's snapshot, because the reader
+	// can ignore newer updates. It must never be behind.
 	for _, w := range b.drops {
 		g.counters.drop(w.span, w.upto, w.drop)
 	}
@@ -176,7 +175,8 @@ func (b *Batch) Commit() error {
 		b.store.fail(err)
 		return err
 	}
-	// Count the write before publishing it, so that a Flush covers every published batch.
+	// Increment the count of batches before the new state becomes visible in g.published. Flush
+	// does nothing if that count is unchanged, so it could otherwise skip a visible batch.
 	g.wrote(size)
 	published := b.meta
 	g.published.Store(&published)

@@ -139,8 +139,9 @@ func (sn *Snapshot) Condense(ctx context.Context, effects []Effect, subs []int64
 // runOfDeletions returns how many of the first effects could be replaced by one bulk delete: they
 // delete consecutive live keys, in the order in which [Snapshot.LiveKeys] visits them.
 func (sn *Snapshot) runOfDeletions(ctx context.Context, effects []Effect, subs []int64, lease int64) (n int, err error) {
-	// plain reports whether effect i is a deletion that is the first change of its key in the
-	// revision (Gap and Ended are unset), and whose sub-revision is consecutive.
+	// plain reports whether effect i can be part of a bulk delete. It must be an ordinary deletion:
+	// the first change of its key in the revision, with Gap and Ended unset. Its sub-revision must
+	// directly follow that of the previous effect.
 	plain := func(i int) bool {
 		return i < len(effects) && effects[i].Tombstone && !effects[i].Gap && effects[i].Ended == nil && subs[i] == subs[0]+int64(i)
 	}

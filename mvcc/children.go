@@ -18,8 +18,8 @@ const (
 	maxChildRows = 512
 	minChildRows = 32
 	childBytes   = 256 << 10
-	// childSampleRows is the number of rows in each sample that is used to estimate a larger
-	// child's size.
+	// childSampleRows is the number of rows in one sample. Samples are used to estimate the size of
+	// a key prefix that is too large to read completely.
 	childSampleRows = 32
 )
 
@@ -96,12 +96,13 @@ func (l *childLister) full() bool {
 	return len(l.found) >= l.q.Limit || l.rows <= 0 || l.bytes <= 0
 }
 
-// walk lists children, starting at the key from, until it has enough or finds one that is too large
-// to read completely. It returns the key at which to resume.
+// walk adds entries to the listing, starting at the given key. It stops when the listing is full,
+// or at a prefix that has too many keys to read completely. It returns the key at which to resume.
 func (l *childLister) walk(ctx context.Context, from []byte) (next []byte, err error) {
 	next = l.q.Span.End
-	// open is the directory-like child being read. rows and size count how much of it has been
-	// read, and enough is its row budget.
+	// The variable open points to the directory-like entry (a key prefix) that is being read, or is
+	// nil. The three counters are the rows and the bytes read for that entry so far, and its row
+	// limit.
 	var open *Child
 	rows, size, enough := 0, 0, 0
 	settle := func() {
@@ -151,8 +152,8 @@ func (l *childLister) walk(ctx context.Context, from []byte) (next []byte, err e
 			return false, err
 		}
 		if open.Keys == 0 && n == 0 && !exact && l.rows > 0 && l.bytes > 0 {
-			// Only tombstones so far, and the counters cannot say whether live keys follow. Read
-			// further.
+			// All rows under this prefix so far were tombstones, and the key counters cannot tell
+			// whether live keys follow. Double the row limit and keep reading.
 			enough *= 2
 			return true, nil
 		}
@@ -197,7 +198,8 @@ func (c *Child) describe(v version, mod int64) {
 	c.ValueBytes = int64(len(v.value))
 }
 
-// share returns the row budget of the next child.
+// share returns how many rows may be read for the next entry of the listing. Half of the remaining
+// row budget is divided among the entries that are still to be listed.
 func (l *childLister) share() int {
 	return min(max(l.rows/2/(l.q.Limit-len(l.found)), minChildRows), maxChildRows)
 }
@@ -209,9 +211,9 @@ func (l *childLister) count(ctx context.Context, span keyspace.Span) (n int64, e
 	return n, exact, err
 }
 
-// estimateBytes estimates the total size of a span's n keys and their values. The parameter each is
-// the average size of the first keys. Those keys may not be typical, so the function also takes
-// samples across the span. places is the number of samples.
+// estimateBytes estimates the total size of a span's n keys and their values. The float64 argument
+// is the average size of the span's first keys. Those keys may not be typical, so the function also
+// takes samples across the span. The last argument is the number of samples.
 func (l *childLister) estimateBytes(ctx context.Context, span keyspace.Span, n int64, each float64, places int) (int64, error) {
 	keys, size := 1.0, each
 	for _, p := range l.sn.g.counters.surveyParts(span, max(places, 1)) {

@@ -160,7 +160,7 @@ func TestDirectoryListingEstimatesSizeOfLargePrefix(t *testing.T) {
 	require.InEpsilon(t, size, all[0].Bytes, 0.25)
 }
 
-func TestChildNameReturnsFirstPathSegment(t *testing.T) {
+func TestDirectoryListingNamesEntryByFirstPathSegment(t *testing.T) {
 	for _, c := range []struct{ rest, separator, name string }{
 		{"a/b", "/", "a/"}, {"a", "/", "a"}, {"/a/b", "/", "/a/"}, {"/a", "/", "/a"}, {"//a", "/", "//"}, {"/", "/", "/"}, {"", "/", ""},
 		{"a::b::c", "::", "a::"}, {"a:b", "::", "a:b"},

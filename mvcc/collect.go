@@ -23,8 +23,8 @@ const (
 // Collect runs one step of garbage collection on this replica. With R as the compaction revision,
 // it removes versions that were superseded at or below R, tombstones below R, and revision index
 // entries below R. The state at R and all events from R on remain. It also removes the index
-// entries of dropped spans. done is true if no work is left, or if collection is paused because
-// history is staged.
+// entries of key ranges that were removed from the store. done is true if no work is left, or if
+// collection is paused for a shard merge.
 //
 // Collect may run concurrently with all other operations. Only snapshots taken before the
 // compaction can read the removed rows, and Pebble keeps the rows for those snapshots.
@@ -47,13 +47,14 @@ func (s *Store) Collect(ctx context.Context, l CollectLimits) (done bool, err er
 	g.collecting.Lock()
 	defer g.collecting.Unlock()
 	if sn.meta.drops != g.published.Load().drops {
-		// The snapshot is stale: a span was dropped, staged or absorbed after it was taken. Garbage
-		// collection from this snapshot would skip the history that a merge has added since.
+		// The snapshot is stale: since it was taken, a key range was removed from the store or a
+		// shard merge has advanced. Try again later, because garbage collection from this snapshot
+		// would skip the versions that a merge has added.
 		return false, nil
 	}
 	if g.staged.Load() != nil {
-		// Garbage collection pauses until the history that is staged for a merge is absorbed or
-		// discarded (absorb.go).
+		// A shard merge is copying key versions into this store. Garbage collection pauses until
+		// the merge completes or is canceled (absorb.go).
 		g.gcGroup = gcGroup{}
 		return true, nil
 	}
@@ -103,8 +104,9 @@ func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done b
 	}()
 	if h.empty() || h.places != nil {
 		if h.next == nil || h.empty() && h.target != target {
-			// Restart at the revision up to which garbage collection is complete, not after it. The
-			// previous pass had a lower target revision, and kept the tombstones at that revision.
+			// Start reading the revision index at g.collected, where the previous pass ended, and
+			// not one revision later. That pass kept the tombstones of its last revision, and this
+			// pass must remove them.
 			h.begin(appendIndexStart(nil, g.collected.Load()), target)
 		}
 		if ready, err := h.gather(ctx, sn, gatherFactor*l.Rows); err != nil || !ready {
@@ -138,8 +140,9 @@ func readIndexEntry(it *pebble.Iterator) (e entry, err error) {
 	return e, nil
 }
 
-// finish commits the deletes and records the progress: history is fully collected up to reached,
-// and may be partly collected up to touched.
+// finish commits the step's deletes, and records the progress of garbage collection as two
+// revisions. All garbage up to the first (reached) has been deleted. Some garbage up to the second
+// (touched) may have been deleted.
 func (c *collector) finish(reached, touched, target int64) error {
 	g := c.sn.g
 	if err := c.batch.Set(collectedKey, appendCollected(nil, reached, touched), nil); err != nil {

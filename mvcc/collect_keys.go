@@ -22,9 +22,9 @@ const (
 	// defaultGCGroupKeys and gcGroupBytes limit the number and total size of the keys that are
 	// garbage collected together (a [gcGroup]).
 	defaultGCGroupKeys, gcGroupBytes = 32 << 10, 4 << 20
-	// initialStepBudget is the number of iterator steps that a [finder] may use at first to reach
-	// keys without seeking. Each key found adds bulkWaste steps. Once the budget is spent, the
-	// finder seeks to the remaining keys.
+	// initialStepBudget is the number of iterator Next calls that garbage collection may initially
+	// spend on reaching keys without a seek (see [finder]). Each key that is found adds bulkWaste
+	// calls to the budget. Once the budget is spent, the remaining keys are reached by seeks.
 	initialStepBudget = 64
 	// gatherFactor is the relative cost of garbage collecting one key: it takes as long as reading
 	// this many revision index entries.
@@ -42,14 +42,15 @@ type change struct {
 // gcGroup is a group of keys that were read from the revision index and await garbage collection.
 // It can use megabytes of memory, so a member processes one at a time.
 type gcGroup struct {
-	// next is the next index row to read, or nil. target is the last revision to read.
+	// next is the key of the next revision index row to read, or nil. target is the last revision
+	// whose index rows are to be read.
 	next   []byte
 	target int64
 	// places maps each key to its position in changes. It is nil unless the index is being read.
 	places map[string]int
 	bytes  int
-	// changes holds the keys that are still to be collected. It is sorted by key once places is
-	// nil.
+	// changes holds the keys whose old versions have not been deleted yet. The slice is unsorted
+	// while the revision index is being read (h.places is not nil), and sorted by key afterward.
 	changes []change
 }
 
@@ -60,8 +61,9 @@ func (h *gcGroup) begin(first []byte, target int64) {
 	*h = gcGroup{next: first, target: target}
 }
 
-// gather reads a limited number of index entries into the group. ready is true once the group is
-// full or the target is reached. The changes are then sorted by key.
+// gather reads a limited number of revision index entries, and adds their keys to the set that
+// awaits garbage collection. ready is true once the set is full or the index has been read up to
+// revision h.target. h.changes is then sorted by key.
 func (h *gcGroup) gather(ctx context.Context, sn *Snapshot, most int) (ready bool, err error) {
 	if h.places == nil {
 		h.places, h.bytes = make(map[string]int), 0
@@ -102,8 +104,9 @@ func (h *gcGroup) gather(ctx context.Context, sn *Snapshot, most int) (ready boo
 	return true, nil
 }
 
-// progress returns the progress of garbage collection, given the previous collected revision.
-// History is fully collected up to reached, and may be partly collected up to touched.
+// progress returns how far garbage collection has come, as two revisions. All garbage up to the
+// first has been deleted. Some garbage up to the second may have been deleted. The argument is the
+// previous value of the first revision.
 func (h *gcGroup) progress(collected int64) (reached, touched int64) {
 	reached, touched = h.target, h.target
 	if h.next != nil {
@@ -132,8 +135,8 @@ func (h *gcGroup) add(e *entry) {
 	h.bytes += len(c.key)
 }
 
-// deleteSuperseded deletes the superseded versions of the group's keys, up to the limits. It does
-// not read their values.
+// deleteSuperseded deletes the obsolete versions of the keys in h, until it reaches the limits in
+// l. It does not read the values of those versions.
 func (c *collector) deleteSuperseded(ctx context.Context, h *gcGroup, l CollectLimits) error {
 	if h.empty() {
 		return nil
@@ -165,9 +168,9 @@ func (c *collector) deleteSuperseded(ctx context.Context, h *gcGroup, l CollectL
 	return nil
 }
 
-// deleteOlderVersions deletes the versions of a key that are older than newest. It also deletes
-// newest if that is a tombstone below target. done is false if the step's delete limit was reached
-// first.
+// deleteOlderVersions deletes the versions of a key that precede the given change. If the change is
+// a tombstone below the target revision, the tombstone is deleted too. done is false if the limit
+// on deleted rows (the last argument) was reached first.
 func (c *collector) deleteOlderVersions(f *finder, newest *change, target int64, most int) (done bool, err error) {
 	it, valid, err := f.find(newest)
 	deletion := false
@@ -210,8 +213,8 @@ func (c *collector) deleteOlderVersions(f *finder, newest *change, target int64,
 // finder positions an iterator at the keys that garbage collection visits. The keys must be
 // requested in ascending order.
 type finder struct {
-	// near reaches the next key by stepping over rows, and left is the number of steps that it may
-	// still take. Once left is 0, the far iterator seeks to each key instead.
+	// A finder has two iterators. f.near reaches the next key by calling Next, and f.left is the
+	// number of such calls that remain. Once f.left is 0, f.far seeks to each key instead.
 	near, far *pebble.Iterator
 	left      int
 	row       []byte

@@ -62,21 +62,23 @@ type compactionPacer struct {
 	flushed atomic.Int64
 }
 
-// read adds the cost of a read, and reports whether the total has just crossed the threshold.
+// read adds the cost of one read, in iterator steps, to the running total. It reports whether the
+// total has just crossed the threshold at which a compaction is due.
 func (p *compactionPacer) read(steps int) bool {
 	n := p.steps.Add(int64(steps))
 	enough := p.enough.Load()
 	return n >= enough && n-int64(steps) < enough
 }
 
-// reset resets the read cost and its threshold.
+// reset zeroes the accumulated cost of reads, and clears the threshold at which that cost makes a
+// compaction due.
 func (p *compactionPacer) reset() {
 	p.enough.Store(math.MaxInt64)
 	p.steps.Store(0)
 }
 
-// due reports whether a compaction should start now. If not, it also returns how long the
-// compaction waits if there are no further reads or flushes.
+// due reports whether a compaction should start now. If not, it also returns the time after which
+// the compaction becomes due even without further reads or flushes.
 func (p *compactionPacer) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
 	layers, bytes := int64(m.Levels[0].Sublevels), compactedBytes(m)
 	if layers < minLayers || layers >= maxLayers || bytes <= layers*layerBytes {
@@ -89,7 +91,8 @@ func (p *compactionPacer) due(now time.Time, m *pebble.Metrics) (bool, time.Dura
 	return true, 0
 }
 
-// compactedBytes estimates the input of a level 0 compaction: level 0 and the next non-empty level.
+// compactedBytes estimates how many bytes a level 0 compaction would read. Its input is level 0 and
+// the next non-empty level.
 func compactedBytes(m *pebble.Metrics) int64 {
 	bytes := levelBytes(&m.Levels[0])
 	for i := range m.Levels[1:] {
@@ -100,6 +103,7 @@ func compactedBytes(m *pebble.Metrics) int64 {
 	return bytes
 }
 
-// levelBytes estimates the cost of compacting a level, in bytes. Blob files are not rewritten and
-// do not count. They make tables small and numerous, so the fixed cost per table matters.
+// levelBytes estimates the cost of compacting a Pebble level, in bytes: the size of its tables plus
+// a fixed cost per table. Blob files do not count, because the compaction does not rewrite them.
+// The fixed cost matters because tables whose values are in blob files are small and numerous.
 func levelBytes(l *pebble.LevelMetrics) int64 { return l.TablesSize + l.TablesCount*perTable }

@@ -49,7 +49,7 @@ func (l *layeredDB) flush() {
 
 // A level 0 compaction is delayed until there are many sublevels, many reads or no more flushes,
 // unless it is small. Compactions then continue until none is left.
-func TestL0CompactionWaitsForManySublevelsReadsOrIdleness(t *testing.T) {
+func TestL0CompactionIsDelayedUntilSublevelsOrReadsPileUpOrFlushesStop(t *testing.T) {
 	const large = 70 << 20
 	for name, tt := range map[string]struct {
 		bytes  int64
@@ -107,7 +107,7 @@ func TestL0CompactionWaitsForManySublevelsReadsOrIdleness(t *testing.T) {
 }
 
 // Enough reads trigger a delayed compaction in a real store.
-func TestReadsTriggerDelayedCompaction(t *testing.T) {
+func TestManyReadsStartAPostponedPebbleCompaction(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	layers := func() int32 { return s.current.Load().db.Metrics().Levels[0].Sublevels }
 	much := make([]byte, 3*layerBytes/2)

@@ -67,8 +67,9 @@ func compareSuffixes(a, b []byte) int {
 	return bytes.Compare(b, a)
 }
 
-// abbreviate returns the first bytes of the prefix as a number. The first byte
-// is the same for nearly all rows of a store, but the seven after it are not.
+// abbreviate returns the first eight bytes of a row key, without its revision, as a number that
+// Pebble uses for fast comparisons. The first byte is the same for nearly all rows of a store, but
+// the other seven bytes tell rows apart.
 func abbreviate(row []byte) uint64 {
 	p := row[:Split(row)]
 	if len(p) >= 8 {
@@ -84,8 +85,8 @@ func abbreviate(row []byte) uint64 {
 	return v
 }
 
-// keyOf returns a row's prefix without its terminator; ok is false where the
-// row has none.
+// keyOf strips the revision and the terminator byte from a row key. ok is false if the row key has
+// no terminator.
 func keyOf(row []byte) (key []byte, ok bool) {
 	n := Split(row)
 	if n == 0 || row[n-1] != terminator {
@@ -106,8 +107,8 @@ func separator(dst, a, b []byte) []byte {
 	if bytes.Equal(dst[n:], aKey) {
 		return append(dst[:n], a...)
 	}
-	// The separator is larger than a's key, so even without a revision it sorts after every version
-	// of that key.
+	// The shortened key is larger than aKey, so it sorts after every version of aKey. It therefore
+	// needs only a terminator, and no revision.
 	return append(dst, terminator)
 }
 
@@ -128,7 +129,8 @@ func successor(dst, a []byte) []byte {
 	return append(dst, terminator)
 }
 
-// immediateSuccessor appends the smallest prefix above the prefix a.
+// immediateSuccessor appends to dst the smallest row key without a revision that sorts after the
+// argument a. The argument has no revision either.
 func immediateSuccessor(dst, a []byte) []byte {
 	return append(append(dst, a...), terminator)
 }
@@ -137,7 +139,7 @@ var errInvalidRow = errors.New("mvcc: not a row key")
 
 // validateRow reports whether a row key is one that this package would build.
 func validateRow(row []byte) error {
-	// Separators of an empty block may be empty.
+	// Accept an empty key, because Pebble may use one as the index separator of an empty block.
 	if len(row) == 0 {
 		return nil
 	}

@@ -76,9 +76,9 @@ func FuzzComparer(f *testing.F) {
 	})
 }
 
-// TestSeeksInTablesMatchSortedSlice checks that seeks in sstables, which use the columnar key
-// schema, find the same rows as a search in a sorted slice.
-func TestSeeksInTablesMatchSortedSlice(t *testing.T) {
+// TestSSTableSeeksFindSameRowsAsSearchOfSortedSlice checks that seeks in sstables, which use the
+// columnar key schema, find the same rows as a search in a sorted slice.
+func TestSSTableSeeksFindSameRowsAsSearchOfSortedSlice(t *testing.T) {
 	rng := testRand(1)
 	s := openStore(t, newTestEngine(t), "db")
 	g := s.current.Load()

@@ -34,7 +34,8 @@ const (
 	samplePiece = blockBytes / 4
 )
 
-// valuesOnly is a profile that compresses only values, and backs off while they do not shrink.
+// valuesOnly is a Pebble compression profile that compresses only the blocks that hold values. It
+// is adaptive: Pebble tries compression less often while the values do not shrink.
 var valuesOnly = func() *sstable.CompressionProfile {
 	p := *block.NoCompression
 	p.ValueBlocks = block.FastestCompression.ValueBlocks

@@ -13,7 +13,7 @@ import (
 )
 
 // Values are compressed unless they arrive at a high rate and do not shrink to half their size.
-func TestCompressionDependsOnWriteRateAndRatio(t *testing.T) {
+func TestPoorlyCompressibleValuesAreNotCompressedAtHighWriteRate(t *testing.T) {
 	var r writeRate
 	var p valueCompression
 	now := time.Unix(1000, 0)

@@ -60,8 +60,10 @@ func (sn *Snapshot) countSpan(ctx context.Context, span keyspace.Span, at int64)
 	return n, nil
 }
 
-// newest returns 0 if rev is at or above the snapshot's last revision, and otherwise rev. Reading
-// at 0 also works in an idle store, whose last revision may be below the compaction revision.
+// newest normalizes a read revision. It returns 0, which means "read the newest state", if rev is
+// at or above the snapshot's last revision. Otherwise it returns rev. In an idle store, the last
+// revision may be below the compaction revision, so a read at that revision would fail where a read
+// at 0 works.
 func (sn *Snapshot) newest(rev int64) int64 {
 	if rev >= sn.meta.last {
 		return 0
@@ -147,9 +149,11 @@ func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) b
 }
 
 // readCuts scans span and divides it into consecutive subranges ([cut]) of up to bucketKeys live
-// keys each. The first subrange starts at span.Start, and each key in the list at also starts a new
-// one. If limit is positive, the scan stops at the end of a subrange once it has seen that many
-// keys. The subranges cover [span.Start, end) and hold n keys.
+// keys each. The first subrange starts at span.Start. The [][]byte argument lists further keys at
+// which a subrange must start.
+//
+// If limit is positive, the scan stops at the end of a subrange once it has seen that many keys.
+// The returned subranges cover [span.Start, end) and hold n keys in total.
 func (sn *Snapshot) readCuts(ctx context.Context, span keyspace.Span, at [][]byte, limit, rev int64) (cuts []cut, end []byte, n int64, err error) {
 	cuts, end = append(cuts, cut{start: span.Start}), span.End
 	for len(at) > 0 && bytes.Compare(at[0], span.Start) <= 0 {

@@ -66,9 +66,9 @@ type counters struct {
 		floor    int64
 		drops    uint64
 		lastID   uint64
-		// fence is the span that is being staged for a merge, if any. No bucket crosses the span's
-		// bounds, so scanning a bucket outside the span never finds staged rows, which the counters
-		// do not track.
+		// fence is the key range that a shard merge is copying into this store, if any. The
+		// counters do not track the copied rows. No bucket crosses the range's bounds, so that the
+		// scan of a bucket outside the range never counts those rows.
 		fence keyspace.Span
 		// needsRefinement is set if refineCounters may have work: an uncounted or oversized bucket.
 		needsRefinement bool
@@ -88,7 +88,8 @@ func newCounters(m meta) *counters {
 	return c
 }
 
-// apply updates the counts with changes, which must be in revision order.
+// apply adds key creations and deletions to the counts of live keys. The changes must be in
+// revision order.
 func (c *counters) apply(changes []liveChange) {
 	if len(changes) == 0 {
 		return
@@ -147,7 +148,7 @@ func (c *counters) spanLocked(i int) keyspace.Span {
 	return s
 }
 
-// newerLocked returns the changes above rev.
+// newerLocked returns the logged key creations and deletions whose revisions are above rev.
 func (c *counters) newerLocked(rev int64) []liveChange {
 	i := sort.Search(len(c.mu.log), func(i int) bool { return c.mu.log[i].rev > rev })
 	return c.mu.log[i:]
@@ -159,15 +160,18 @@ type piece struct {
 	// span is the range to scan, and whole is the range of the bucket that contains span.
 	span, whole keyspace.Span
 	id          uint64
-	// known is true if n, the count of the whole bucket, is valid.
+	// n is the number of live keys in the whole bucket that contains span. It is valid only if
+	// known is true.
 	known bool
 	n     int64
 }
 
-// tally sums the known buckets that are entirely inside span, as of revision rev, and returns the
-// remaining subranges, which the caller must scan. drops is the snapshot's count of dropped spans
-// (meta.drops). ok is false if the change log does not reach back to rev, or if drops differs from
-// the counters' own value.
+// tally returns the number of live keys at revision rev in the counted buckets that are entirely
+// inside span. It also returns the remaining subranges of span, which the caller must scan.
+//
+// ok is false if the log of key changes does not reach back to rev. It is also false if a key range
+// was removed or merged in since the caller's snapshot. The argument drops, which is that
+// snapshot's meta.drops, detects this.
 func (c *counters) tally(span keyspace.Span, rev int64, drops uint64) (n int64, rest []piece, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -210,9 +214,11 @@ type cut struct {
 }
 
 // install saves the result of a scan in the counters. It replaces span, a part of p's bucket, with
-// one bucket for each subrange in cuts. The subranges partition span, and were counted in a
-// snapshot with the given revision and count of dropped spans. install does nothing if the bucket
-// was replaced in the meantime, or if the change log does not reach back to rev.
+// one bucket for each subrange in cuts. The subranges partition span. rev and drops are the
+// revision and the meta.drops value of the snapshot that was scanned.
+//
+// install does nothing if the bucket was replaced in the meantime, or if the log of key changes
+// does not reach back to rev.
 func (c *counters) install(p piece, span keyspace.Span, cuts []cut, rev int64, drops uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -258,7 +264,7 @@ func (c *counters) install(p piece, span keyspace.Span, cuts []cut, rev int64, d
 	c.replaceLocked(i, i+1, made)
 }
 
-// replaceLocked replaces buckets[i:j] with made, and assigns new IDs.
+// replaceLocked replaces buckets[i:j] with the given buckets, and assigns each of those a new ID.
 func (c *counters) replaceLocked(i, j int, made []bucket) {
 	for k := range made {
 		c.mu.lastID++
@@ -271,7 +277,8 @@ func (c *counters) replaceLocked(i, j int, made []bucket) {
 	c.mergeLocked()
 }
 
-// mergeLocked merges small adjacent buckets if there are far more buckets than the keys need.
+// mergeLocked combines small adjacent buckets (counted key ranges). It does so only if there are
+// about four times as many buckets as the number of live keys requires, or more.
 func (c *counters) mergeLocked() {
 	var keys int64
 	for i := range c.mu.buckets {
@@ -295,20 +302,20 @@ func (c *counters) mergeLocked() {
 	c.mu.buckets = merged
 }
 
-// drop records that all keys of span were removed after revision rev. drops is the store's new
-// count of dropped spans (meta.drops).
+// drop records that all keys of span were removed from the store after revision rev. drops is the
+// store's new count of such removals (meta.drops).
 func (c *counters) drop(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, true, rev, drops)
 }
 
-// absorb records that a merge made the staged span part of the store at revision rev. The span's
+// absorb records that a shard merge added the keys of span to the store at revision rev. The span's
 // key count is unknown until the span is scanned.
 func (c *counters) absorb(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, false, rev, drops)
 }
 
-// stage records that the store began to stage the history of span for a merge, at revision rev. The
-// span counts as empty while it is staged.
+// stage records that, at revision rev, a shard merge began to copy the versions of span into this
+// store. The span counts as empty until the merge completes.
 func (c *counters) stage(span keyspace.Span, rev int64, drops uint64) {
 	c.mu.Lock()
 	c.mu.fence = span.Clone()
@@ -316,25 +323,27 @@ func (c *counters) stage(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, true, rev, drops)
 }
 
-// unstage records that no span is staged for a merge any more.
+// unstage records that a shard merge is no longer copying a key range into this store.
 func (c *counters) unstage() {
 	c.mu.Lock()
 	c.mu.fence = keyspace.Span{}
 	c.mu.Unlock()
 }
 
-// fencedLocked reports whether key is the start or the end of the span that is staged for a merge.
-// Buckets must not be merged across such a key.
+// fencedLocked reports whether key is the start or the end of the key range that a shard merge is
+// copying into this store. Two buckets that meet at such a key must not be combined.
 func (c *counters) fencedLocked(key []byte) bool {
 	return !c.mu.fence.Empty() && (bytes.Equal(key, c.mu.fence.Start) || bytes.Equal(key, c.mu.fence.End))
 }
 
-// replace gives span a single bucket, whose count is 0 if empty is set, and otherwise unknown.
+// replace discards the key counts of span, and covers span with a single new bucket. The bucket's
+// count is 0 if the argument empty is true, and is otherwise unknown.
 func (c *counters) replace(span keyspace.Span, empty bool, rev int64, drops uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.drops = drops
-	// The logged changes no longer match the data in the span.
+	// Clear the log of key creations and deletions. The span's contents were replaced as a whole,
+	// so the log can no longer be used to compute counts at earlier revisions.
 	c.mu.log, c.mu.logBytes, c.mu.floor = nil, 0, rev
 	i := c.findLocked(span.Start)
 	j := i
@@ -344,7 +353,8 @@ func (c *counters) replace(span keyspace.Span, empty bool, rev int64, drops uint
 		if !whole.Overlaps(span) {
 			break
 		}
-		// The count of the bucket's part outside span is known only if the whole bucket was empty.
+		// The bucket may extend beyond span, and that outer part becomes a bucket of its own. Its
+		// key count is known only if the whole bucket was empty.
 		outside := bucket{known: b.known && b.n == 0}
 		if bytes.Compare(whole.Start, span.Start) < 0 {
 			outside.start = whole.Start

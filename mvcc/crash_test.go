@@ -144,9 +144,9 @@ func TestChildStoreCreationIsAtomicAcrossCrash(t *testing.T) {
 	})
 }
 
-// TestReadSnapshotSurvivesACrash crashes at every step of ReadSnapshot. The store must have either
-// the complete old state or the complete new state.
-func TestReadSnapshotSurvivesACrash(t *testing.T) {
+// TestSnapshotRestoreSurvivesACrash crashes at every step of ReadSnapshot. The store must have
+// either the complete old state or the complete new state.
+func TestSnapshotRestoreSurvivesACrash(t *testing.T) {
 	var stream []byte
 	large := bytes.Repeat([]byte("v"), separatedBytes)
 	{
@@ -202,7 +202,7 @@ func TestReadSnapshotSurvivesACrash(t *testing.T) {
 }
 
 // A truncated, canceled or corrupt stream must leave the store unchanged.
-func TestFailedReadSnapshotKeepsOldState(t *testing.T) {
+func TestFailedSnapshotRestoreKeepsOldState(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "db")
 	fillSmall(t, s, 0, 40)

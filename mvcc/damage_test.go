@@ -178,7 +178,7 @@ func TestOpenRejectsCorruptFiles(t *testing.T) {
 }
 
 // Running out of file descriptors, or finding a newer format, is not reported as corruption.
-func TestFileLimitAndNewerFormatAreNotCorruption(t *testing.T) {
+func TestTooManyOpenFilesOrNewerFormatIsNotReportedAsCorruption(t *testing.T) {
 	disk := &badDisk{kind: errorfs.OpOpen, in: "MANIFEST", err: syscall.EMFILE}
 	mem := vfs.NewMem()
 	e, told := damageEngine(t, errorfs.Wrap(mem, disk))

@@ -74,8 +74,9 @@ type Engine struct {
 	// bulkEvents is the minimum number of events for which Events uses a scan instead of point
 	// lookups.
 	bulkEvents int
-	// renewAfter is the number of revision index entries of dropped spans that a cleanup (sweep)
-	// deletes one by one before it may switch to rewriting the index (sweep_index.go).
+	// renewAfter is the number of obsolete revision index entries that a cleanup deletes one by
+	// one, before it may switch to rewriting the index (sweep_index.go). Entries become obsolete
+	// when their key range is removed from the store.
 	renewAfter int
 	// gcGroupKeys limits the number of keys that are garbage collected as one group.
 	gcGroupKeys int

@@ -27,7 +27,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 }
 
 // The engine runs garbage collection and counts keys without explicit calls.
-func TestEngineCollectsAndCountsInBackground(t *testing.T) {
+func TestEngineRunsGarbageCollectionAndKeyCountingInBackground(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem()})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -68,9 +68,9 @@ func countStoredRows(t require.TestingT, s *Store) (versions, index int) {
 	return versions, index
 }
 
-// TestCollectKeepsStateAndEventsAtCompactRevision checks the rows that are left around
+// TestGarbageCollectionKeepsKeysAndEventsAtCompactionRevision checks the rows that are left around
 // the compaction revision.
-func TestCollectKeepsStateAndEventsAtCompactRevision(t *testing.T) {
+func TestGarbageCollectionKeepsKeysAndEventsAtCompactionRevision(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 1, put("a", "1", 1), put("b", "1", 1), put("c", "1", 1))
 	apply(t, s, 2, put("a", "2", 2), del("b"))
@@ -161,8 +161,8 @@ func TestFlushWithoutWritesDoesNothing(t *testing.T) {
 	require.Equal(t, before+1, flushes(), "an empty batch leaves the store clean")
 }
 
-// TestCloseEndsScans closes a store while readers are scanning it.
-func TestCloseEndsScans(t *testing.T) {
+// TestClosingStoreAbortsRunningScans closes a store while readers are scanning it.
+func TestClosingStoreAbortsRunningScans(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	fill(t, s, 20000)
 	var wg sync.WaitGroup

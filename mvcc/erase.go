@@ -22,9 +22,11 @@ const deletionTimeout = time.Minute
 
 // Erase physically removes discarded data from disk. It is like Reclaim, but removes even the
 // smallest amount of garbage. If it succeeds, the store's files hold no value of compacted history
-// or of a dropped span, and no deleted local record. It waits for the reads that still use the old
-// files. Erase fails, and can be repeated later, while a [Pin] is open, a span is staged for a
-// merge, or disk space is lacking.
+// or of a removed key range, and no deleted local record. It waits for the reads that still use the
+// old files.
+//
+// Erase fails while a [Pin] is open, a shard merge is in progress, or disk space is lacking. It can
+// be repeated later.
 func (s *Store) Erase(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -88,8 +90,9 @@ func (g *generation) eraseBlobs(ctx context.Context) error {
 		}
 		return err == nil
 	}
-	// Allow blob file rewrites again. Earlier rewrites may have been suspended because excised
-	// tables kept them from freeing space, but those tables have been rewritten by now.
+	// Lift any pause on blob file rewrites. Rewrites pause when one frees nothing, which can happen
+	// after Pebble has cut a key range out of a table (an excise). Such tables have been compacted
+	// by now, so a rewrite can free space again.
 	g.store.rewrites.futileAt.Store(nil)
 	if err := g.rewriteBlobs(ctx, 0, replaced); err != nil || replaced() {
 		return err
@@ -137,8 +140,8 @@ func (g *generation) awaitDeletion(ctx context.Context) error {
 	return err
 }
 
-// unlistedFiles returns the names of the tables and blob files that are not in the current version.
-// They have been replaced, or are still being written.
+// unlistedFiles returns the names of the tables and blob files that are on disk but not in Pebble's
+// current set of live files. They have been replaced, or are still being written.
 func (g *generation) unlistedFiles() (map[string]bool, error) {
 	fs := g.store.engine.fs
 	names, err := fs.List(fs.PathJoin(g.store.dir, g.name))

@@ -31,46 +31,53 @@ type generation struct {
 	refs    atomic.Int64
 	drained chan struct{}
 
-	// published is the store's metadata record as of the last committed batch. turn is a sequence
-	// lock for it: turn is odd while a batch may be visible in the database but not yet in
-	// published. If a reader sees the same even value of turn before and after creating its
-	// iterator, published matches the iterator.
+	// published is the store's metadata record as of the last committed batch. The counter g.turn
+	// is a seqlock for that record. It is odd while a batch may be visible in the database but not
+	// yet in g.published. A reader that sees the same even value before and after creating its
+	// iterator knows that g.published matches the iterator.
 	published atomic.Pointer[meta]
 	turn      atomic.Uint64
-	// unswept counts the batches that began to stage a span for a merge. Such a batch cancels the
-	// pending cleanup (sweep) of the span's revision index entries.
+	// unswept counts the shard merges that have begun to copy a key range into this store. The
+	// start of a merge cancels any pending cleanup of that range's revision index entries.
 	unswept atomic.Uint64
-	// hasHeaders is set if the database may hold header records (headers.go).
+	// hasHeaders is set if the database may hold header records: copies of the metadata of large
+	// versions, which can be read without opening a blob file (headers.go).
 	hasHeaders atomic.Bool
-	// staged describes the data that is staged for a merge, or is nil.
+	// staged describes the key versions that an unfinished shard merge has copied into this store.
+	// It is nil if there is no such merge.
 	staged atomic.Pointer[staged]
 
 	// collected is the revision up to which garbage collection is complete. touched is the revision
 	// up to which it may have deleted some versions.
 	collected, touched atomic.Int64
 	counters           *counters
-	// recalled is set once the saved key counts have been loaded, or found not to exist. recalling
-	// is a semaphore that is held while they are loaded. kept describes the saved counts. changed
-	// is the number of puts and deletes that were committed. See saved_counts.go.
+	// These fields track the key counts that are saved on disk (saved_counts.go):
+	//   - g.recalled is set once the saved counts have been loaded, or found not to exist.
+	//   - g.recalling is a semaphore that is held while they are loaded.
+	//   - g.kept summarizes the saved counts.
+	//   - g.changed is the number of committed puts and deletes.
 	recalled  atomic.Bool
 	recalling chan struct{}
 	kept      atomic.Pointer[savedCountsInfo]
 	changed   atomic.Uint64
-	// sweeps lists the dropped spans whose index entries have not been removed yet. sweepChange is
-	// held while the list is updated, both on disk and in memory.
+	// sweeps lists the key ranges that were removed from the store and still have entries in the
+	// revision index. sweepChange is held while the list is updated, both on disk and in memory.
 	sweeps      sweepList
 	sweepChange sync.Mutex
 
-	// collecting serializes the steps of Collect, and guards gcGroup and sweepPass. gcGroup holds
-	// the keys that are being garbage collected. sweepPass is the state of the running sweep, which
-	// removes the revision index entries of dropped spans. sweepDurable is the number of batches
-	// that must be durable before the sweep replaces a part of the index.
+	// collecting is a lock that serializes the steps of Collect, and guards the next two fields.
+	//   - gcGroup holds the keys that are being garbage collected.
+	//   - sweepPass is the state of the running cleanup of the revision index, which deletes the
+	//     entries of key ranges that were removed from the store.
+	//   - sweepDurable is the number of batches that must be durable before that cleanup replaces a
+	//     part of the index.
 	collecting   sync.Mutex
 	gcGroup      gcGroup
 	sweepPass    sweepPass
 	sweepDurable atomic.Uint64
 
-	// writes counts batches; flushed is the count of those that are durable.
+	// writes is the number of committed batches. flushed is how many of those batches have been
+	// flushed to disk.
 	writes, flushed atomic.Uint64
 	// unflushed is the number of bytes written since the last flush began.
 	unflushed atomic.Int64
@@ -124,8 +131,9 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	return g, nil
 }
 
-// load reads the records that a generation caches in memory. It must be called again after those
-// records were written directly to the database.
+// load reads the store's own records, such as its metadata and its garbage collection progress,
+// from the Pebble database into g. Call it again after writing those records directly to the
+// database.
 func (g *generation) load() error {
 	g.staged.Store(nil)
 	var m meta

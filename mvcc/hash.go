@@ -39,7 +39,9 @@ func (sn *Snapshot) StateHash(ctx context.Context, span keyspace.Span, rev int64
 	return sn.hash(ctx, span, rev, func(rev int64) int64 { return rev })
 }
 
-// hash computes the checksum of the history between the revisions from(rev) and rev.
+// hash computes the checksum of span's history up to rev, or up to the newest revision if rev is 0.
+// The callback is given that end revision, and returns the revision at which the hashed history
+// starts.
 func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, from func(rev int64) int64) (uint32, error) {
 	if err := sn.readable(rev); err != nil {
 		return 0, err
@@ -81,8 +83,9 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 // historyHash accumulates the hash of a span's versions, which must be added in row order.
 type historyHash struct {
 	rev, compact int64
-	// base is the last key whose version at the compaction revision was seen. Its remaining rows
-	// are older, and are skipped.
+	// base is the most recent key for which the scan has reached the version that was current at
+	// the compaction revision. The key's remaining versions are older, and are left out of the
+	// hash.
 	base    []byte
 	hasBase bool
 	digest  *xxhash.Digest

@@ -52,7 +52,7 @@ func (i *Import) Put(rev, sub int64, e *Effect) error {
 	return i.commitIfFull()
 }
 
-// SetLocal writes a local record.
+// SetLocal writes a local record: an unversioned record outside the key space.
 func (i *Import) SetLocal(name, value []byte) error {
 	i.begin()
 	i.batch.SetLocal(name, value)

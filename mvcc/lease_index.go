@@ -15,7 +15,7 @@ import (
 
 const (
 	leaseLen = 8
-	// trimBatch bounds a batch of deletes, in bytes.
+	// trimBatch limits the size, in bytes, of one batch of deletes from the lease index.
 	trimBatch = 1 << 20
 )
 

@@ -53,8 +53,9 @@ type pageAt struct {
 type page struct {
 	span  keyspace.Span
 	ready bool
-	// base is the last revision of the snapshot that filled the page, and drops is that snapshot's
-	// count of dropped spans (meta.drops).
+	// base is the last revision of the snapshot that filled the page. drops is that snapshot's
+	// meta.drops, which changes when a key range is removed or merged in. The page serves only
+	// snapshots with the same value.
 	base  int64
 	drops uint64
 	rows  []*cachedRow

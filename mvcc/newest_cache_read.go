@@ -28,8 +28,8 @@ func worthCaching(row []byte, mod int64) bool {
 	return v.tombstone || v.version >= manyVersions
 }
 
-// serves reports whether the page can serve sn's read at the given revision. If so, it marks the
-// page as read.
+// serves reports whether this cache page is valid for a read through snapshot sn at the given
+// revision. If so, it marks the page as recently read, which protects it from eviction.
 func (pg *page) serves(sn *Snapshot, at int64) bool {
 	if !pg.ready || at < pg.base || pg.drops != sn.meta.drops {
 		return false
@@ -42,7 +42,8 @@ func (pg *page) serves(sn *Snapshot, at int64) bool {
 	return true
 }
 
-// upTo returns the highest revision that a read at rev sees.
+// upTo returns the highest revision that is visible to a read at rev. That is rev itself, or the
+// snapshot's last revision if rev is 0 or lies beyond the snapshot.
 func (sn *Snapshot) upTo(rev int64) int64 {
 	if sn.newest(rev) == 0 {
 		return sn.meta.last
@@ -51,8 +52,8 @@ func (sn *Snapshot) upTo(rev int64) int64 {
 }
 
 // valueOf returns the version of a cached key that was current at rev, like [Snapshot.seek]. It
-// reads from disk if the cache holds no value for the key, or if the cached version is newer than
-// rev.
+// uses the cache entry r if it can. It reads from disk if r has no value, or if r's version is
+// newer than rev.
 func (sn *Snapshot) valueOf(r *cachedRow, rev int64, noValue bool) (row []byte, mod int64, err error) {
 	switch {
 	case r.value != nil && r.mod <= sn.upTo(rev):
@@ -92,9 +93,9 @@ func (p *newestCache) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, kno
 	if pg == nil || !pg.span.Contains(key) {
 		return nil, false
 	}
-	// A cached row can be returned for a read at any revision, because the caller checks the row's
-	// revision. A missing row proves that the key is absent only at or above pg.base, the revision
-	// at which the page was filled.
+	// If the page has the key, return its row whatever the read's revision is, because the caller
+	// checks the row's revision. If the page lacks the key, the key is known to be absent only for
+	// reads at or above pg.base, the revision at which the page was filled.
 	if i, found := pg.find(key); found && pg.serves(sn, pg.base) {
 		return pg.rows[i], true
 	}
@@ -163,8 +164,9 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 		return more, err
 	})
 	if noValues && sn.g.hasHeaders.Load() {
-		// Do not fill the cache after a scan that read header records instead of large values.
-		// Those rows look small, but caching them would read the large values.
+		// Do not fill the cache after a scan without values. Such a scan sees only the metadata of
+		// large versions, so they look small enough to cache. Caching them would read their values
+		// from blob files.
 		return more, err
 	}
 	// An empty range is cached too, provided that the cache already has pages, because even an

@@ -24,16 +24,18 @@ const (
 	// minMemtableBytes is the limit on a member with very many stores.
 	memtableBytes    = 8 << 20
 	minMemtableBytes = 512 << 10
-	// largeValueMemtableBytes is the minimum memtable size for a store with large values. Each
-	// flush creates a blob file, and compactions rewrite all values once there are too many such
-	// files. Flushes of 512 KiB make a put of 15 KB several times as expensive (BenchmarkGrow).
+	// largeValueMemtableBytes is the minimum memtable size for a store with large values. Small
+	// memtables would create many blob files, one per flush. Once there are too many blob files,
+	// compactions rewrite all values. With memtables of 512 KiB, a put of 15 KB costs several times
+	// as much as with this size (BenchmarkGrow).
 	largeValueMemtableBytes = 4 << 20
 	blockBytes              = 16 << 10
 	// tableBytes is the smallest target size of a table, including its values in blob files. Each
 	// additional table costs several system calls and one or two syncs.
 	tableBytes = 8 << 20
-	// largeValueTableBytes replaces tableBytes in the levels below Pebble's base level, if a store
-	// holds mostly large values. Pebble keeps a record in memory for each blob file that a table
+	// largeValueTableBytes is the target table size for a store that holds mostly large values. It
+	// is used instead of tableBytes in the levels below Pebble's base level. Larger tables save
+	// memory, because Pebble keeps a record for each pair of a table and a blob file that the table
 	// refers to. With small tables and random keys, that is nearly one record per value.
 	largeValueTableBytes = 64 << 20
 	// largeValueFactor defines a store that holds mostly large values: it has at least this many
@@ -44,15 +46,17 @@ const (
 	indexBlockBytes = 256 << 10
 	bloomBits       = 10
 
-	// fewTables is a threshold for EngineOptions.OpenTables. Below it, compactions run one at a
-	// time and are never paused. A compaction keeps all its input tables open, some of them twice,
-	// and a burst of splits during a pause accumulates dozens of small tables.
+	// If EngineOptions.OpenTables is below fewTables, compactions run one at a time and are never
+	// paused for splits. Both rules keep the number of open tables low. A compaction keeps all its
+	// input tables open, some of them twice. A burst of splits during a pause would accumulate
+	// dozens of small input tables.
 	fewTables       = 256
 	fileCacheShards = 4
 
 	// Pebble requests a level 0 compaction at l0CompactAt/2 sublevels, and compactionPacer decides
-	// when it runs. Writes stall only at l0StopAt, because a stalled apply costs more than reads
-	// that search a few more tables.
+	// when it runs. Pebble stalls writes at l0StopAt sublevels. That limit is high, because a stall
+	// blocks the shard from applying Raft entries, while more sublevels only make reads search a
+	// few more tables.
 	l0CompactAt = 8
 	l0StopAt    = 64
 )
@@ -151,7 +155,8 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 		o.Levels[i].FilterType = pebble.TableFilter
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return block.FastestCompression }
 	}
-	// Level 0 compresses only values: its rows are rewritten soon, but its blob files are not.
+	// In level 0, compress only the values. Compressing the keys would be wasted, because level 0
+	// tables are soon compacted. The blob files that a flush writes are kept much longer.
 	o.Levels[0].Compression = s.valueCompression.profile
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return s.separation(slots.valueBytes.Load()) }
 	return o

@@ -16,7 +16,7 @@ import (
 
 // Events must return the correct next revision, whether the revision range, the byte limit or the
 // callback ends the scan.
-func TestEventsReturnsNextRevision(t *testing.T) {
+func TestEventScanReturnsRevisionAtWhichToResume(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("a", "1", 1), put("b", "1", 1))
 	apply(t, s, 3, put("a", "2", 2))

@@ -30,8 +30,8 @@ const (
 	// minGarbageBytes is the minimum amount of garbage for which the background goroutine flushes a
 	// memtable.
 	minGarbageBytes = 64 << 10
-	// droppedTimeout is how long a busy store waits, after a span was dropped, before it compacts
-	// manually to free the span's disk space.
+	// droppedTimeout applies when a key range was removed from a store that receives many writes.
+	// The store waits this long before it runs a manual compaction to free the range's disk space.
 	droppedTimeout = time.Minute
 	// reclaimRetry is how long to wait after a failed attempt to reclaim disk space, such as on a
 	// full disk.
@@ -62,19 +62,20 @@ var (
 
 // garbage tracks the data that was deleted from a store's database and may still take disk space.
 type garbage struct {
-	// rows and bytes count what garbage collection has deleted since the last manual compaction.
-	// drops counts the cleanups of dropped spans that have finished since then. Pebble's own
-	// compactions may already have freed some of that space.
+	// These counters cover the time since the last manual compaction. rows and bytes count what
+	// garbage collection has deleted. drops counts the finished cleanups of key ranges that were
+	// removed from the store. Pebble's own compactions may already have freed some of that space.
 	rows, bytes, drops atomic.Int64
-	// declined is the value that the bytes field had when a manual compaction was last skipped
-	// because it would free too little.
+	// declined is the amount of garbage, in bytes, at the last time that a manual compaction was
+	// skipped because it would have freed too little.
 	declined atomic.Int64
 	// examined is set once background reclamation has checked for garbage that was left from before
 	// the store was opened.
 	examined atomic.Bool
 	// requested is set while a call of Reclaim is unfinished, even if its caller has given up.
 	requested atomic.Bool
-	// sharing is set while the store shares blob files with others (sharing.go).
+	// sharing is non-nil while the store's blob files are hard-linked with those of other stores,
+	// as after a split. It holds the disk space that is attributed to this store (sharing.go).
 	sharing atomic.Pointer[blobCharges]
 	// turn is a semaphore that allows only one Reclaim or Erase operation on the database at a
 	// time.
@@ -86,11 +87,13 @@ type garbage struct {
 	droppedAt, failedAt, sharingCheckedAt time.Time
 }
 
-// Reclaim frees the disk space of compacted history and of dropped spans, and returns when the
-// files are deleted. Files that an open snapshot uses are deleted when it is closed. If the disk
-// has enough free space, the store stops sharing files with others. Apart from that, a large store
-// is not rewritten for a negligible gain, and a store without garbage is not written to at all. If
-// ctx ends first, the work continues in the background.
+// Reclaim frees the disk space of compacted history, and of key ranges that were removed from the
+// store. It returns when the files are deleted. Files that an open snapshot uses are deleted when
+// the snapshot is closed. If ctx ends first, the work continues in the background.
+//
+// If the store shares blob files with other stores and the disk has enough free space, Reclaim
+// copies the store's values into files of its own. Apart from that, a large store is not rewritten
+// for a negligible gain, and a store without garbage is not written to at all.
 func (s *Store) Reclaim(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -269,8 +272,8 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 	return nil
 }
 
-// rewriteBlobs makes Pebble rewrite blob files while the fraction of garbage in them exceeds share.
-// It returns when the callback enough returns true, or when rewrites are paused.
+// rewriteBlobs makes Pebble rewrite blob files until they hold at most the given fraction of
+// garbage. It returns as soon as the callback returns true, or when rewrites are paused.
 func (g *generation) rewriteBlobs(ctx context.Context, share float64, enough func() bool) error {
 	rewrites := &g.store.rewrites
 	done := func() bool { return enough() || rewrites.paused() }

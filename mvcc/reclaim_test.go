@@ -237,7 +237,7 @@ func TestStoreSizeExcludesRowsCopiedForPendingMerge(t *testing.T) {
 }
 
 // SizesWithin must be cheap, because a member requests the sizes of all stores every second.
-func TestSizesWithinDoesNotRescanLargeSpans(t *testing.T) {
+func TestRepeatedSizeQueryDoesNotRescanLargeKeyRange(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "store")
 	d := dataset{3000, 1000}
 	d.write(t, s)
@@ -291,7 +291,7 @@ func TestBlobFileDeletedDuringCheckIsNotCorruption(t *testing.T) {
 	require.NoError(t, checkValues(slow, "db/"+firstGeneration, s.current.Load().db))
 }
 
-func TestBlobRewritesPauseIfOneFreesNothing(t *testing.T) {
+func TestBlobFileRewritesPauseAfterARewriteFreesNoSpace(t *testing.T) {
 	var s Store
 	s.rewrites.ended(pebble.BlobFileRewriteInfo{Input: pebble.BlobFileInfo{ValueSize: 9}, Output: pebble.BlobFileInfo{ValueSize: 5}})
 	require.Less(t, s.separation(0).TargetGarbageRatio, 1.0)
@@ -313,7 +313,7 @@ func TestKeySamplingReportsUncompressedSizes(t *testing.T) {
 }
 
 // Pebble panics if it starts a manual compaction that was canceled while it waited for a slot.
-func TestCancelingReclaimThatAwaitsCompactionSlotDoesNotPanic(t *testing.T) {
+func TestSpaceReclamationCanceledWhileWaitingToCompactDoesNotPanic(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		t.Run(fmt.Sprint("the store closes: ", closes), func(t *testing.T) {
 			e, d := newTestEngine(t), datasets["large values"]

@@ -6,9 +6,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// markScattered makes the next manual compaction include the bottom-level tables whose values are
-// spread over too many blob files. Pebble rewrites such a table only if a higher level overlaps it,
-// so each one gets a tombstone for a row that cannot exist.
+// markScattered makes the next manual compaction rewrite the bottom-level tables whose values are
+// spread over too many blob files. Pebble rewrites a bottom-level table only if a higher level
+// overlaps it. To create that overlap, markScattered writes a dummy tombstone in each such table's
+// key range, for a row that cannot exist.
 func (g *generation) markScattered(tables []pebble.SSTableInfo) error {
 	for _, t := range tables {
 		if len(t.GetBlobReferenceFiles()) <= regroupedValueFiles {

@@ -71,8 +71,8 @@ func appendEnded(before []version, v *version, put version) []version {
 	return append(before, put)
 }
 
-// creates reports whether v creates its key and is not the first change of its revision. Only such
-// a put can follow a delete of the key in the same revision.
+// creates reports whether v could be a put that re-creates a key which the same revision has
+// deleted. For that, v must create its key, and must not be the first change of the revision.
 func (v *version) creates(rev int64) bool { return !v.tombstone && v.create == rev && v.sub > 0 }
 
 // liveBefore reports whether key may have been live just before rev. It returns true if that

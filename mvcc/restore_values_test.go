@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestReadSnapshotStoresLargeValuesInBlobFiles(t *testing.T) {
+func TestSnapshotRestoreStoresLargeValuesInBlobFiles(t *testing.T) {
 	source := longStore(t)
 	sn := source.NewSnapshot()
 	defer sn.Close()

@@ -46,8 +46,9 @@ func (f *rewriteCheckFS) Create(name string, category vfs.DiskWriteCategory) (vf
 	return f.FS.Create(name, category)
 }
 
-// A blob file's index block has a header of its own, and a column with the offsets of all blocks
-// and of the end of the last one.
+// Layout of the index block in a Pebble blob file. The block begins with a custom header of
+// valuesIndexHeader bytes. Column number valuesOffsetsColumn holds the offset of each value block,
+// followed by the end offset of the last block.
 const (
 	valuesIndexHeader   = 4
 	valuesOffsetsColumn = 1

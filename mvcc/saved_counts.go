@@ -19,16 +19,17 @@ import (
 // therefore includes its revision, and loading it replays the later changes from the revision
 // index.
 //
-//   - The record is valid only if all later changes can be replayed: the drop count is unchanged
-//     (no span was dropped or absorbed), and garbage collection has not passed the revision in its
-//     holds field. An invalid record is ignored, and the keys are counted by scanning.
+//   - The record is valid only if all later changes can be replayed. That requires two things. No
+//     key range was removed from the store or merged into it since (meta.drops is unchanged). And
+//     garbage collection has not passed the revision savedCounts.holds. An invalid record is
+//     ignored, and the keys are counted by scanning.
 //   - The record is rewritten before garbage collection starts, at a revision that collection will
 //     not pass. If the store's last revision is too low for that, the record is written afterward,
 //     and is valid until collection advances again.
-//   - The first count loads the record, from the same snapshot as the changes to replay. Opening a
-//     store does not read it.
-//   - It is a local record, hidden from ScanLocal. Every version of the replica stream carries
-//     local records, so a new replica also receives the counts.
+//   - The record is loaded the first time that keys are counted, not when the store is opened. It
+//     is read from the same snapshot as the changes to replay.
+//   - It is a local (unversioned) record, hidden from ScanLocal. Every format version of the
+//     snapshot stream carries local records, so a new replica also receives the counts.
 
 // countsRecord is the name of the local record that stores the saved key counts. It cannot collide
 // with callers' records, whose names never begin with a zero byte.
@@ -54,8 +55,8 @@ const (
 // savedCounts is the decoded form of the record in which a store saves its key counts across
 // restarts.
 type savedCounts struct {
-	// rev is the revision at which the keys were counted. holds is a revision too: the saved counts
-	// are valid until garbage collection passes it.
+	// rev is the revision at which the keys were counted. The second field is an expiry revision:
+	// the saved counts become invalid once garbage collection passes it.
 	rev, holds int64
 	drops      uint64
 	buckets    []bucket
@@ -67,9 +68,11 @@ type savedCountsInfo struct {
 	rev, holds int64
 	drops      uint64
 	buckets    int
-	// refined is false if the record has uncounted or oversized buckets.
+	// refined is true if every bucket (key range) in the saved record has a key count, and no
+	// bucket is oversized.
 	refined bool
-	// changed is the value of generation.changed when the record was written.
+	// changed is the store's running total of puts and deletes (generation.changed) at the time
+	// when the key counts were saved.
 	changed uint64
 }
 
@@ -127,14 +130,19 @@ func decodeCounts(b []byte) (k *savedCounts, ok bool) {
 	return k, ok
 }
 
-// state returns the record's in-memory summary.
+// state returns the summary of the saved key counts that the store keeps in memory.
 func (k *savedCounts) state() *savedCountsInfo {
 	return &savedCountsInfo{rev: k.rev, holds: k.holds, drops: k.drops, buckets: len(k.buckets), refined: refined(k.buckets)}
 }
 
-// copy returns a copy of the buckets with their counts as of revision rev. It merges neighboring
-// buckets if there are more than maxSavedBuckets. ok is false if the change log does not reach back
-// to rev, if drops differs from the counters' count of dropped spans, or if no bucket is counted.
+// copy returns a copy of the buckets, with their key counts as of revision rev. It combines
+// neighboring buckets if there are more than maxSavedBuckets.
+//
+// ok is false in three cases:
+//   - The log of key changes does not reach back to rev.
+//   - A key range was removed or merged in meanwhile, so the argument drops differs from
+//     c.mu.drops.
+//   - No bucket has a count.
 func (c *counters) copy(rev int64, drops uint64) (made []bucket, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -245,8 +253,9 @@ func (sn *Snapshot) loadCounts(ctx context.Context) error {
 	if g.recalled.Load() {
 		return nil
 	}
-	// Take a new snapshot, because sn may be older than the counters' log of key changes, which
-	// brings the loaded counts up to date.
+	// Load the saved counts from a new snapshot instead of sn. The counters bring loaded counts up
+	// to date from their log of recent key changes, and that log may not reach back to sn's
+	// revision.
 	now := sn.store.NewSnapshot()
 	defer now.Close()
 	if now.err != nil || now.g != g {

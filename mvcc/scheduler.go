@@ -67,8 +67,9 @@ func (c *compactionSlots) freeLocked() bool {
 	return c.mu.running < c.limit && time.Since(c.mu.rested) >= pauseDuration
 }
 
-// regrantInterval is how often waiting databases are polled. A database's allowed concurrency can
-// rise without a notification.
+// regrantInterval is how often the scheduler polls the databases that wait for a compaction slot.
+// Polling is needed because Pebble can raise a database's limit on concurrent compactions without
+// notifying the scheduler.
 const regrantInterval = 200 * time.Millisecond
 
 func newCompactionSlots(limit int) *compactionSlots {
@@ -179,10 +180,12 @@ func moreUrgent(a, b pebble.WaitingCompaction) bool {
 	return a.Score > b.Score
 }
 
-// candidates returns the waiting databases that may run another compaction, or nil if no slot is
-// free. The caller must call leave on each, and Unregister blocks until then. The waiting flags are
-// cleared before the databases are queried, so a concurrent TrySchedule sets its flag again and is
-// not lost.
+// candidates returns the databases that are waiting for a compaction slot and may run another
+// compaction. It returns nil if no slot is free. The caller must call [dbSlots.leave] on each of
+// them, and Unregister blocks until then.
+//
+// candidates clears each database's waiting flag before the caller queries that database. A
+// concurrent TrySchedule therefore sets the flag again, and its request is not lost.
 func (c *compactionSlots) candidates() []*dbSlots {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -206,14 +209,13 @@ type dbSlots struct {
 	slots   *compactionSlots
 	db      pebble.DBForCompaction
 	running int
-	// waiting is set when the database was denied a compaction slot. later is the earliest time at
-	// which the scheduler considers the database again. A flush, or enough reads, clears that
-	// delay.
+	// waiting is set when the database was denied a compaction slot. The scheduler skips the
+	// database until the time d.later. A flush, or enough reads, clears that delay.
 	waiting bool
 	later   time.Time
 	// failed is when a compaction last failed.
 	failed time.Time
-	// news counts the flushes and reads that may have made a compaction due.
+	// news is incremented for each flush or read that may have made a delayed compaction due.
 	news uint64
 	// busy is set when a delayed compaction becomes due. While it is set, the database's
 	// compactions are not delayed. It is cleared when nothing is left to compact.
@@ -226,7 +228,7 @@ type dbSlots struct {
 	// The cache is needed because Pebble asks for the value separation policy while it holds a lock
 	// under which its metrics cannot be read. valueBytes is not guarded by slots.mu.
 	valueBytes atomic.Int64
-	// calls counts the calls into the database that are in progress.
+	// calls counts the scheduler's calls into the Pebble database that are in progress.
 	calls  int
 	idle   sync.Cond
 	closed bool
@@ -301,10 +303,13 @@ func (d *dbSlots) hurry() (done func()) {
 	return func() { add(-1) }
 }
 
-// noteValueBytes updates valueBytes, which determines how many blob files the store may have before
-// a compaction rewrites their values. The size includes the values that are shared with other
-// stores. A split halves a store's own values but not its number of files, so a limit based only on
-// its own values would force a rewrite.
+// noteValueBytes stores the total size of the values in the database's blob files in d.valueBytes.
+// That size determines how many blob files the store may have before a compaction rewrites their
+// values.
+//
+// The size includes the values that belong to other stores which share the files. A split halves a
+// store's own values, but not its number of files. Counting only its own values would therefore
+// halve the limit and force a rewrite.
 func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
 
 // due reports whether the database has a waiting compaction that pacing allows to start now.

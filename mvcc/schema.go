@@ -14,7 +14,7 @@ import (
 
 // Columns of a data block's keys.
 const (
-	// columnKey holds prefixes without their terminator.
+	// columnKey is the column that holds each row key without its terminator byte and revision.
 	columnKey = iota
 	// columnRevision holds each row's revision, or 0 if the row key has none. Among the rows with
 	// the same prefix, only the first may have no revision, and the others are in descending
@@ -80,7 +80,8 @@ func (w *keyWriter) ComparePrev(row []byte) colblk.KeyComparison {
 	case common < len(last):
 		c.UserKeyComparison = int32(cmp.Compare(row[common], last[common]))
 	case row[common] == terminator:
-		// The previous prefix also has a terminator here, although it is not stored.
+		// The new row has the terminator byte at this offset. So does the previous row, although
+		// its terminator is not stored in the block. Count that byte as common to both.
 		common++
 		if common == n {
 			c.UserKeyComparison = int32(compareSuffixes(row[n:], w.lastSuffix))
@@ -94,7 +95,9 @@ func (w *keyWriter) ComparePrev(row []byte) colblk.KeyComparison {
 // at most one revision suffix.
 func (w *keyWriter) WriteKey(i int, row []byte, prefixLen, shared int32) {
 	key := row[:prefixLen-1]
-	// shared may count the last prefix's terminator, which is not stored.
+	// Cap the length of the prefix that this key has in common with the previous key. Pebble's
+	// value (shared) may include the previous key's terminator byte, which is not stored in the
+	// block.
 	w.keys.Put(key, min(int(shared), w.lastKeyLen))
 	w.lastKeyLen = len(key)
 	w.lastSuffix = append(w.lastSuffix[:0], row[prefixLen:]...)
@@ -157,7 +160,7 @@ func splitSeekKey(row []byte) (key, suffix []byte) {
 	return key, suffix
 }
 
-// IsLowerBound reports whether row is at or below the block's first row.
+// IsLowerBound reports whether the given row key sorts at or before the first row of the block.
 func (s *keySeeker) IsLowerBound(row, synthetic []byte) bool {
 	key, suffix := splitSeekKey(row)
 	if c := bytes.Compare(s.keys.UnsafeFirstSlice(), key); c != 0 {
@@ -204,8 +207,8 @@ func (s *keySeeker) MaterializeUserKey(it *colblk.PrefixBytesIter, prev, i int) 
 	return appendSuffix(row, s.revisions.At(i))
 }
 
-// MaterializeUserKeyWithSyntheticSuffix builds the prefix of row i with another
-// suffix.
+// MaterializeUserKeyWithSyntheticSuffix builds the key of row i, with the given suffix in place of
+// the row's own revision.
 func (s *keySeeker) MaterializeUserKeyWithSyntheticSuffix(it *colblk.PrefixBytesIter, suffix []byte, prev, i int) []byte {
 	return append(s.materializePrefix(it, prev, i), suffix...)
 }

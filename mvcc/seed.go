@@ -147,11 +147,13 @@ func (s *Store) trim(keep keyspace.Span, last int64, local map[string][]byte, co
 	return s.current.Load().load()
 }
 
-// trimRows turns a copy of a parent shard's store into the child's store. It deletes the rows
-// outside the span keep, and replaces the parent's local records with those in local and with the
-// key counts, if known. It leaves the revision index entries of the deleted keys to a background
-// cleanup (sweep). There may be one entry per version in the parent, and the child's keys are
-// unavailable until its store is ready.
+// trimRows turns a copy of a parent shard's store into the child's store, during a split. It
+// deletes the rows outside the given span. It replaces the parent's local records with the given
+// records, and with the key counts if those are known.
+//
+// The revision index entries of the deleted keys are left to a background cleanup (sweep). Deleting
+// them here would take too long: there may be one entry per version in the parent, and the child's
+// keys are unavailable until its store is ready.
 func (s *Store) trimRows(keep keyspace.Span, last int64, local map[string][]byte, counts []bucket) error {
 	g := s.current.Load()
 	b := g.db.NewBatch()

@@ -16,7 +16,7 @@ import (
 // A child store that Seed creates inherits its parent's revision index. The entries for keys
 // outside the child's span must never be visible, even if the child is split again before they are
 // cleaned up. Garbage collection eventually removes them.
-func TestChildStoresHideEventsOfParentKeysAfterRepeatedSplits(t *testing.T) {
+func TestRepeatedlySplitStoreReturnsOnlyEventsOfItsOwnKeys(t *testing.T) {
 	e := newTestEngine(t)
 	parent := openStore(t, e, "1")
 	for rev := int64(2); rev < 102; rev++ {

@@ -11,15 +11,16 @@ import (
 
 // Shared blob files
 //
-// The two halves of a split start with hard links to the same blob files. To Pebble, half of each
-// file is then garbage, although the other store uses it. Copying the values would free nothing,
-// and a growing member would copy all of its values whenever their number doubles. So the stores
-// keep sharing the files, and each is charged a file's size divided by its number of links.
+// After a split, both stores have hard links to the same blob files. Each store's Pebble database
+// sees half of each file as garbage, although the other store uses that half. Copying the values
+// into private files would free nothing. It would also make a growing member copy all of its values
+// whenever their number doubles. So the stores keep sharing the files. Each store accounts for a
+// portion of each file: the file's size divided by its number of links.
 //
-// A store copies its values once too much of what it is charged is garbage. That happens when
-// history is compacted, and when another store gives up its links. A shared file is freed only
-// after all of its stores have copied their parts, so they also stop sharing before the disk
-// becomes too full for the copies.
+// A store copies its values once too much of its portion is garbage. That happens when history is
+// compacted, and when another store deletes its links. A shared file is freed only after all of its
+// stores have copied their values. The stores therefore also stop sharing before the disk becomes
+// too full for the copies.
 
 const (
 	// minSharedBytes is the minimum size of a store's portion of the hard-linked blob files for
@@ -44,10 +45,13 @@ type blobCharges struct {
 	live int64
 }
 
-// wasteful reports whether too much of the blob file space that is attributed to a store is
-// garbage. all is the sum over all stores that share files. A store that was split more often than
-// the others is attributed more space than it uses, which cancels out in the sum. A store that is
-// mostly garbage is wasteful regardless of the sum, which could hide a small store.
+// wasteful reports whether too much of a store's portion of the blob files is garbage. c describes
+// the store, and the argument is the sum over all stores that share files.
+//
+// A moderate fraction of garbage counts only if the sum shows it too. A file's size is divided
+// equally among the stores that link to it, so a store that was split more often than its siblings
+// only appears to have garbage. That error cancels out in the sum. A store that is mostly garbage
+// is always wasteful, because a small store hardly affects the sum.
 func (c blobCharges) wasteful(all blobCharges) bool {
 	return c.garbage() > mostSharedGarbage || c.garbage() > sharedGarbage && all.garbage() > sharedGarbage
 }
@@ -87,10 +91,10 @@ func (g *generation) liveBlobBytes(m *pebble.Metrics) int64 {
 	return referencedBytes(m) - int64(collected)
 }
 
-// resumeSharing restores the in-memory state of a store that shares blob files with others, when
-// its database is opened. That state is not stored on disk, so it is derived from the files' hard
-// links. The space of the last dropped span may not have been reclaimed yet, so resumeSharing
-// schedules the reclamation again.
+// resumeSharing is called when a store's database is opened. It detects from the files' hard links
+// whether the store shares blob files with other stores, because that state is not stored on disk.
+// The disk space of the last removed key range may not have been reclaimed before the restart, so
+// resumeSharing schedules the reclamation again.
 func (g *generation) resumeSharing(c blobCharges, m *pebble.Metrics) {
 	if c.shared >= minSharedBytes && g.published.Load().drops > 0 {
 		c.live = g.liveBlobBytes(m)
@@ -122,8 +126,9 @@ func (g *generation) mayShare(m *pebble.Metrics, e effort) *blobCharges {
 	case err != nil || c.wasteful(all):
 		return nil
 	case free < all.shared/2:
-		// Keep sharing: another program has used up the disk space, and the copies would fill the
-		// disk before any shared file could be deleted.
+		// Keep sharing the blob files, because there is no space to copy their values: another
+		// program has used it up. The copies would fill the disk before any shared file could be
+		// deleted.
 		return &c
 	case free < all.shared || e == requestedEffort:
 		return nil

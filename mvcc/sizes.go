@@ -52,8 +52,9 @@ func referencedBytes(m *pebble.Metrics) int64 {
 	for i := range m.Levels {
 		references += m.Levels[i].EstimatedReferencesSize
 	}
-	// Cap the sum, because it can be too high: Pebble attributes all blob references of an excised
-	// table to each of its remaining parts.
+	// Cap the sum, because it can be too high. When Pebble cuts a key range out of a table (an
+	// excise), each remaining part of the table is credited with all of the table's blob
+	// references.
 	return int64(min(references, m.BlobFiles.LiveSize, m.BlobFiles.ReferencedValueSize))
 }
 
@@ -65,19 +66,23 @@ func tablesSize(m *pebble.Metrics) (size int64) {
 	return size
 }
 
-// SizesWithin is like Sizes, but leaves out the bytes that belong to another store. During a split
-// or merge, and until the space is reclaimed, a store holds rows outside its own span, and the
-// other shard's store counts those rows too. splitting means that the store still has such rows and
-// has not dropped them. In these cases both sizes are estimates, which take up to a few
-// milliseconds to compute. Keys is the same as in Sizes.
+// SizesWithin is like Sizes, but counts only the bytes of the given span, which is the shard's own
+// key range. During a split or merge, and until the space is reclaimed, a store also holds rows of
+// another shard. The other shard's store already counts those rows.
+//
+// Pass true for splitting if a split has left such rows in the store and they have not been dropped
+// yet. While the store holds another shard's rows, DiskBytes and LiveBytes are estimates, which
+// take up to a few milliseconds to compute. Keys is the same as in Sizes.
 func (s *Store) SizesWithin(own keyspace.Span, splitting bool) Sizes {
 	g, err := s.acquire()
 	if err != nil {
 		return Sizes{}
 	}
 	defer g.release()
-	// A dropped span passes through several states before its space is freed. Check the states in
-	// that order, and before reading the sizes, so that a concurrent drop is not missed.
+	// Find out whether the store still holds data of another shard. A removed key range first waits
+	// for the cleanup of its index entries (g.sweeps), and then for its disk space to be reclaimed
+	// (g.garbage). Check the two states in that order, and before reading the sizes, so that a
+	// range that changes state concurrently is not missed.
 	sharesIndex := splitting || len(g.sweeps.list()) > 0 || g.staged.Load() != nil
 	shares := sharesIndex || g.garbage.drops.Load() > 0 || g.published.Load().drops > 0 && !g.garbage.examined.Load()
 	m := g.db.Metrics()
@@ -108,8 +113,9 @@ func (g *generation) ownBytes(m *pebble.Metrics, own keyspace.Span, sharesIndex 
 		}
 	}
 	if staged := g.staged.Load(); staged != nil && err == nil {
-		// During a merge, the other store has the index entries of only the staged span. Keep the
-		// fraction of the index size that corresponds to this store's own rows.
+		// A merge is copying another shard's keys (staged.span) into this store, along with their
+		// index entries. The other shard's store already counts those entries. So scale the index
+		// size down to the fraction of the rows that are this store's own.
 		var copied uint64
 		copied, err = g.db.EstimateDiskUsage(appendPrefix(nil, staged.span.Start), appendPrefix(nil, staged.span.End))
 		indexes = int64(float64(indexes) * float64(size) / float64(size+int64(copied)+1))
@@ -123,26 +129,29 @@ func (g *generation) ownBytes(m *pebble.Metrics, own keyspace.Span, sharesIndex 
 // maxMeasuredRows and maxMeasuredBytes bound what rowBytes reads.
 const maxMeasuredRows, maxMeasuredBytes = 16 << 10, 2 << 20
 
-// rowSet identifies the rows in [lower, upper) during a period in which no rows are removed. Such a
-// set only grows.
+// rowSet is the cache key for the result "[lower, upper) has too many rows to measure". It includes
+// the progress of garbage collection and the count of dropped spans. While those stay the same, no
+// rows are removed, so the result stays true.
 type rowSet struct {
 	lower, upper       string
 	collected, touched int64
 	drops              uint64
 }
 
-// rowBytes estimates the size of the rows in [lower, upper). Pebble estimates by table block, and
-// one block can refer to all large values of a store. If there are few rows, rowBytes therefore
-// measures them individually. Sizes are polled every second, so the generation remembers if there
-// were too many.
+// rowBytes estimates the size of the rows in [lower, upper). If the range has few rows, rowBytes
+// measures them one by one. Pebble's estimate would be too coarse: it counts whole table blocks,
+// and one block can refer to all large values of a store.
+//
+// Sizes are polled every second. So g.tooManyRows remembers a range that had too many rows to
+// measure, and later calls go straight to Pebble's estimate.
 func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, error) {
 	rows := rowSet{string(lower), string(upper), g.collected.Load(), g.touched.Load(), g.published.Load().drops}
 	if known := g.tooManyRows.Load(); known == nil || *known != rows {
 		if size, all, err := g.measureRows(m, lower, upper); err != nil || all {
 			return size, err
 		}
-		// Do not cache the result during garbage collection, which removes rows without changing
-		// the rowSet.
+		// Remember "too many rows" only if no garbage collection is half done. A running collection
+		// removes rows without changing the cache key (rows), so the result could become stale.
 		if rows.collected == rows.touched {
 			g.tooManyRows.Store(&rows)
 		}

@@ -26,8 +26,8 @@ type Snapshot struct {
 	// row is the buffer for seek keys. It initially uses rowBuf, to avoid an allocation.
 	row    []byte
 	rowBuf [96]byte
-	// sweeps lists the dropped spans whose revision index entries may still be visible in this
-	// snapshot. Reads must skip those entries.
+	// sweeps lists the key ranges that were removed from the store, and whose revision index
+	// entries may still be visible in this snapshot. Reads must skip those entries.
 	sweeps []sweep
 	// background marks a snapshot for maintenance work, whose scans do not fill the cache of newest
 	// versions.
@@ -46,9 +46,9 @@ func (s *Store) NewSnapshot() *Snapshot {
 	}
 }
 
-// newSnapshot makes one attempt to take a snapshot. again is true if the caller must retry, because
-// a concurrent batch began to stage a span for a merge. The snapshot's outdated list of dropped
-// spans would hide that span's new revision index entries.
+// newSnapshot makes one attempt to take a snapshot. The boolean result is true if the caller must
+// retry, because a shard merge began concurrently. The snapshot could still list the merged key
+// range as removed, and would then hide the range's new revision index entries.
 func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	sn = &Snapshot{store: s}
 	sn.row = sn.rowBuf[:0]
@@ -74,20 +74,21 @@ func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 		sn.Close()
 		return nil, true
 	}
-	// A commit ran concurrently, and the iterator may or may not see it. Read the progress record
-	// through the iterator.
+	// A commit ran concurrently, so the iterator may or may not see that batch. Read the store's
+	// metadata record through the iterator, so that the record matches the iterator's data.
 	sn.meta, sn.err = sn.readMeta()
-	// Combine the lists of dropped spans from before and after the iterator was created. The
-	// iterator may see a span that was just dropped, or index entries whose cleanup has just
-	// finished.
+	// sn.sweeps lists the removed key ranges whose revision index entries must be ignored. Combine
+	// the lists from before and after the iterator was created. The concurrent commit may have
+	// removed another range, or a cleanup may have finished while the iterator still sees its
+	// entries.
 	if more := g.sweeps.list(); len(more) > 0 {
 		sn.sweeps = append(sn.sweeps[:len(sn.sweeps):len(sn.sweeps)], more...)
 	}
 	return sn, false
 }
 
-// swept reports whether the revision index entry of key at rev must be ignored, because the key's
-// span was dropped at or after that revision.
+// swept reports whether the revision index entry of key at rev is a leftover that must be ignored.
+// That is the case if the key's range was removed from the store at or after that revision.
 func (sn *Snapshot) swept(key []byte, rev int64) bool {
 	for i := range sn.sweeps {
 		if w := &sn.sweeps[i]; w.drop <= sn.meta.drops && rev <= w.upto && w.span.Contains(key) {
@@ -134,7 +135,7 @@ func (sn *Snapshot) Close() {
 // Err returns the error that made the snapshot unusable, if any.
 func (sn *Snapshot) Err() error { return sn.err }
 
-// AppliedIndex returns the raft index that the snapshot contains.
+// AppliedIndex returns the index of the last Raft entry whose writes the snapshot contains.
 func (sn *Snapshot) AppliedIndex() uint64 { return sn.meta.applied }
 
 // LastRevision returns the largest revision that the snapshot contains.
@@ -257,8 +258,9 @@ func (sn *Snapshot) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	}, nil
 }
 
-// GetAt is like Get, but revision 0 does not mean the newest. Watches use it to read an event's
-// previous value. It returns ErrCompacted below the compaction revision.
+// GetAt is like Get, but treats revision 0 as the empty state before the first write, instead of as
+// the newest revision. Watches use it to read an event's previous value. It returns ErrCompacted
+// below the compaction revision.
 func (sn *Snapshot) GetAt(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	if rev <= 0 {
 		// No key exists at revision 0, and any compaction makes that revision unreadable.

@@ -58,7 +58,7 @@ func (s *Store) MiddleKey(ctx context.Context, span keyspace.Span) ([]byte, erro
 func (s *Store) middleOfRows(ctx context.Context, span keyspace.Span) (middle []byte, all bool, err error) {
 	type sized struct {
 		key []byte
-		// before is the size of all smaller keys.
+		// before is the total size of the span's rows that sort before this key.
 		before int
 	}
 	sn := s.NewSnapshot()

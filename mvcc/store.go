@@ -37,7 +37,7 @@ type Store struct {
 	closing   chan struct{}
 	closeOnce sync.Once
 	closeErr  error
-	// replacing is held while the current generation is replaced or closed.
+	// replacing is held while the store's Pebble database (s.current) is replaced or closed.
 	replacing sync.Mutex
 	// replaced tracks the old databases that ReadSnapshot has replaced and that are still being
 	// closed.

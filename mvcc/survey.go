@@ -130,9 +130,10 @@ func (sn *Snapshot) splitLargeParts(parts []surveyPart) ([]surveyPart, error) {
 			if err != nil {
 				return nil, err
 			}
-			// Stop if the split made too little progress. Size estimates are per block and do not
-			// add up, so a split next to a key with a long history may not shrink the remainder at
-			// all.
+			// Stop subdividing if the remainder of the subrange has barely shrunk, or the loop
+			// might not end. Pebble estimates sizes per block, so the sizes of two parts need not
+			// add up to the whole. A cut next to a key with many versions may not shrink the
+			// remainder at all.
 			if rest+most/minCutDivisor > sizes[i] {
 				break
 			}
@@ -229,7 +230,9 @@ func (sn *Snapshot) samplePart(ctx context.Context, p surveyPart, rows, size int
 			deliver()
 			one = Surveyed{Key: append(one.Key[:0], key...)}
 		}
-		// A large value is not fetched just to subtract the few bytes of its header.
+		// Use the stored length of the row as the version's size. That length includes a few bytes
+		// of metadata. For a large, superseded version, subtracting them is not worth a read of the
+		// blob file.
 		took, tombstone := int64(len(key)-1+value.Len()), false
 		if newest || value.Len() < separatedBytes {
 			row, verr := it.ValueAndErr()

@@ -7,23 +7,24 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// sweep is a pending cleanup of the revision index: it describes a span that was dropped and whose
-// entries are still in the index.
+// sweep is a pending cleanup of the revision index. It describes a key range that was removed from
+// the store, for example after a split, and whose entries are still in the index.
 type sweep struct {
 	span keyspace.Span
 	// upto is the store's last revision when the span was dropped. Index entries with higher
 	// revisions are not removed.
 	upto int64
-	// drop is the sequence number of the drop: the value of the counter meta.drops just after the
-	// span was dropped.
+	// drop is the sequence number of the span's removal from the store: the value of the counter
+	// meta.drops just after the removal.
 	drop uint64
 }
 
-// sweepList is a copy-on-write list of the dropped spans whose revision index entries must still be
-// removed.
+// sweepList is a copy-on-write list of pending cleanups of the revision index. Each names a key
+// range that was removed from the store, but still has entries in the index.
 type sweepList struct{ p atomic.Pointer[[]sweep] }
 
-// list returns the sweeps. Appending to the result does not modify the list.
+// list returns the pending cleanups of the revision index. The caller may append to the result
+// without affecting l.
 func (l *sweepList) list() []sweep {
 	if p := l.p.Load(); p != nil {
 		return (*p)[:len(*p):len(*p)]
@@ -84,9 +85,9 @@ func (l *sweepList) load(b []byte) error {
 	return nil
 }
 
-// sweepsOutside returns the pending revision index cleanups for a store that has dropped everything
-// outside the span keep. upto is the store's last revision at that time, and drop is its new count
-// of dropped spans.
+// sweepsOutside returns the pending revision index cleanups for a store that has just removed all
+// keys outside the given span. list holds the store's earlier cleanups. upto is the store's last
+// revision, and drop is the sequence number (meta.drops) of the removal.
 func sweepsOutside(list []sweep, keep keyspace.Span, upto int64, drop uint64) []sweep {
 	var all []sweep
 	for _, w := range list {

@@ -8,21 +8,25 @@ import (
 
 // Sweeping the revision index
 //
-// The revision index still has entries for dropped spans and, in a seed, for the parent's other
-// keys. One pass over the index removes the entries of all earlier drops. It starts by deleting
-// them individually. If there are many, as after a split, the deletes would fill many memtables and
-// cause many compactions. The pass then switches to a renewal: it copies the entries to keep into
-// new tables, which atomically replace that part of the index.
+// When a key range is removed from a store (dropped), its entries remain in the revision index.
+// Likewise, the store that a split creates inherits the entries of the parent's other keys. A sweep
+// is one pass over the index that removes the entries of all earlier drops.
 //
-//   - A renewal covers only revisions that were applied before it began. Only staging can add
-//     entries at such revisions, and staging cancels the pass.
+// A sweep starts by deleting the entries individually. If there are many, as after a split, the
+// deletes would fill many memtables and cause many compactions. The sweep then switches to a
+// rewrite (a renewal): it copies the entries to keep into new tables, which atomically replace that
+// part of the index.
+//
+//   - A renewal covers only revisions that were applied before it began. Only a shard merge
+//     (Batch.Stage) can add entries at such revisions, and a merge cancels the sweep.
 //   - Ingested tables are durable immediately, but memtables are not. All batches from before the
-//     renewal are therefore flushed first. Otherwise a crash could undo the drop, and leave the
-//     span without some of its index entries.
+//     renewal are therefore flushed first. Otherwise a crash could undo the drop, and leave the key
+//     range without some of its index entries.
 
 const (
-	// sweepFactor is the relative cost of garbage collecting one key: it takes as long as checking
-	// this many revision index entries for dropped spans.
+	// sweepFactor converts a work limit in garbage-collected keys into a limit in revision index
+	// entries. Checking this many entries during an index cleanup takes as long as collecting one
+	// key.
 	sweepFactor = 8
 	// A cleanup of the revision index switches from deleting entries to rewriting the index (a
 	// [renewal]) when two conditions hold. It has deleted defaultRenewAfter entries, enough to
@@ -32,14 +36,14 @@ const (
 	renewShare        = 8
 )
 
-// sweepPass is the state of one pass over the revision index, which removes the entries of dropped
-// spans.
+// sweepPass is the state of one cleanup pass over the revision index. The pass deletes the entries
+// of key ranges that were removed from the store.
 type sweepPass struct {
-	// drops is the sequence number (meta.drops) of the last dropped span that the pass cleans up,
-	// or 0 if no pass is running.
+	// drops is the sequence number (meta.drops) of the latest key range removal that this pass
+	// cleans up after, or 0 if no pass is running.
 	drops uint64
-	// unswept is the value of generation.unswept when the pass began. If that counter changes, a
-	// span is being staged for a merge, and the pass restarts.
+	// unswept is the number of shard merges (generation.unswept) that had begun when this cleanup
+	// pass started. If another merge begins, the pass restarts.
 	unswept uint64
 	// at is the next row to read.
 	at []byte
@@ -55,12 +59,13 @@ type renewal struct {
 	// last revision.
 	from []byte
 	last int64
-	// written is true once the new tables are complete.
+	// written is true once the tables for the rewritten part of the revision index are complete.
 	written bool
 	tables  *tableBuilder
 }
 
-// sweepIndex runs one step of removing the entries of dropped spans from the revision index.
+// sweepIndex runs one step of the revision index cleanup, which deletes the entries of key ranges
+// that were removed from the store.
 func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool, err error) {
 	g := sn.g
 	p := &g.sweepPass
@@ -68,8 +73,9 @@ func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool,
 		g.endPass()
 	}
 	defer func() {
-		// A failed rewrite of the index cannot resume, because its new tables may already have rows
-		// beyond p.at. Cancel the whole pass.
+		// After an error, a rewrite of the revision index cannot resume from its saved position
+		// (p.at), because its new tables may already have rows beyond that position. Cancel the
+		// whole cleanup.
 		if err != nil && p.renewal != nil {
 			g.endPass()
 		}
@@ -142,9 +148,10 @@ func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool,
 	return false, nil
 }
 
-// sweepEntry handles the revision index entry at the iterator's position. Normally it deletes the
-// entry if it belongs to a dropped span. While the index is being rewritten (p.renewal is set), it
-// instead copies the entry to the new tables, unless the entry belongs to a dropped span.
+// sweepEntry handles the revision index entry at the iterator's position. An entry is obsolete if
+// its key range was removed from the store. Normally sweepEntry deletes an obsolete entry. While
+// the index is being rewritten (p.renewal is set), it instead copies each entry that is not
+// obsolete to the new tables.
 func (c *collector) sweepEntry(it *pebble.Iterator, list []sweep, p *sweepPass) error {
 	e, err := readIndexEntry(it)
 	if err != nil {
@@ -186,7 +193,9 @@ func (g *generation) beginRenewal(upto int64) error {
 	return nil
 }
 
-// flushDrops flushes the batches that must be durable before replaceIndex may run.
+// flushDrops flushes the batches that were committed before the current rewrite of the revision
+// index began. They must be durable before the rewritten tables replace the old index
+// (replaceIndex).
 func (g *generation) flushDrops() error {
 	if g.flushed.Load() >= g.sweepDurable.Load() {
 		return nil
@@ -194,12 +203,12 @@ func (g *generation) flushDrops() error {
 	return g.store.flush(g)
 }
 
-// replaceIndex atomically replaces a range of the revision index with the rewritten tables, which
-// omit the entries of dropped spans.
+// replaceIndex atomically replaces a range of the revision index with rewritten tables. Those
+// tables omit the entries of key ranges that were removed from the store.
 func (g *generation) replaceIndex() error {
 	if g.flushed.Load() < g.sweepDurable.Load() {
-		// The earlier batches are not durable yet, because this call of Collect ran flushDrops
-		// before the rewrite began. The next call will flush them.
+		// The batches from before the rewrite must be durable first, and are not yet. Try again in
+		// the next call of Collect, which begins by flushing them (flushDrops).
 		return nil
 	}
 	p := &g.sweepPass
@@ -235,8 +244,8 @@ func (g *generation) endPass() {
 	g.sweepPass = sweepPass{}
 }
 
-// endSweep finishes a cleanup pass over the revision index. It commits the last deletes, and
-// removes the dropped spans that the pass covered from the list of pending cleanups.
+// endSweep finishes a cleanup pass over the revision index. It commits the last deletes, and takes
+// the key ranges that the pass has cleaned up off the list of pending cleanups.
 func (c *collector) endSweep(drops uint64) (done bool, err error) {
 	g := c.sn.g
 	g.sweepChange.Lock()

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBackgroundThrottleAdaptsToLoad(t *testing.T) {
+func TestBackgroundWorkSleepsLongerWhenCPUIsContended(t *testing.T) {
 	const step = 10 * time.Millisecond
 	now := time.Unix(1000, 0)
 	var w throttle

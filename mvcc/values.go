@@ -36,15 +36,15 @@ const (
 	minValueFiles  = 256
 	valueFileBytes = 1 << 20
 	// regroupedValueFiles is a tight limit on the number of blob files over which the values of
-	// neighboring keys may be spread. It replaces minValueFiles while a store reclaims the space of
-	// a dropped span.
+	// neighboring keys may be spread. It is used instead of minValueFiles while a store frees the
+	// disk space of a key range that was removed from it, as after a split.
 	regroupedValueFiles = 32
 )
 
-// separation is the default policy for storing large values in blob files. It has no minimum age
-// for rewrites, because Pebble reads that setting only at open, and Reclaim must be able to rewrite
-// any file. The setting is far below zero because a file has a negative age after the system clock
-// was set back.
+// separation is the default policy for storing large values in blob files. Reclaim must be able to
+// rewrite a blob file of any age, and Pebble reads RewriteMinimumAge only when a database is
+// opened. The minimum age is therefore permanently disabled. It is far below zero, because a file
+// has a negative age after the system clock was set back.
 var separation = pebble.ValueSeparationPolicy{
 	Enabled:               true,
 	MinimumSize:           separatedBytes,
@@ -72,7 +72,8 @@ func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	return policy
 }
 
-// holdsForeignValues reports whether the store's blob files may hold values of a dropped span.
+// holdsForeignValues reports whether the store's blob files may hold values of keys that no longer
+// belong to the store, for example after a split.
 func (s *Store) holdsForeignValues() bool {
 	g := s.current.Load()
 	if g == nil {
@@ -102,8 +103,9 @@ type blobRewrites struct {
 	linkedAtOpen atomic.Bool
 }
 
-// blobRewriteEnded reports corruption that a rewrite found. Pebble drops the error, and a rewrite
-// can run while the store is being opened, before Engine.valuesDamaged can find the store.
+// blobRewriteEnded handles the end of a blob file rewrite, and marks the store as corrupt if the
+// rewrite found corruption. Otherwise the corruption could go unreported. Pebble drops the error,
+// and Engine.valuesDamaged cannot find a store that is still being opened.
 func (s *Store) blobRewriteEnded(i pebble.BlobFileRewriteInfo) {
 	if errors.Is(i.Err, ErrCorrupt) {
 		s.harm(i.Err)
@@ -111,9 +113,10 @@ func (s *Store) blobRewriteEnded(i pebble.BlobFileRewriteInfo) {
 	s.rewrites.ended(i)
 }
 
-// ended records the result of a blob file rewrite, and pauses further rewrites if it failed or
-// freed nothing. Pebble only estimates which values an excised table refers to, so it can see
-// garbage in a file that has none, and would rewrite that file in a loop.
+// ended records the result of a blob file rewrite. If the rewrite failed or freed nothing, further
+// rewrites are paused, so that Pebble does not rewrite the same file in a loop. Pebble can see
+// garbage in a file that has none: after it cuts a key range out of a table (an excise), it only
+// estimates which values the table still refers to.
 func (r *blobRewrites) ended(i pebble.BlobFileRewriteInfo) {
 	if errors.Is(i.Err, pebble.ErrCancelledCompaction) {
 		return // The whole file became garbage meanwhile.
@@ -144,10 +147,12 @@ func checkValues(fs vfs.FS, dir string, db *pebble.DB) error {
 	return errors.Join(err, held.Close())
 }
 
-// holdVersion returns a database's current Pebble version (its set of files). Compactions do not
-// delete those files until held is closed. held is an iterator: if the same version was current
-// before and after the iterator was created, the iterator references that version. The function is
-// generic only because Pebble does not export the version's type.
+// holdVersion returns a database's current Pebble version (its set of live files). Pebble does not
+// delete those files until the caller closes the returned io.Closer.
+//
+// The io.Closer is an iterator, which pins the version that was current when it was created.
+// holdVersion retries until the version is the same before and after it creates the iterator. The
+// function is generic only because Pebble does not export the version's type.
 func holdVersion[V comparable](db *pebble.DB, current func() V) (version V, held io.Closer, err error) {
 	for {
 		version = current()

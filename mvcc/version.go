@@ -26,9 +26,10 @@ type Effect struct {
 	Detach int64
 	// Tombstone marks a deletion.
 	Tombstone bool
-	// Gap corrects the key counters when earlier changes of the key are missing, as in history that
-	// is copied from a compacted store. Normally a tombstone or a Version above 1 implies that the
-	// key existed before, and Version 1 implies that it did not. Gap inverts that conclusion.
+	// Gap keeps the count of live keys correct if earlier changes of the key are missing, as in
+	// history that is copied from a compacted store. The key counters normally infer from the
+	// effect whether the key existed before: it did for a tombstone or a Version above 1, and did
+	// not for Version 1. If Gap is true, they assume the opposite.
 	Gap bool
 	// Ended is set on a tombstone that deletes a key which the same revision has put, and holds
 	// that put. It is never set below cluster compatibility level 1.
@@ -105,7 +106,7 @@ func appendVersionHeader(dst []byte, rev, sub int64, e *Effect, writer []byte) [
 	return dst
 }
 
-// appendDeletion appends the value of a deletion.
+// appendDeletion appends the encoding of a tombstone, as it is stored in the value of a Pebble row.
 func appendDeletion(dst []byte, rev, sub int64, ended *Put, writer []byte) []byte {
 	flags := byte(flagTombstone)
 	if sub != 0 {

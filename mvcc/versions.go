@@ -16,7 +16,8 @@ type Version struct {
 	// Create, Version and Lease are 0 for a tombstone.
 	Create, Version, Lease int64
 	Tombstone              bool
-	// Ended is the put of the same revision that a tombstone deletes, if any. See Effect.
+	// Ended is set only on a tombstone that deletes a key which the same revision has put. It holds
+	// that put. See [Effect].
 	Ended *Put
 	// Passing marks an intermediate version: a later change in the same revision superseded it.
 	// Versions visits it after the version that superseded it.
@@ -31,10 +32,13 @@ func versionOf(key []byte, rev int64, v *version, writer []byte) *Version {
 		Create: v.create, Version: v.version, Lease: v.lease, Tombstone: v.tombstone, Writer: writer}
 }
 
-// Versions calls fn with span's history between two revisions: the state at from, the tombstones at
-// from, and every version in (from, to]. Versions are visited in key order, newest first within a
-// key. An error from fn ends the scan and is returned. Versions returns ErrCompacted if from is
-// below the compaction revision.
+// Versions calls fn with span's history between the revisions [from, to]. That history consists of
+// the version of each key that was live at the start revision, the tombstones at the start
+// revision, and every later version up to the end revision.
+//
+// Versions are visited in key order, newest first within a key. An error from fn ends the scan and
+// is returned. Versions returns ErrCompacted if the start revision is below the compaction
+// revision.
 func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*Version) error) error {
 	if sn.err != nil {
 		return sn.err
@@ -86,7 +90,8 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 		switch {
 		case err != nil:
 		case rev <= from:
-			// The key's remaining versions were already superseded at revision from.
+			// This version was current at the start of the requested revision range. Skip the key's
+			// older versions.
 			valid = it.NextPrefix()
 		default:
 			valid = it.Next()

@@ -105,7 +105,9 @@ func (w *walker) visit(key []byte, mod int64) (bool, error) {
 	return w.fn(key, mod, row)
 }
 
-// row returns the current row, or only its header if that is sufficient and cheaper.
+// row returns the encoded version at the iterator's position. It avoids reading a blob file where
+// it can. If the walk needs no values, it returns only the version's metadata (header). If
+// w.skipBlobs is set, it returns nil for a version in a blob file.
 func (w *walker) row(key []byte, mod int64) ([]byte, error) {
 	if w.skipBlobs && inBlobFile(w.it) {
 		return nil, nil
@@ -186,7 +188,9 @@ func (w *walker) descend() error {
 		steps := 0
 		for valid && mod <= w.ceiling() && steps < maxStepsBeforeSeek {
 			if w.headers != nil && inBlobFile(w.it) {
-				// A seek is cheaper than reading large values of versions that may be superseded.
+				// This version's value is in a blob file, and a newer version may supersede it.
+				// Stop stepping, and seek straight to the newest visible version, which is cheaper
+				// than reading the value.
 				steps = maxStepsBeforeSeek
 				break
 			}
@@ -220,8 +224,8 @@ func (w *walker) descend() error {
 			}
 		}
 		if valid && bytes.Equal(key, w.buf) {
-			// The iterator is still on this key, at versions that are too new or that the seek
-			// skipped. Move to the previous key.
+			// The iterator is still on a version of the key that was just handled: a version that
+			// is too new, or that a seek skipped. Seek backward to the previous key.
 			valid = w.it.SeekLT(appendPrefix(w.buf, w.buf)[len(w.buf):])
 		}
 	}

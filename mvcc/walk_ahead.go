@@ -6,12 +6,14 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// A scan that needs no values steps two iterators for each large value: one over the versions and
-// one over the header records. In a long scan, a second goroutine steps the first iterator. That
-// goroutine shares no iterator with the caller, is at most aheadChunks chunks ahead, and has ended
-// when the scan returns.
+// A scan that needs no values takes the metadata of each large version from a separate header
+// record (headers.go). It therefore advances two iterators: one over the versions and one over the
+// header records. In a long scan, a second goroutine advances the iterator over the versions. That
+// goroutine shares no iterator with the caller, and stays at most aheadChunks chunks ahead. It has
+// exited when the scan returns.
 //
-// A scan cannot skip the versions, because older releases do not update header records.
+// Reading only the header records would not be enough. Older releases of kvd do not update them, so
+// they may be stale.
 
 const (
 	// readAheadFrom is the number of large values after which a scan without values starts a second
@@ -26,7 +28,8 @@ const (
 
 // versionChunk holds copies of consecutive versions, without their values.
 type versionChunk struct {
-	// data has the key and then the row of each version.
+	// data holds the bytes of all versions in the chunk, back to back. Each version's key is
+	// followed by its encoded row.
 	data     []byte
 	versions []chunkedVersion
 }

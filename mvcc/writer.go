@@ -5,11 +5,13 @@ import (
 	"encoding/binary"
 )
 
-// A version's author (its writer) is stored in the version's row. It therefore lives exactly as
-// long as the version, and follows it through replica streams, splits and merges. Separate rows for
-// runs of revisions would be smaller, but a merge interleaves the revisions of two shards, and a
-// key that never changes would outlive those rows. The writer is opaque to the store. Only Versions
-// and WriterAt return it, and hashes exclude it.
+// The author of a key version (its writer) is stored in the version's own row. It is therefore kept
+// exactly as long as the version, and moves with it through snapshots, splits and merges. The store
+// treats the writer as opaque bytes. Only Versions and WriterAt return it, and hashes exclude it.
+//
+// One separate row for each run of revisions by the same author would take less space, but has two
+// problems. A merge interleaves the revisions of two shards, which breaks up the runs. And the
+// version of a key that never changes would outlive the row that names its author.
 
 // By records who makes the following puts and deletes in the batch. writer is encoded by package
 // writers, and nil means unknown. The caller must not modify the bytes until Commit.

@@ -36,7 +36,7 @@ func TestUserSpanFollowsEtcdRangeEndSemantics(t *testing.T) {
 	}
 }
 
-func TestBelowReturnsSpanOfAllKeysWithPrefix(t *testing.T) {
+func TestSpanOfPrefixContainsAllKeysWithThatPrefix(t *testing.T) {
 	for _, c := range []struct{ prefix, end string }{{"", ""}, {"a", "b"}, {"a\xff", "b"}, {"a\xff\x00", "a\xff\x01"}} {
 		end := User([]byte(c.end))
 		if c.end == "" {

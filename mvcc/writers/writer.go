@@ -120,8 +120,8 @@ func Message(b []byte) *kvdpb.HistoryWriter {
 
 type key struct{}
 
-// As returns a context whose writes are attributed to w. For a client's request, w only needs a
-// Cause.
+// As returns a context whose writes are recorded with w as their author. In the context of a
+// client's request, the caller needs to set only w.Cause.
 func As(ctx context.Context, w Writer) context.Context { return context.WithValue(ctx, key{}, w) }
 
 // Of returns the writer that As attached to ctx, or the zero Writer.
