@@ -51,8 +51,9 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	if g := h.groups.live[keyOf(extent)]; g != nil {
 		return g
 	}
-	// Create the group before checking which events are in memory. The ring buffers keep new events
-	// only while a group exists, so this order keeps the check valid.
+	// Create the group before checking which events are in the segments' in-memory buffers. While
+	// the hub has no group, the next applied write may empty the buffers, which would invalidate
+	// the check.
 	g := h.newGroup(true, extent)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -67,8 +68,9 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	}
 	switch {
 	case next-1 >= floor:
-		// Every segment has the events from next on in memory. Otherwise floor would be above
-		// next-1.
+		// Every segment still has in memory all events from the watcher's next revision on. The
+		// group can therefore start just before that revision, or at the resolved revision if that
+		// is lower.
 		g.pos.Store(min(next-1, resolved))
 	case next > resolved:
 		g.pos.Store(resolved)

@@ -15,7 +15,8 @@ type Batch struct {
 	// first and last are the revisions of the first and the last event.
 	first, last int64
 	bytes       int
-	// queued counts the references from the queues of a tenant's streams.
+	// queued is the number of references to this batch from the send queues of a tenant's streams.
+	// It ensures that the batch is charged to the tenant's memory budget only once.
 	queued atomic.Int32
 
 	encode  sync.Once

@@ -37,10 +37,12 @@ func (g *group) runCohort() {
 	}
 }
 
-// prepareCohort prepares a catch-up group for its next read. It switches to the current segments
-// and removes the watchers whose send queues are full. If all remaining watchers start at a later
-// revision, it skips ahead to the earliest of them. left reports whether any watcher remains, and
-// blind is g.mu.blind.
+// prepareCohort prepares a catch-up group for its next read of history. It subscribes the group to
+// the current segments, and removes the watchers whose send queues are full. If all remaining
+// watchers start at a later revision, it skips ahead to the earliest start revision.
+//
+// The first result reports whether any watcher remains. The second (g.mu.blind) is true if the
+// group must deliver some history before its watchers may move to a live group.
 func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -71,9 +73,9 @@ func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 }
 
 // handOver moves the watchers of a catch-up group to the live group for their key range, and
-// reports whether it did. If the catch-up group is only slightly behind and the missing events are
-// in memory, it delivers them under the live group's lock. It can therefore join even a very busy
-// live group.
+// reports whether it did. If the catch-up group is slightly behind, handOver first delivers the
+// missing events from memory. It holds the live group's lock meanwhile, so that even a very busy
+// live group cannot move further ahead.
 func (g *group) handOver(out *outcome) bool {
 	h := g.hub
 	h.groups.Lock()
@@ -96,8 +98,9 @@ func (g *group) handOver(out *outcome) bool {
 	g.eachLocked(func(w *watcher) { ws = append(ws, w) })
 	for _, w := range ws {
 		if g.takeLocked(w); w.next <= l.pos.Load() {
-			// This watcher has not started yet, and the live group has already passed its start
-			// revision. It must be attached to a group again.
+			// The watcher was still waiting for its start revision, and the live group is already
+			// past that revision. Joining the live group would skip events, so attach the watcher
+			// to a group afresh.
 			out.movers = append(out.movers, w)
 			continue
 		}
@@ -110,8 +113,9 @@ func (g *group) handOver(out *outcome) bool {
 	return true
 }
 
-// closeGapLocked delivers the events up to the live group's position from memory. It returns false
-// if they are not in memory or exceed joinBytes.
+// closeGapLocked brings a catch-up group up to the given revision, which the live group has
+// reached, by delivering the missing events from memory. It returns false if those events are not
+// in memory or exceed joinBytes.
 func (g *group) closeGapLocked(to int64, out *outcome) bool {
 	for pos := g.pos.Load(); pos < to; pos = g.pos.Load() {
 		held := make([]contents, len(g.mu.segments))

@@ -136,8 +136,9 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 	}
 }
 
-// isReplica reports whether the range map assigns a replica of the segment's keys to this member. A
-// replica that is being removed does not count, because it is deleted before the range map changes.
+// isReplica reports whether the cluster's shard map lists this member as a replica for the
+// segment's keys. A replica that is being removed does not count, because its data is deleted
+// before the map stops listing it.
 func (f *feeds) isReplica(s *segment) bool {
 	return slices.ContainsFunc(f.hub.cfg.Map().Overlapping(s.span), f.hub.holds)
 }
@@ -213,8 +214,9 @@ func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	src.mu.Lock()
 	defer src.mu.Unlock()
 	if first {
-		// The first message of a stream resets the source's state. The member that sends it may be
-		// behind the previous member, or have another descriptor generation.
+		// This is the first message of a new stream, so discard the state from the previous stream.
+		// The new sender may have applied fewer Raft entries than the previous sender, or have a
+		// different generation of the shard's descriptor.
 		src.mu.generation, src.mu.applied, src.mu.span = frame.Generation, frame.Applied, s.span
 		src.mu.answers = nil
 	}

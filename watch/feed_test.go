@@ -153,7 +153,7 @@ func TestRemoteEventStreamClosesWhenLastWatchEnds(t *testing.T) {
 }
 
 // Follow and Read reject key ranges that no local replica covers, and invalid arguments.
-func TestEventFeedServerRejectsInvalidOrUnservedRanges(t *testing.T) {
+func TestMemberRefusesToStreamEventsOfInvalidOrUnservedRanges(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "m")

@@ -158,9 +158,10 @@ type cursor struct {
 	applied uint64
 }
 
-// frame builds the next message of a Follow stream. told is what has been sent so far, and frame
-// advances it. The message is nil if there is nothing to send. ended is true if there never will
-// be, because the segment has been replaced.
+// frame builds the next message of the Follow stream, which sends a segment's events to another
+// member. The cursor argument records what has been sent so far, and frame advances it. The message
+// is nil if there is nothing to send. ended is true if the segment has been replaced and has no
+// more events to send.
 func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first bool) (frame *kvdpb.FollowFrame, ended bool, err error) {
 	// Read the applied Raft index before the segment's contents, so that the contents include all
 	// events up to that index.
@@ -263,10 +264,13 @@ func (f *feedServer) Read(req *kvdpb.FeedReadRequest, stream grpc.ServerStreamin
 	return stream.Send(&kvdpb.FeedChunk{Next: next})
 }
 
-// resolveOnce queries the shard's owner once if the segment's resolved revision is below rev. The
-// requesting member may know a higher resolved revision for an idle shard than this member does,
-// and could otherwise never finish reading the history. resolveOnce bypasses the hub's resolver,
-// which would retry an invalid revision forever.
+// resolveOnce asks the shard's owner to advance the segment's resolved revision to rev, if it is
+// lower. It is used when another member requests history up to rev. For an idle shard, that member
+// may know a higher resolved revision than this member does, and its read could otherwise never
+// finish.
+//
+// resolveOnce makes a single attempt. It bypasses the hub's resolver, which would retry an invalid
+// revision forever.
 func (f *feedServer) resolveOnce(ctx context.Context, s *segment, rev int64) {
 	if s.readable() >= rev {
 		return

@@ -60,18 +60,19 @@ type group struct {
 		segments []*segment
 		active   *index
 		futures  futures
-		// scanned holds, for each segment, the revision up to which undelivered events have been
-		// checked against the watchers' ranges. pending is the highest revision of such an event
-		// that matches a watcher.
+		// These fields track the buffered events that the group cannot deliver yet. g.mu.scanned
+		// holds, for each segment, the revision up to which those events have been matched against
+		// the watchers' key ranges. g.mu.pending is the highest revision of an event that matched.
 		scanned []int64
 		pending int64
-		// awaited is the last missing revision whose arrival the group waited for (see
-		// [revisionTracker.await]).
+		// awaited is the most recent revision for which the group waited on the local replicas,
+		// instead of querying the shard owners (see [revisionTracker.await]).
 		awaited int64
 		waiters []waiter
-		// blind means that a catch-up group must deliver some history before it moves its watchers
-		// to a live group. Some of its watchers left a live group that could not read their
-		// previous values (prev_kv), and would otherwise be sent back immediately.
+		// blind is set if some watchers of this catch-up group came from a live group that could
+		// not read their previous values (prev_kv). The catch-up group must then deliver some
+		// history before it moves its watchers to the live group. Otherwise the live group would
+		// send them straight back.
 		blind      bool
 		headerWait headerWait
 		// touched is a buffer that deliverLocked reuses, to collect the index nodes that match the
@@ -164,8 +165,8 @@ func (g *group) joinLocked(w *watcher) {
 	} else {
 		g.mu.futures.add(w)
 	}
-	// Check the undelivered events again. An event that matched no watcher so far may match the new
-	// watcher.
+	// Forget which buffered, undelivered events have been matched against the watchers. An event
+	// that matched no watcher so far may match the new watcher.
 	clear(g.mu.scanned)
 }
 
@@ -343,7 +344,8 @@ func (g *group) retire() {
 	}
 }
 
-// dieLocked removes the group from the hub's lists. The caller holds Hub.groups.
+// dieLocked shuts the group down: it removes the group from the hub, and unsubscribes it from its
+// segments. The caller holds the lock Hub.groups.
 func (g *group) dieLocked() {
 	if g.mu.dead {
 		return

@@ -3,9 +3,9 @@ package watch
 import "time"
 
 const (
-	// maxHeaderWait limits how long a new watch's first events are delayed while its shards are
-	// resolved up to the watch's creation (see [headerWait]). History is therefore delivered even
-	// if a shard has no owner.
+	// maxHeaderWait limits how long a new watch's first past events are delayed. The watch waits
+	// for its shards' resolved revisions to reach the revision at which it was created (see
+	// [headerWait]). The limit ensures that the events are delivered even if a shard has no owner.
 	maxHeaderWait = 500 * time.Millisecond
 	headerPoll    = 20 * time.Millisecond
 )
@@ -16,8 +16,9 @@ const (
 // "created" response. The segments may lag because an idle shard advances only if its owner is
 // queried, and because a new stream from another member begins by replaying history.
 type headerWait struct {
-	// first is the watcher's start revision. born is the cluster's revision when the watcher was
-	// created, or zero once the wait is over.
+	// first is the watcher's start revision. The field born is the cluster's revision at the time
+	// when the watcher was created. It is reset to zero once the watcher's events are no longer
+	// delayed.
 	first, born int64
 	until       time.Time
 }

@@ -184,8 +184,9 @@ func (h *Hub) Opened(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevi
 	h.open(id, desc, applied, lastRevision)
 }
 
-// Restored implements shard.Sink. The events that the snapshot skipped are in the replica's store.
-// Watches below lastRevision read them from there before they see newer events.
+// Restored implements shard.Sink. It is called when a replica has installed a Raft snapshot, and
+// has therefore skipped some events. Watches below lastRevision read those events from the
+// replica's store before they receive newer events.
 func (h *Hub) Restored(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64) {
 	h.open(id, desc, applied, lastRevision)
 }
@@ -204,8 +205,9 @@ func (h *Hub) open(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevisi
 	src.mu.generation, src.mu.span = desc.Generation, spanOf(desc)
 	src.mu.last = max(src.mu.last, lastRevision)
 	for _, seg := range src.mu.segments {
-		// Advance only the segments that the replica still covers. If the snapshot skipped a split,
-		// the replica now has only one half of its former keys.
+		// Advance only the segments whose keys the replica still has. If the Raft snapshot was
+		// taken after a split that this replica had not applied, the replica now has only half of
+		// its former keys.
 		if src.mu.span.ContainsSpan(seg.span) {
 			seg.jump(lastRevision)
 		}
@@ -241,8 +243,9 @@ func (h *Hub) Applied(id uint64, applied uint64, events []shard.Event) {
 				h.broken(err, zap.Uint64("shard", id), zap.Uint64("applied", applied))
 			}
 			taken += len(entries)
-			// The replica has reported all events up to src.mu.last, so even a segment that
-			// received no events is resolved up to that revision.
+			// The replica has reported all events up to revision src.mu.last. Raise the segment's
+			// resolved revision to that revision, even if none of the events was in the segment's
+			// key range.
 			seg.credit(src.mu.last)
 		}
 		if !keep {
@@ -267,15 +270,17 @@ func (h *Hub) Split(parent, _ *kvdpb.Descriptor, applied uint64, revision int64)
 }
 
 // Absorbed implements shard.Sink. It is called when a shard has taken over a neighbor's keys in a
-// merge. Watches on those keys continue from the revision that the former shard had reached, and
-// read missing events from the store. The shard's own keys are complete up to revision, because its
-// owner had no unapplied revision and requests only larger revisions from now on.
+// merge. Watches on the neighbor's keys continue from the revision that the neighbor had reached,
+// and read missing events from the store.
+//
+// The shard's original keys are resolved up to the given revision. No older write to them can
+// follow: the owner has applied all revisions that it was assigned, and will only get larger ones.
 func (h *Hub) Absorbed(desc *kvdpb.Descriptor, applied uint64, revision int64) {
 	h.reshaped(desc, applied, revision)
 }
 
-// reshaped records that a shard's span changed at index applied, and that all events of its former
-// span up to revision were delivered.
+// reshaped records that a split or merge changed a shard's key range, at the given Raft index. The
+// hub has received all events of the shard's former key range up to the given revision.
 func (h *Hub) reshaped(desc *kvdpb.Descriptor, applied uint64, revision int64) {
 	h.saw(revision)
 	h.mu.Lock()

@@ -20,7 +20,7 @@ import (
 
 // A watch may join a catch-up group while the group is reading a chunk of history. If the watch
 // starts within that chunk, it must still receive all its events.
-func TestWatchThatJoinsCatchUpDuringReadMissesNoEvents(t *testing.T) {
+func TestWatchThatJoinsRunningHistoryReadMissesNoEvents(t *testing.T) {
 	w := newWorld(t, Config{})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -292,7 +292,7 @@ func testEntry(rev, sub int64, key string, value []byte) *entry {
 	return e
 }
 
-func TestStatsCountSlowWatchesUntilClientReads(t *testing.T) {
+func TestWatchIsCountedAsSlowUntilItsClientReads(t *testing.T) {
 	w := newWorld(t, Config{StreamBytes: 1})
 	defer w.close()
 	w.addShard(1, "", "")

@@ -42,10 +42,11 @@ func (g *group) runLive() {
 // outcome collects the work that a group's task defers until it has released the group's lock.
 // [Hub.dispatch] performs that work.
 type outcome struct {
-	// These watchers have left the group. The watchers in movers must be attached to a group again.
-	// Those in behind (whose events are no longer in memory) and in blind (whose previous values
-	// cannot be read) go to a catch-up group. Those in refused are suspended until their stream's
-	// send queue has drained.
+	// These lists hold watchers that have left the group:
+	//   - movers must be attached to a group again.
+	//   - behind go to a catch-up group, because their events are no longer in memory.
+	//   - blind go to a catch-up group, because their previous values (prev_kv) cannot be read.
+	//   - refused are suspended until their stream's send queue has drained.
 	movers, behind, blind, refused []*watcher
 	// tooLarge holds the watchers to cancel, because the previous values of their next events do
 	// not fit in memory.
@@ -53,8 +54,9 @@ type outcome struct {
 	// reached holds the streams that can now send a progress notification, because the group has
 	// reached the revision that they were waiting for.
 	reached []*Stream
-	// segments lists the segments whose shard owners must be asked to resolve revision want. want
-	// is 0 if no query is needed.
+	// segments lists the segments that lag behind. Their shard owners must be asked to advance
+	// their resolved revision to the revision in the next field (want), which is 0 if no query is
+	// needed.
 	segments []*segment
 	want     int64
 }
@@ -114,12 +116,13 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	return true
 }
 
-// lookLocked returns the segments' contents and their lowest resolved revision.
+// lookLocked returns a snapshot of the buffered events of each of the group's segments, and the
+// lowest resolved revision among those segments.
 func (g *group) lookLocked() (held []contents, resolved int64) {
 	upto := int64(0)
 	if len(g.mu.segments) > 1 || len(g.mu.waiters) > 0 {
-		// Ask the revision tracker which revisions are complete before reading the segments, so
-		// that their contents include all events of those revisions.
+		// Ask the revision tracker up to which revision all events have arrived. Do so before
+		// reading the segments' buffers, so that the buffers are sure to include those events.
 		upto = g.hub.revisions.end(minResolved(g.mu.segments))
 	}
 	held, resolved = make([]contents, len(g.mu.segments)), math.MaxInt64
@@ -130,9 +133,10 @@ func (g *group) lookLocked() (held []contents, resolved int64) {
 	return held, resolved
 }
 
-// wantMoreLocked is called when the group has delivered all that it can. If a watcher or a progress
-// notification is waiting for a segment whose resolved revision lags, it either waits for the
-// missing revision to be applied locally, or asks the shard owners.
+// wantMoreLocked is called when the group has delivered all events up to its resolved revision. A
+// later event or progress notification may be blocked by a segment that lags. In that case the
+// group either waits for the local replicas to apply the missing revision, or asks the shard owners
+// for their resolved revision.
 func (g *group) wantMoreLocked(out *outcome) {
 	want := g.wantLocked()
 	if want == 0 {
@@ -145,9 +149,10 @@ func (g *group) wantMoreLocked(out *outcome) {
 			g.mu.awaited = missing
 			return
 		case here:
-			// The missing revision is complete, so run again if that advances the segments.
-			// Otherwise query the owners below. Also query them if the group is delaying its first
-			// events (headerWait has set out.want), because waking it would only spin.
+			// All events of the missing revision have arrived. If that raises the group's resolved
+			// revision, run the group's task again. Otherwise fall through and query the shard
+			// owners. Also query them if the group is delaying a new watch's first events
+			// (headerWait has set out.want), because running again would be a busy loop.
 			if _, resolved := g.lookLocked(); resolved >= missing && out.want == 0 {
 				g.task.wake()
 				return

@@ -8,10 +8,10 @@ import (
 
 // This file charges a tenant's watches and queued events to its memory budget (Config.Memory).
 //
-// Once half of the budget for events is used, a stream that has a backlog accepts no more events.
-// Once all of it is used, the other streams accept only small batches, and batches that another
-// queue already holds. The affected watches stall as they do behind a slow client, and lose no
-// events.
+// Once half of the budget for events is used, a stream with a backlog of unsent responses accepts
+// no more events. Once the whole budget is used, streams without a backlog are restricted too. They
+// accept only small batches, and batches that are already charged because another stream has queued
+// them. The affected watches stall as they do behind a slow client, and lose no events.
 
 const (
 	// watchBytes is the memory that is charged for a watch, in addition to its keys. eventBytes is

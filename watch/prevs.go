@@ -32,9 +32,10 @@ func (h *Hub) maxRevisionBytes() int {
 	return int(min(2*h.cfg.Memory.Events.PoolBytes(), math.MaxInt32))
 }
 
-// complete returns an entry with its previous value. For a tenant, a large value is stored in a
-// private copy of the entry, which is freed after delivery. It fails once such values exceed
-// maxBytes.
+// complete reads the previous value (prev_kv) of the event e, and returns the event with that
+// value. In a tenant, a large previous value is not cached in the shared event. It goes into a
+// private copy of the event, which is freed after delivery. complete fails once the values in such
+// copies exceed maxBytes in total.
 func (r *prevReader) complete(e *entry, maxBytes int) (*entry, error) {
 	if r.hub.cfg.Memory == nil || e.prev.Load() != nil {
 		return e, r.read(e)

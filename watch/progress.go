@@ -5,9 +5,10 @@ import (
 	"math"
 )
 
-// maxRaises limits the attempts to send one progress notification for a whole stream. An attempt
-// fails if some watch has already received later events, and the target revision is then raised.
-// After this many attempts, each watch gets its own notification.
+// maxRaises limits the attempts to send a single progress notification for all watches of a stream.
+// An attempt fails if one watch has already received events above the revision to report. The next
+// attempt then uses a higher revision. After this many attempts, each watch gets its own
+// notification.
 const maxRaises = 8
 
 // Progress handles a client's progress request. Once every watch of the stream has all events up to
@@ -72,9 +73,10 @@ func (s *Stream) wantsTick() bool {
 	return false
 }
 
-// checkProgress queues the progress notifications that are due. For the others, it asks the groups
-// that are still behind to call it again when they reach the required revision. A watch that
-// finishes catching up also triggers a call. The caller must not hold a group's lock.
+// checkProgress queues the progress notifications that can be sent now. A notification cannot be
+// sent while one of its watch groups is behind the required revision. checkProgress asks each such
+// group to call it again when the group reaches that revision. It is also called when a watch
+// finishes catching up. The caller must not hold a group's lock.
 func (s *Stream) checkProgress() {
 	for again := true; again && s.asked.Load(); {
 		again = false
@@ -138,10 +140,11 @@ func (s *Stream) report() map[*group]int64 {
 	return waits
 }
 
-// broadcastLocked queues one progress notification, at revision lowest, for all watches of the
-// stream. If a watch has already received a later event, the client would move that watch's
-// position backward. In that case broadcastLocked raises the target revision and waits, or
-// eventually notifies each watch separately.
+// broadcastLocked queues one progress notification, at the given revision, for all watches of the
+// stream. It must not do so if a watch has already received a later event, because the client would
+// move that watch's resume revision backward. In that case it raises the revision to report, and
+// waits for all watches to reach it. After maxRaises such attempts, it notifies each watch
+// separately.
 func (s *Stream) broadcastLocked(lowest int64, waits map[*group]int64) {
 	if lowest >= s.mu.newest {
 		s.enqueueLocked(item{kind: itemProgress, id: InvalidWatchID, revision: lowest})

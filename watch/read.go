@@ -122,9 +122,9 @@ func within(es []*entry, span, all keyspace.Span) []*entry {
 	return out
 }
 
-// snapshot opens a snapshot of the local store that supplies a segment's events. It fails with
-// errMoved if the segment has been replaced. If the segment is still current once the snapshot is
-// open, the store cannot have dropped any of the segment's keys.
+// snapshot opens a snapshot of the local store that supplies a segment's events. It then checks
+// that the segment has not been replaced, for example by a split, and otherwise fails with
+// errMoved. The check guarantees that the snapshot still has all of the segment's keys.
 func (h *Hub) snapshot(s *segment) (Snapshot, error) {
 	sn, err := h.cfg.Stores.Snapshot(s.source.shard)
 	if err != nil {
@@ -142,14 +142,15 @@ type prevReader struct {
 	hub       *Hub
 	topology  *topology
 	snapshots map[*segment]bounded
-	// copies maps shared entries to private copies that hold large previous values. It is used only
-	// in a tenant. copied is the total size of those values.
+	// copies maps an event that all watches share to a private copy, which also holds the event's
+	// large previous value (prev_kv). Only tenants use it, to limit their memory. copied is the
+	// total size of those previous values.
 	copies map[*entry]*entry
 	copied int
 }
 
-// bounded is a store snapshot, together with the revision (have) up to which the snapshot is known
-// to be complete for reading previous values.
+// bounded is a store snapshot from which the previous values (prev_kv) of events are read. Previous
+// values can be read from it only at revisions up to the one in its field have.
 type bounded struct {
 	Snapshot
 	have int64
@@ -165,7 +166,8 @@ func (r *prevReader) close() {
 	}
 }
 
-// fill reads the previous values of a node's pending entries if one of its watchers wants them.
+// fill reads the previous values (prev_kv) of the events that are about to be delivered to the
+// watchers in n. It does nothing unless one of those watchers asked for previous values.
 func (r *prevReader) fill(n *node) error {
 	if n.prevs == 0 {
 		return nil
@@ -196,8 +198,9 @@ func (r *prevReader) read(e *entry) error {
 	sn, open := r.snapshots[s]
 	if !open {
 		if !s.source.local {
-			// The previous value cannot be read locally. Events from another member include their
-			// previous value, so this event came from a local replica that has since been removed.
+			// The key has no local replica to read the previous value from. The event must come
+			// from a local replica that has since been removed, because events from other members
+			// already include their previous value.
 			return errMoved
 		}
 		v := s.contents()

@@ -56,8 +56,8 @@ type round struct {
 	// rev is the revision that the owners are asked to resolve.
 	rev      int64
 	segments []*segment
-	// byShard maps each queried shard to its segments. A shard has only one segment, except while
-	// the topology changes.
+	// byShard maps the ID of each queried shard to the segments that get their events from it. A
+	// shard has only one segment, except while the hub's table of segments is changing.
 	byShard map[uint64][]*segment
 	overlap *time.Timer
 }
@@ -124,8 +124,8 @@ func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
 		return left
 	}
 	at.TryResolve(rev, shards, func(res shard.Resolved) {
-		// A shard owned by this member has a local replica, unless the replica is just being
-		// removed.
+		// The response comes from an owner on this member, so pass it to the shard's local replica.
+		// That replica is missing only if it is being removed at this moment.
 		if src := r.hub.local(res.Shard); src != nil {
 			src.answer(res)
 		}
@@ -145,8 +145,9 @@ func (r *resolver) startLocked() {
 	r.hub.spawn(func() { r.run(rd) })
 }
 
-// gather adds to rd the segments whose owners must be queried and that are not backing off. It
-// returns the shards to query and the revision to request.
+// gather fills the batch of queries rd with the segments whose resolved revision must be advanced.
+// It skips segments that are in a retry backoff. It returns the revision to request and the shards
+// whose owners to query.
 func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -160,9 +161,10 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 		case w.asked != nil:
 			continue
 		case s.source.shard == 0, s.source.awaits(s, w.rev):
-			// No query is useful now: either the segment's shard is unknown, or the owner has
-			// already responded and the replica has not yet applied the response's Raft index. When
-			// that changes, the groups are woken and repeat their request.
+			// Drop the request, because a query would not help now. Either the segment's shard is
+			// unknown, or the owner has already responded, and the response takes effect only once
+			// the replica has caught up. When either changes, the waiting groups are woken and
+			// repeat their request.
 			delete(r.mu.wanted, s)
 			continue
 		case now.Before(w.again):
@@ -239,8 +241,9 @@ func (r *resolver) answer(rd *round, res shard.Resolved) {
 	}
 }
 
-// answeredLocked ends rd's query for a segment, and reports whether the segment's owner must be
-// queried again.
+// answeredLocked records that the query for segment s in the batch rd has ended. It reports whether
+// the shard's owner must be queried again, because the segment's resolved revision is still too
+// low.
 func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
 	w := r.mu.wanted[s]
 	if w == nil || w.asked != rd {

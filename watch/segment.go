@@ -32,21 +32,25 @@ type segment struct {
 		// resolved is the revision up to which all events of the span are known. It is the highest
 		// revision that watches may have seen.
 		resolved int64
-		// have is the revision up to which the store of the segment's source replica is complete.
-		// It is below resolved while that replica lags behind the previous source, or has not yet
-		// stored events that were delivered early (see [stagedParts]).
+		// have is the revision up to which the store of the replica that feeds this segment has all
+		// events. It can be below the resolved revision in two cases. The replica may lag behind
+		// the replica that fed these keys before. Or the events of a cross-shard transaction were
+		// delivered to watches before the replica stored them (see [stagedParts]).
 		have int64
-		// inherited is the revision up to which events from the source are duplicates and must be
-		// skipped. It starts as the resolved revision of the segments that this segment replaced,
-		// and rises when events are delivered early (see [stagedParts]).
+		// inherited is the highest revision whose events the segment already has from elsewhere.
+		// Events up to that revision are skipped as duplicates when the source replica reports
+		// them. It starts as the resolved revision of the segments that this segment replaced. It
+		// rises when the events of a cross-shard transaction are delivered before their commit is
+		// applied (see [stagedParts]).
 		inherited int64
-		// staged is the revision of the last event that was delivered early, from a cross-shard
-		// transaction that the store has not applied yet (see [stagedParts]). It is 0 once the
-		// store has that event.
+		// staged is the revision of the last event of a cross-shard transaction that was delivered
+		// to watches before the store applied it (see [stagedParts]). It is 0 once the store has
+		// that event.
 		staged int64
-		// since is the highest resolved revision of any earlier segment for these keys. The source
-		// may deliver events up to that revision again, so the [revisionTracker] may advance this
-		// segment only once it has reached since.
+		// The field since is the highest resolved revision of any earlier segment for these keys.
+		// The replica that now feeds the segment may repeat events up to that revision. The
+		// [revisionTracker] must therefore not advance this segment until the segment has reached
+		// that revision.
 		since  int64
 		frozen bool
 		subs   map[*task]struct{}
@@ -98,10 +102,11 @@ func (s *segment) contentsUpTo(rev int64) contents {
 	return s.contentsLocked()
 }
 
-// covers reports whether all events above pos, up to resolved, are in memory.
+// covers reports whether the segment's in-memory buffer holds all events with revisions in (pos,
+// v.resolved].
 func (v contents) covers(pos int64) bool { return v.floor <= pos || v.resolved <= pos }
 
-// between returns the entries of revisions in (pos, to].
+// between returns the buffered events with revisions in (pos, to].
 func (v contents) between(pos, to int64) []*entry {
 	lo := sort.Search(len(v.entries), func(i int) bool { return v.entries[i].rev > pos })
 	es := v.entries[lo:]
@@ -179,19 +184,21 @@ func (s *segment) appendStaged(entries []*entry, limit int) bool {
 	return true
 }
 
-// storedLocked notes that the source's store is complete up to rev.
+// storedLocked records that the replica that feeds this segment has all events up to rev in its
+// store.
 func (s *segment) storedLocked(rev int64) {
 	s.mu.have = max(s.mu.have, rev)
 	if s.mu.staged != 0 && rev >= s.mu.staged {
-		// The store now has the events that were delivered early, so it is complete up to the
-		// resolved revision. Since that delivery, only the revision tracker has raised the resolved
-		// revision, and the tracker never skips a missing event.
+		// The store has now applied the cross-shard transaction whose events were delivered ahead
+		// of it. The store is therefore complete up to the resolved revision. This holds even if
+		// the resolved revision has risen since that delivery: only the [revisionTracker] can have
+		// raised it, and it never skips a missing event.
 		s.mu.have, s.mu.staged = max(s.mu.have, s.mu.resolved), 0
 	}
 }
 
-// pass advances the segment to rev without buffering the events, and empties the ring buffer. It is
-// used while there are no watchers.
+// pass raises the segment's resolved revision to rev without buffering any events, and empties the
+// segment's event buffer. It is used while there are no watchers.
 func (s *segment) pass(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

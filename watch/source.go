@@ -32,9 +32,10 @@ type source struct {
 		// answers queues the resolved revisions that the shard's owner has reported, until this
 		// source has applied the Raft index in each report.
 		answers []shard.Resolved
-		// followers holds the tasks that stream this source's events to other members. They are
-		// woken whenever the applied index advances, even without events, because those members
-		// wait for Raft indexes.
+		// followers holds the tasks that stream this source's events to other members. The tasks
+		// are woken whenever the applied Raft index advances, even without events. The receiving
+		// members need that index, because they use an owner's resolved revision only after its
+		// Raft index is applied.
 		followers map[*task]struct{}
 	}
 }
@@ -121,9 +122,10 @@ func (s *source) reachLocked(applied uint64) {
 	s.mu.answers = waiting
 }
 
-// awaits reports whether a queued response from the shard's owner will resolve the segment up to
-// rev, once its Raft index is applied. A response with a newer descriptor generation also counts:
-// it covers the segments that replace this segment once the source has applied the split.
+// awaits reports whether the shard's owner has already reported a resolved revision of at least rev
+// for the segment. Such a report is queued until this source has applied the Raft index in it. A
+// report with a newer descriptor generation also counts. It will apply to the segments that replace
+// seg once the source has applied the split.
 func (s *source) awaits(seg *segment, rev int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,23 +8,27 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// stagedParts lets the hub deliver the events of cross-shard transactions early. A parallel commit
-// writes one part to the log of each shard of a commit group, and later writes the decision. The
-// group is committed exactly when all of its parts are in their logs. stagedParts holds the
-// undecided parts that local replicas have applied, at most one per shard. The hub delivers a
-// group's events once it has all parts, one Raft round trip before the decisions.
+// stagedParts lets the hub deliver the events of cross-shard transactions one Raft round trip
+// early.
+//
+// A parallel commit commits a group of cross-shard transactions together. It first writes each
+// shard's writes (a part) to that shard's log, and later writes the commit decision. The group is
+// committed exactly when all of its parts are in their logs. stagedParts holds the parts that local
+// replicas have applied and that have no decision yet, at most one per shard. The hub delivers a
+// group's events once it has all parts, without waiting for the decision.
 //
 // # Rules
 //
 //  1. Events are delivered early only if all parts are here at the same time. Otherwise, as on a
-//     member that lacks one of the replicas, they arrive with the decisions.
-//  2. A part's events are the next ones of its shard, so appending them keeps a segment in order.
-//     The decision repeats them, and the segment skips them as it does for a lagging source.
-//  3. The store lacks the events until the decision, so segment.have stays below them. It has their
-//     previous values: a group that writes a key twice announces one part more than it has, and is
-//     never delivered early.
+//     member that lacks one of the replicas, the events arrive with the decisions.
+//  2. A part's events are the next events of its shard, so appending them keeps a segment in order.
+//     The decision reports them again, and the segment skips them as duplicates, as it does for a
+//     replica that lags.
+//  3. The store lacks the events until the decision, so segment.have stays below them. The store
+//     does have their previous values, unless the group writes a key twice. Such a group announces
+//     one part more than it has, so that it is never delivered early.
 //  4. A replica withdraws its part before it reports the decision, under the lock that a delivery
-//     holds. The early events therefore never follow the decision's.
+//     holds. Events are therefore never delivered early after their decision has reported them.
 //  5. The revision tracker learns a group's revisions only if every event reached a segment.
 type stagedParts struct {
 	sync.Mutex

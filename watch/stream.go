@@ -145,8 +145,8 @@ func (s *Stream) create(ctx context.Context, req *pb.WatchCreateRequest, oldest 
 	if w.start == 0 {
 		w.next = now.revision + 1
 	}
-	// No revision below w.next may be delivered (invariant 2 of [group]). Stream.deliver checks
-	// that against w.last.
+	// Treat all revisions below w.next as already sent. Stream.deliver checks events against
+	// w.last, and so detects any event from before the watch's start (invariant 2 of [group]).
 	w.last = w.next - 1
 	if err := s.chargeWatch(w); err != nil {
 		return s.refuse(now.revision, status.Convert(err).Message())
@@ -200,7 +200,8 @@ func (s *Stream) admit(w *watcher, id, revision int64) error {
 	w.id = id
 	s.mu.watchers[id] = w
 	if w.start == 0 {
-		// The client may use the revision of the created response as the watch's position.
+		// A client that watches from "now" may take the revision of the "created" response as its
+		// resume revision. Record it, so that no progress notification reports a lower revision.
 		s.mu.newest = max(s.mu.newest, revision)
 	}
 	s.stats.watchers.Add(1)
@@ -309,9 +310,9 @@ func (s *Stream) Close() {
 	s.stats.streams.Add(-1)
 }
 
-// limitLocked returns the size limit of the send queue in bytes, for live events or for catch-up
-// events. The limit grows with the number of watches, so that each watch can queue one shared
-// event.
+// limitLocked returns the size limit of the send queue in bytes. The limit applies to live events
+// if the argument is true, and to catch-up events otherwise. It grows with the number of watches,
+// so that one event that matches every watch of the stream still fits.
 func (s *Stream) limitLocked(live bool) int64 {
 	limit := int64(s.hub.cfg.StreamBytes) + int64(len(s.mu.watchers))*itemCost
 	if !live {
@@ -357,9 +358,9 @@ func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refu
 		if batch.first <= w.last {
 			s.hub.broken(fmt.Errorf("watch %d over %v would go back from revision %d to %d", w.id, w.span, w.last, batch.first))
 		}
-		// Choose the header revision. As in etcd, it is the event's own revision for a live event,
-		// and the revision that the store has reached for an event from history. Unlike in etcd,
-		// all events up to the header revision have been sent.
+		// Choose the revision for the response header. As in etcd, a live event gets its own
+		// revision, and a past event gets the revision that has been reached. Unlike etcd, kvd
+		// guarantees that the watch has been sent all events up to the header revision.
 		revision := batch.last
 		if !live || revision <= w.born {
 			revision = upto

@@ -53,8 +53,9 @@ type claim struct {
 
 func (c claim) sameFeeder(o claim) bool { return c.local == o.local && c.remote == o.remote }
 
-// cut divides the user key space into spans and chooses the source of events for each: a local
-// replica if there is one, otherwise the shard in the range map, otherwise none.
+// cut divides the user key space into spans, and chooses the source of events for each span. It
+// prefers a local replica, and falls back to a shard on other members. A span that neither covers
+// gets no source.
 func cut(locals []claim, remotes []claim) []claim {
 	users := keyspace.Users()
 	bounds := [][]byte{users.Start, users.End}
@@ -86,9 +87,9 @@ func cut(locals []claim, remotes []claim) []claim {
 	return out
 }
 
-// advance is one step of a sweep over the key space. It moves the candidate sources whose spans
-// begin at or before key from waiting to active, and removes from active those whose spans end at
-// or before key.
+// advance moves a scan over the key space forward to key, and returns the two updated lists. The
+// first list holds the event sources whose spans contain the scan's position. The second holds,
+// sorted by start key, the sources whose spans the scan has not reached yet.
 func advance(active, waiting []claim, key []byte) ([]claim, []claim) {
 	for len(waiting) > 0 && bytes.Compare(waiting[0].span.Start, key) <= 0 {
 		active = append(active, waiting[0])
@@ -244,8 +245,8 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 		}
 	}
 	if !s.source.local {
-		// The source is another member, which checks for itself how far its store is complete. No
-		// limit is needed here.
+		// s.mu.have limits reads of history to the revisions that the source's store already has.
+		// This source is another member, which enforces that limit itself, so set no limit here.
 		s.mu.have = math.MaxInt64
 		return
 	}

@@ -28,9 +28,9 @@ import (
 // groups query the owners immediately for gapCooldown. If some keys have no local replica, groups
 // never wait.
 type revisionTracker struct {
-	// timeout is how long a group waits for a missing revision to be applied locally, before it
-	// queries the shard owners. After such a timeout, groups query the owners without waiting for
-	// the duration cooldown.
+	// timeout is how long a group of watchers waits for a missing revision to be applied locally,
+	// before it queries the shard owners. cooldown is the period after such a timeout in which
+	// groups query the owners without waiting.
 	timeout, cooldown time.Duration
 	// manual disables the timer, for tests that call [revisionTracker.expire] themselves.
 	manual bool
@@ -40,15 +40,16 @@ type revisionTracker struct {
 
 	mu struct {
 		sync.Mutex
-		// slots is a ring indexed by revision modulo trackedRevisions. The slot of revision r holds
-		// r if all events of r have arrived, and -r if other shards may have further events of r.
-		// The array is allocated on first use, because most tenants have no watches.
+		// slots is a ring buffer of recent revisions, indexed by revision modulo trackedRevisions.
+		// The slot of revision r holds r once all events of r have arrived. It holds -r if some
+		// events have arrived, but other shards may have more. The array is allocated on first use,
+		// because most tenants have no watches.
 		slots *[trackedRevisions]int64
 		// waiting maps each missing revision to the groups that are waiting for it.
 		waiting map[int64]*gap
 		armed   bool
-		// cooldownUntil is the time until which groups do not wait for missing revisions, because
-		// an earlier wait timed out.
+		// cooldownUntil is set when a wait for a missing revision times out. Until that time,
+		// groups of watchers query the shard owners immediately instead of waiting.
 		cooldownUntil time.Time
 	}
 }
@@ -143,8 +144,9 @@ const (
 	unknown
 )
 
-// await reports whether all events of revision rev have arrived. If they are worth waiting for, it
-// registers t to be woken. again means that t has already waited for this revision.
+// await reports whether all events of revision rev have arrived. If they have not, but are expected
+// soon from a local replica, it registers the task t to be woken. The last argument is true if t
+// has already waited for this revision.
 func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -49,7 +49,8 @@ type watcher struct {
 	tail uint64
 	// quiet is set if the watch has had no events since the last periodic progress tick.
 	quiet bool
-	// told is the revision of the pending progress notification, or 0.
+	// told is the revision that this watch must reach before its pending progress notification is
+	// sent, or 0 if none is pending.
 	told int64
 	// compacted is set if a compaction has canceled the watch. As in etcd, its ID stays in use
 	// until the client cancels it.
