@@ -48,8 +48,8 @@ type fenced struct {
 	bySpan bool
 	// spans are sorted, disjoint key ranges that together contain all of the lease's keys.
 	spans []keyspace.Span
-	// revision is a cluster revision that was current after new attachments had been blocked in
-	// every span.
+	// revision is the cluster's revision at some moment after all shards had stopped attaching new
+	// keys to the lease.
 	revision int64
 }
 
@@ -140,9 +140,9 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 		// attached keys belong to it and not to a later lease with the same ID.
 		return m.cfg.Deleter.DeleteLeased(ctx, info.ID, f.spans, sameLease)
 	}
-	// Check that the original lease still exists now that its keys have been listed. A later lease
-	// with the same ID can then only have keys written after f.revision, and the transaction's
-	// compares fail for such keys.
+	// The keys have been listed, so check now that the original lease still exists. If it does, any
+	// later lease with the same ID gets its keys after f.revision. The transaction below does not
+	// delete such keys, because it requires that no key was written after f.revision.
 	if err := sameLease(ctx); err != nil {
 		return 0, err
 	}
@@ -154,9 +154,10 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 	case m.cfg.Deleter == nil:
 		return 0, errKeysChanged
 	}
-	// A key was written since the keys were listed. Delete them without the revision compares, and
-	// check the lease under the latches instead. Otherwise a key that keeps being written, as with
-	// ignore_lease, would keep the lease from ending.
+	// The transaction's compares failed, because a key was written after the keys were listed.
+	// Delete the keys without those compares. Instead, check that the original lease still exists
+	// while the keys are latched. Retrying with compares could fail forever if a client keeps
+	// writing a key, as with ignore_lease.
 	return m.cfg.Deleter.TxnIf(ctx, deletes, sameLease)
 }
 

@@ -144,7 +144,9 @@ func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 	}
 }
 
-// callChecked sends a call that the owner executes only if the client's authorization is current.
+// callChecked sends a lease call, with the client's auth version, to the owner of the lease's
+// record. The owner rejects the call if that version is outdated, because the client's permissions
+// may have changed.
 func (m *Manager) callChecked(ctx context.Context, id int64, call *kvdpb.LeaseCall) (_ *kvdpb.LeaseAnswer, unsure bool, _ error) {
 	version := auth.Version(ctx)
 	call.Auth = &version

@@ -102,7 +102,7 @@ func TestListReturnsLeasesOfAllShardsInExpiryOrder(t *testing.T) {
 	require.Equal(t, int64(-5), all[30].ID)
 }
 
-func TestKeysListsEachAttachedKeyOnceAcrossShards(t *testing.T) {
+func TestListingKeysOfLeaseReturnsEachKeyOnceAcrossShards(t *testing.T) {
 	f := newFake(t, "c", "f")
 	_, err := f.m.Grant(t.Context(), 7, 60)
 	require.NoError(t, err)

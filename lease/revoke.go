@@ -48,13 +48,15 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 	return answer.GetRevision(), err
 }
 
-// inspectAndRevoke reads a lease's record to learn its nonce, and then revokes the lease. guessed
-// means that an earlier revocation, which guessed the nonce from the ID, may have been applied.
+// inspectAndRevoke reads a lease's record to learn its nonce, which distinguishes leases with the
+// same ID, and then revokes the lease. The last argument is true if an earlier attempt, which
+// assumed that the nonce equals the ID, may have been applied.
 func (m *Manager) inspectAndRevoke(ctx context.Context, id int64, guessed bool) (_ *kvdpb.LeaseAnswer, unsure bool, _ error) {
 	inspect := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Inspect{Inspect: id}}
 	if !looksGenerated(id) {
-		// This is the request's first call to the record's owner, so it must carry the client's
-		// auth version.
+		// For a client-chosen ID, no revocation was attempted before this read. The read is thus
+		// the request's first call to the shard's owner, and must carry the client's auth version
+		// for the owner to check.
 		version := auth.Version(ctx)
 		inspect.Auth = &version
 	}
@@ -66,9 +68,10 @@ func (m *Manager) inspectAndRevoke(ctx context.Context, id int64, guessed bool) 
 	if err != nil {
 		return nil, guessed, err
 	}
-	// The earlier revocation with a guessed nonce may have ended the lease, and this record may be
-	// a new grant of the same ID. The outcome is then unknown. A record without a nonce is exempt,
-	// because it was restored or copied to a standby, not granted.
+	// The lease has a different nonce than the earlier revocation attempt assumed. That attempt may
+	// have ended the original lease, and the ID may have been granted again, so report an unknown
+	// outcome. A record without a nonce cannot be such a new grant: it was restored from a snapshot
+	// or copied to a standby.
 	if guessed && info.nonce != 0 && info.nonce != uint64(id) {
 		return nil, true, rpctypes.ErrGRPCTimeoutDueToConnectionLost
 	}

@@ -14,14 +14,14 @@ const (
 	// applied. The first unpacedBatches of them are proposed without delay.
 	maxInFlight    = 8
 	unpacedBatches = 2
-	// minBatchInterval is the minimum time between paced batches of lease changes. It keeps the
-	// batches large when commits are fast.
+	// minBatchInterval is the minimum time between two Raft proposals of lease changes, once
+	// unpacedBatches proposals are in flight. It keeps the batches large when commits are fast.
 	minBatchInterval = time.Millisecond
 )
 
-// pace holds the state that spaces out Raft proposals of lease changes evenly over the duration of
-// a commit. Otherwise a burst would use up maxInFlight, and later changes would wait for a whole
-// commit.
+// pace holds the state for spacing out Raft proposals of lease changes evenly over the time that
+// one commit takes. Without it, a burst of changes would reach the limit of maxInFlight proposals
+// at once. Later changes would then have to wait until the first proposal commits.
 type pace struct {
 	// sent is when the last batch was proposed. commit is how long the most recently finished batch
 	// took to commit.

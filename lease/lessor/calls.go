@@ -69,7 +69,8 @@ func (s *Lessor) Ready(ctx context.Context) error {
 	}
 }
 
-// runConfirmed runs a step on one lease, and then confirms that this replica still owns the lease's
+// runConfirmed calls step, which performs one operation on the lease with the given ID. Before it
+// returns the result, it confirms that this replica still owns the shard that holds the lease's
 // record.
 func (s *Lessor) runConfirmed(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
 	if err := s.serves(ctx, id); err != nil {
@@ -126,8 +127,9 @@ func (s *Lessor) runNonIdempotent(ctx context.Context, id int64, step func() (*k
 	return answer, err
 }
 
-// Confirm checks that no other replica owned the shard when answer was built, and that the shard
-// still serves spans. It sets the response's revision to the current revision.
+// Confirm checks with the sequencer that this replica was still the shard's only owner when the
+// given response was built. It also checks that the shard still serves the given spans. It sets the
+// response's revision to the cluster's current revision.
 func (s *Lessor) Confirm(ctx context.Context, spans []keyspace.Span, answer *kvdpb.LeaseAnswer) error {
 	g, err := s.env.Confirmed(ctx)
 	if err != nil {
@@ -173,8 +175,8 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 	case l == nil:
 		return nil, rpctypes.ErrGRPCLeaseNotFound
 	case over:
-		// As in etcd, an expired lease is not renewed, and the error waits until its keys are
-		// deleted.
+		// The lease has expired, so it is not renewed. As in etcd, wait until its keys are deleted
+		// before returning "lease not found".
 		return nil, s.awaitGone(ctx, l)
 	case answer != nil:
 		return answer, nil
@@ -213,9 +215,9 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 	return answer, err
 }
 
-// alive checks, after a keep-alive response has received its revision, that the lease has not been
-// marked as being revoked. Otherwise the client could see a successful renewal at a revision after
-// the deletion of the lease's keys.
+// alive returns "lease not found" if the lease is gone or is being revoked. A keep-alive calls it
+// after choosing the revision for its response. Without this check, the client could see a
+// successful renewal at a revision at which the lease's keys were already deleted.
 func (s *Lessor) alive(ctx context.Context, id int64) error {
 	s.mu.Lock()
 	l := s.mu.leases[id]

@@ -24,9 +24,9 @@ const (
 // errStillEnding means that a grant's ID still belongs to an earlier lease, which is being revoked.
 var errStillEnding = errors.New("the previous lease with this ID has not been dropped yet")
 
-// runGrant executes a grant. If the call has an auth version, the caller has just checked that
-// version with the sequencer. The response then needs no revision, because the caller fills in the
-// revision from that check.
+// runGrant creates a lease. If the call carries an auth version, the caller has just checked that
+// version with the sequencer, which also gave it the current revision. runGrant may then leave the
+// response's revision unset, and the caller fills it in.
 func (s *Lessor) runGrant(ctx context.Context, g *kvdpb.LeaseGrant, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	if err := s.serves(ctx, g.GetId()); err != nil {
 		return nil, err
@@ -58,12 +58,15 @@ func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) 
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
 			switch {
 			case record != nil && record.Nonce == g.Nonce && record.Ttl == g.Ttl && !record.Revoking && (repeated || g.ClientId):
-				// An earlier attempt of this grant created the record. For a generated ID, this is
-				// assumed only on a retry: its nonce equals the ID, so the nonce would also match
-				// if two grants chose the same ID.
+				// An earlier attempt of this grant created the record, because the nonce matches.
+				// For an ID that kvd generated, the nonce equals the ID, so it would also match if
+				// two different grants drew the same ID. Such a match is therefore trusted only if
+				// the call is a retry.
 				return record, nil
 			case repeated && g.ClientId:
-				// The earlier attempt may have granted a lease that has ended since.
+				// This is a retry with a client-chosen ID, and no matching lease exists. The
+				// outcome is unknown: the earlier attempt may have granted a lease that has ended
+				// since.
 				return nil, rpctypes.ErrGRPCTimeoutDueToConnectionLost
 			case record == nil:
 				if err := s.admit(); err != nil {
@@ -85,9 +88,10 @@ func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) 
 	return err == nil && fresh != nil, err
 }
 
-// grantedSpans returns the spans in which keys may be attached to a new lease without a further
-// registration: the user keys of this shard. Including spans of other shards would keep the lease
-// from ending while those shards are unavailable.
+// grantedSpans returns the key ranges to register in a new lease's record, so that puts there can
+// attach keys without registering first. These are only the user keys of this shard. A revocation
+// must visit every registered range, so ranges of other shards would block it while those shards
+// are unavailable.
 func (s *Lessor) grantedSpans() []*kvdpb.LeaseSpan {
 	span := s.env.Served().Intersect(keyspace.Users())
 	if span.Empty() || len(span.Start)+len(span.End) > maxGrantedSpanBytes {
@@ -116,8 +120,9 @@ func (s *Lessor) awaitDrop(ctx context.Context, id int64) error {
 	}
 }
 
-// register records that keys in a span may be attached to a lease. It fails if the lease is being
-// revoked. It waits only for the Raft log.
+// register adds a key range to a lease's record, so that keys in that range may be attached to the
+// lease. It fails if the lease is being revoked. The only thing that it may wait for is the shard's
+// Raft log.
 func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.LeaseAnswer, error) {
 	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
@@ -144,8 +149,9 @@ func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.L
 				return nil, rpctypes.ErrGRPCRequestTooManyRequests
 			}
 			next := cloneRecord(record)
-			// The first registration replaces the span that the grant registered. That span has no
-			// keys of this lease, so a revocation need not visit it.
+			// Remove the spans that the new span contains. On the lease's first registration, also
+			// remove the default span that was registered when the lease was granted. No key has
+			// been attached there, so a revocation need not visit it.
 			next.Spans = slices.DeleteFunc(next.Spans, func(o *kvdpb.LeaseSpan) bool { return first || span.ContainsSpan(spanOf(o)) })
 			next.Spans = append(next.Spans, &kvdpb.LeaseSpan{Start: span.Start, End: span.End})
 			return next, nil
@@ -173,8 +179,8 @@ func (s *Lessor) registerInMemory(l *lease, span keyspace.Span) bool {
 	return true
 }
 
-// use records that keys may be attached to a lease, and reports whether the lease was unused until
-// now.
+// use clears a lease's unused flag, because keys may be attached to the lease from now on. It
+// reports whether the flag was set.
 func (s *Lessor) use(id int64) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -29,9 +29,9 @@ func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (maxExcess time
 	return maxExcess, s.awaitIdle(ctx)
 }
 
-// Note writes the remaining time of each lease to its record (a checkpoint). It skips a lease if
-// the record already exceeds the true remaining time by less than slack. maxExcess is the largest
-// such difference among the skipped leases.
+// Note checkpoints the leases: it writes each lease's remaining time to its record. A record that
+// has not been checkpointed recently overstates the remaining time. Note skips a lease if that
+// error is less than the given slack. maxExcess is the largest error among the skipped leases.
 func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.Duration, err error) {
 	select {
 	case <-s.loaded:
@@ -56,8 +56,9 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.
 	}
 	s.mu.Unlock()
 	for some := range slices.Chunk(all, MaxChanges) {
-		// Set the checkpointing flag only for this chunk. After an error the remaining chunks are
-		// not checkpointed, and this replica may continue to own the shard.
+		// Set the checkpointing flag one chunk of leases at a time. After an error, the later
+		// chunks are never checkpointed. Their flags would stay set while this replica continues to
+		// own the shard.
 		s.mu.Lock()
 		for _, l := range some {
 			l.checkpointing = true

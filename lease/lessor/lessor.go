@@ -43,10 +43,12 @@ type Lessor struct {
 		leases  map[int64]*lease
 		dueHeap dueHeap
 		queue   []*leaseChange
-		// marked counts the leases that are marked as revoking and not yet dropped.
+		// marked counts the leases whose revocation has begun and whose records have not been
+		// deleted yet.
 		marked int
-		// standby is the last result of Env.Standby. heldAt is when [Lessor.hold] last renewed all
-		// leases because the cluster is a standby.
+		// standby is true if the cluster was a migration standby at the last check (Env.Standby). A
+		// standby must not expire leases, so [Lessor.hold] periodically renews all of them. heldAt
+		// is the time of the last such renewal.
 		standby bool
 		heldAt  time.Time
 		// idle is not nil while awaitIdle waits for the queue to drain.
@@ -74,8 +76,9 @@ type lease struct {
 	// unused means that the lease has no keys: this Lessor granted it, and has not seen a request
 	// to register a key range for it since.
 	unused bool
-	// markLeads means that the command which marks the lease as being revoked has been proposed
-	// ahead of the deletion of its keys. The keys may then be deleted before record shows the mark
+	// markLeads is set when the Raft command that marks the lease as being revoked has been
+	// proposed, and is guaranteed to apply before the deletion of the lease's keys. The deletion
+	// then need not wait for that command, so the keys may be gone before l.record shows the mark
 	// (rule 8 in the package doc).
 	markLeads bool
 	// deleted is the revision at which the lease's keys were deleted, 0 for none.
@@ -83,7 +86,7 @@ type lease struct {
 	// emptied is closed when the lease's keys are deleted and the removal of its record is queued.
 	// It is created on demand.
 	emptied chan struct{}
-	// gone is closed when the record is dropped.
+	// gone is closed when the lease's record has been deleted.
 	gone chan struct{}
 }
 
@@ -93,8 +96,9 @@ func (l *lease) marked() bool { return l.record.Revoking || l.markLeads }
 // leaseChange is a queued change of a lease record. The goroutine in [Lessor.Run] executes it.
 type leaseChange struct {
 	id int64
-	// change computes the new record from the current one, which may be nil and must not be
-	// modified. It returns the same record for no change, and nil to drop the lease.
+	// change computes the lease's new record from its current record. The current record is nil if
+	// the lease does not exist, and must not be modified. The function returns its argument to
+	// change nothing, and nil to delete the lease.
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
 	// onLead may be set by the change function. It requests that the Raft command be ordered ahead
 	// of the shard's later writes, and is called if that order is guaranteed (see
@@ -102,7 +106,7 @@ type leaseChange struct {
 	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
-	// done is called last, without locks.
+	// done is called with the change's result, after all other callbacks. No lock is held.
 	done func(error)
 }
 
@@ -113,9 +117,9 @@ const (
 	MaxChanges       = 512
 	// tickInterval is how often the lessor checks for due leases.
 	tickInterval = 100 * time.Millisecond
-	// maxExpiriesPerTick limits the leases that expire in one tick. maxMarked limits the leases
-	// that are being revoked at a time. At most 1,500 leases expire per second, which delays expiry
-	// by under a second per 1,000 leases and leaves capacity for other writes.
+	// maxExpiriesPerTick limits the leases that expire in one tick, to 1,500 per second. That
+	// leaves capacity for other writes, and delays expiry by under a second per 1,000 leases that
+	// are due. maxMarked limits the number of leases that are being revoked at the same time.
 	maxExpiriesPerTick = 150
 	maxMarked          = 1024
 	// maxCheckpoints limits the checkpoints in one tick, as in etcd.
@@ -297,7 +301,8 @@ func (s *Lessor) processDue(now time.Time) {
 		heap.Pop(&s.mu.dueHeap)
 		switch {
 		case l.ending || !s.env.Served().Contains(keyspace.Lease(l.id)):
-			// The lease is already ending, or has moved to another shard.
+			// Skip this lease. It has already expired or is being revoked, or its record has moved
+			// to another shard.
 		case l.end.After(now):
 			l.checkpointing = true
 			checkpoints = append(checkpoints, l)
@@ -334,8 +339,8 @@ func (s *Lessor) checkpoint(leases []*lease) {
 				if !s.isLiveLocked(l, record) {
 					return record, nil
 				}
-				// Set the flag again, because an earlier checkpoint may have cleared it since this
-				// checkpoint was queued.
+				// Set l.checkpointing again. It was set when this checkpoint was queued, but an
+				// earlier checkpoint of the lease may have completed and cleared it since.
 				l.checkpointing = true
 				next := cloneRecord(record)
 				next.RemainingMs = max((l.end.Sub(s.now()) + time.Millisecond - 1).Milliseconds(), 1) // rounded up
@@ -350,7 +355,8 @@ func (s *Lessor) checkpoint(leases []*lease) {
 			done: func(err error) {
 				if err != nil {
 					s.mu.Lock()
-					// The checkpoint may or may not have been applied.
+					// The checkpoint may or may not have been applied, so leave l.checkpointing
+					// set, and schedule the next checkpoint.
 					s.scheduleLocked(l, checkpointAfter(ttlOf(l.record)))
 					s.mu.Unlock()
 				}
@@ -412,7 +418,8 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 	case l == nil:
 		s.addLocked(record, s.now().Add(ttlOf(record)))
 	case record.Nonce != l.record.Nonce:
-		// One batch has dropped the lease and granted its ID again.
+		// A single batch has deleted the old lease and granted a new lease with the same ID. Apply
+		// the two changes in turn.
 		s.installLocked(id, nil)
 		s.installLocked(id, record)
 	default:

@@ -91,10 +91,12 @@ type revocation struct {
 	l      *lease
 	call   *kvdpb.LeaseCall
 	change leaseChange
-	// late means that the lease was already being revoked when this request was evaluated. local
-	// means that this owner deletes the keys itself, in endLocally.
+	// The field late is true if the lease was already being revoked when this request was
+	// evaluated. The field local is true if this shard's owner deletes the lease's keys itself, in
+	// endLocally.
 	late, local bool
-	// err is the result of the change, which is set before done is closed.
+	// err is the result of the record change that starts the revocation. It is set before the
+	// channel done is closed.
 	err  error
 	done chan struct{}
 }
@@ -229,9 +231,9 @@ func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kv
 	return nil, s.await(ctx, done)
 }
 
-// awaitLeadingMarks waits for the in-flight commands that mark a lease as being revoked while its
-// keys are already being deleted. Afterward, every lease whose keys may be gone has a marked
-// record.
+// awaitLeadingMarks waits for some in-flight Raft commands: those that mark a lease as being
+// revoked while its keys are already being deleted (see lease.markLeads). After it returns, every
+// lease whose keys may be gone is marked as being revoked in its record.
 func (s *Lessor) awaitLeadingMarks(ctx context.Context) error {
 	var ids []int64
 	s.mu.Lock()

@@ -39,8 +39,9 @@ func (s *Lessor) hold(now time.Time) bool {
 }
 
 // take copies a lease from a migration's source cluster to this standby. Like Replica.History, the
-// call belongs to the standby's session. It holds a latch until the change is applied, so that
-// ending the session waits for the change.
+// call is valid only during the current migration session, which the auth version in c identifies.
+// take holds a latch on the lease's record until the change is applied, so that ending the session
+// waits for the change.
 func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	release, err := s.env.Exclude(ctx, keyspace.Key(keyspace.Lease(c.Id)))
 	if err != nil {
@@ -57,7 +58,8 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	done := make(chan error, 1)
 	s.submit(&leaseChange{
 		id: c.Id,
-		// Release the latch here, because take may return early when ctx is canceled.
+		// Release the latch in this callback, once the change has finished. The method take itself
+		// may return earlier, if ctx is canceled.
 		done: func(err error) {
 			release()
 			done <- err
@@ -69,8 +71,8 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 			case record != nil && record.Ttl == c.Ttl && !record.Revoking:
 				return record, nil
 			}
-			// The keys that a migration copies are not registered with their lease, so the record
-			// must cover all user keys.
+			// Register the whole user key space in the lease's record. A migration attaches keys to
+			// the lease without registering their key ranges, so the keys could be anywhere.
 			users := keyspace.Users()
 			return &kvdpb.LeaseRecord{Id: c.Id, Ttl: c.Ttl, Spans: []*kvdpb.LeaseSpan{{Start: users.Start, End: users.End}}}, nil
 		},
