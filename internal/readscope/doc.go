@@ -1,4 +1,4 @@
 // Package readscope tells a replica which keys a serializable read is about to read. The router
-// adds them to the request's context, and the owner waits for acknowledged writes of only those
-// keys.
+// stores the key range in the request's context. The shard's owner then delays the read only if
+// acknowledged writes to that range may not have been applied yet.
 package readscope
