@@ -143,7 +143,7 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestBucketSurvivesFaults(t *testing.T) {
+func TestS3StoreRetriesFailedTruncatedAndStalledRequests(t *testing.T) {
 	m := newMockS3(t)
 	m.fail("503", "503")
 	b, err := m.open(t, "")
@@ -180,13 +180,13 @@ func TestBucketSurvivesFaults(t *testing.T) {
 	require.ErrorContains(t, err, "bucket bucket: read large")
 }
 
-func TestPartSize(t *testing.T) {
+func TestUploadPartSizeGrowsToStayWithinS3PartLimit(t *testing.T) {
 	b := &bucket{partBytes: minPartBytes}
 	require.EqualValues(t, minPartBytes, b.partSize(100<<30))
 	require.GreaterOrEqual(t, b.partSize(1<<40)*maxParts, int64(1<<40))
 }
 
-func TestServerSideEncryptionAndWebIdentity(t *testing.T) {
+func TestS3UploadsUseConfiguredEncryptionAndWebIdentity(t *testing.T) {
 	m := newMockS3(t)
 	_, err := m.open(t, "&credentials=web-identity")
 	require.ErrorContains(t, err, "needs AWS_ROLE_ARN")
@@ -209,7 +209,7 @@ func TestServerSideEncryptionAndWebIdentity(t *testing.T) {
 }
 
 // This test makes no network requests, because connectionOf only computes the settings.
-func TestEndpointAndRegion(t *testing.T) {
+func TestS3EndpointAndRegionComeFromURLThenEnvironment(t *testing.T) {
 	cleanEnvironment(t)
 	check := func(where target.Target, want string) {
 		t.Helper()

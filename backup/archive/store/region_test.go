@@ -21,7 +21,7 @@ func (s *stubTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader("<ListBucketResult/>"))}, nil
 }
 
-func TestRequestsGoToTheBucketsRegion(t *testing.T) {
+func TestS3RequestsAreSentToAndSignedForTheBucketRegion(t *testing.T) {
 	cleanEnvironment(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "static")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/damage"
 )
 
-func TestListingAttemptsStartOverAfterProgress(t *testing.T) {
+func TestS3ListingResetsRetryCountAfterProgress(t *testing.T) {
 	m := newMockS3(t)
 	b, err := m.open(t, "")
 	require.NoError(t, err)
@@ -27,7 +27,7 @@ func TestListingAttemptsStartOverAfterProgress(t *testing.T) {
 	require.Equal(t, 2*manyAttempts, files)
 }
 
-func TestLostResponseToACompletedUpload(t *testing.T) {
+func TestMultipartUploadSucceedsIfCompletionResponseIsLost(t *testing.T) {
 	m := newMockS3(t)
 	b, err := m.open(t, "")
 	require.NoError(t, err)
@@ -50,7 +50,7 @@ func TestStalledUploadIsRetried(t *testing.T) {
 	})
 }
 
-func TestTransientErrorsAtTheStart(t *testing.T) {
+func TestTemporaryS3AndSTSErrorsOnOpenCountAsTransient(t *testing.T) {
 	m := newMockS3(t)
 	m.fail(slices.Repeat([]string{"503"}, fewAttempts)...)
 	_, err := m.open(t, "")

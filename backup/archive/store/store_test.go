@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/target"
 )
 
-func TestDirectory(t *testing.T) {
+func TestDirectoryStoreKeepsFilesAndFailsIfRootIsMissing(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "store")
 	_, err := store.Open(t.Context(), target.Target{Directory: root})
 	require.ErrorContains(t, err, "create it, or mount")
@@ -47,7 +47,7 @@ func TestDirectory(t *testing.T) {
 	require.ErrorContains(t, s.Put(t.Context(), "a-1/log/1", bytes.NewReader(nil), 0), "too many levels of symbolic links")
 }
 
-func TestDirectoryBehindSymlinks(t *testing.T) {
+func TestDirectoryStoreFollowsSymlinks(t *testing.T) {
 	disk, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
 	require.NoError(t, os.Symlink(disk, link))
 	require.NoError(t, os.Symlink(t.TempDir(), filepath.Join(disk, "a-2")))
