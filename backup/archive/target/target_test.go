@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestParse(t *testing.T) {
+func TestFileAndS3BackupURLsParseAndRoundTrip(t *testing.T) {
 	for text, want := range map[string]Target{
 		"file:///mnt/backups/store":   {Directory: "/mnt/backups/store"},
 		"file:///mnt//backups/x/../y": {Directory: "/mnt/backups/y"},
@@ -25,7 +25,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoTarget(t *testing.T) {
+func TestParseRejectsInvalidBackupURLs(t *testing.T) {
 	for text, wrong := range map[string]string{
 		"":                                  "it has to be",
 		"/mnt/backups":                      "it has to be",
