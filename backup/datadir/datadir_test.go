@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestStampSurvives(t *testing.T) {
+func TestMemberIdentityIsWrittenOnceAndSurvivesReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.kvd")
 	d, err := Open(path)
 	require.NoError(t, err)
@@ -29,7 +29,7 @@ func TestStampSurvives(t *testing.T) {
 
 // Recording a compatibility level raises the directory's format to 2. The first kvd release, which
 // accepts only format 1, then refuses to open the directory.
-func TestLevelIsMarkedOnceAndForAll(t *testing.T) {
+func TestCompatibilityLevelIsPersistedAndNeverDecreases(t *testing.T) {
 	path := t.TempDir()
 	d, err := Open(path)
 	require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestLevelIsMarkedOnceAndForAll(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-func TestDirectoryInUseIsRefused(t *testing.T) {
+func TestOpenRejectsDataDirectoryThatIsInUse(t *testing.T) {
 	path := t.TempDir()
 	d, err := Open(path)
 	require.NoError(t, err)
@@ -75,7 +75,7 @@ func TestDirectoryInUseIsRefused(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-func TestForeignDirectoriesAreRefused(t *testing.T) {
+func TestOpenRejectsForeignNewerOrCorruptDataDirectories(t *testing.T) {
 	for _, c := range []struct {
 		name, file, content, want string
 	}{
@@ -107,7 +107,7 @@ func TestForeignDirectoriesAreRefused(t *testing.T) {
 	}
 }
 
-func TestOrdinaryThingsStay(t *testing.T) {
+func TestOpenAcceptsAndKeepsUnrelatedFilesInDataDirectory(t *testing.T) {
 	path := t.TempDir()
 	files := []string{".keep", ".profile", "README", "kvd.log", "kvd-2026.log.gz", "lost+found/x", "certs/peer.pem"}
 	for _, f := range files {
@@ -135,7 +135,7 @@ func TestOrdinaryThingsStay(t *testing.T) {
 
 // A new restore removes only the data of the interrupted restore. Unrelated files that were added
 // to the directory since then are kept.
-func TestRestoreClearsOnlyItsOwn(t *testing.T) {
+func TestRetriedRestoreKeepsUnrelatedFiles(t *testing.T) {
 	path := t.TempDir()
 	d, err := BeginRestore(path)
 	require.NoError(t, err)
@@ -149,7 +149,7 @@ func TestRestoreClearsOnlyItsOwn(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-func TestFirstStartThatDiedIsNoForeigner(t *testing.T) {
+func TestOpenAcceptsLeftoversOfCrashedFirstStart(t *testing.T) {
 	path := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(path, stampName+".tmp"), []byte("{"), 0o600))
 	require.NoError(t, os.MkdirAll(filepath.Join(path, certificatesName, "peer"), 0o700), "as --auto-tls leaves it")
@@ -159,7 +159,7 @@ func TestFirstStartThatDiedIsNoForeigner(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-func TestIncarnationsDiffer(t *testing.T) {
+func TestNewIncarnationReturnsDistinctNonZeroIDs(t *testing.T) {
 	a, err := NewIncarnation()
 	require.NoError(t, err)
 	b, err := NewIncarnation()

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestLeaveAndRenew(t *testing.T) {
+func TestDataDirectoryIsReusableOnlyAfterItsMemberLeft(t *testing.T) {
 	d, err := Open(t.TempDir())
 	require.NoError(t, err)
 	require.Error(t, d.Leave(), "nobody is here")

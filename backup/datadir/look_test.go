@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLookChangesNothing(t *testing.T) {
+func TestMemberIdentityIsReadWithoutCreatingOrLockingDirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d")
 	stamp, err := Look(path)
 	require.NoError(t, err)
