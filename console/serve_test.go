@@ -31,7 +31,7 @@ func text(t *testing.T, r io.Reader) string {
 	return string(content)
 }
 
-func TestPagesAndWhatTheyLoad(t *testing.T) {
+func TestIndexPageLoadsOnlyRelativeAssetsAndNoInlineCode(t *testing.T) {
 	index := get(t, http.MethodGet, "/console/")
 	require.Equal(t, 200, index.StatusCode)
 	require.Equal(t, "text/html; charset=utf-8", index.Header.Get("Content-Type"))
@@ -48,7 +48,7 @@ func TestPagesAndWhatTheyLoad(t *testing.T) {
 	require.NotRegexp(t, `<script>|style=|onload`, page, "the policy forbids what is inline")
 }
 
-func TestEveryAnswerIsGuarded(t *testing.T) {
+func TestConsoleResponsesHaveSecurityHeaders(t *testing.T) {
 	for path, code := range map[string]int{"/console": 302, "/console/": 200, "/console/none": 404, "/console/../serve.go": 404, "/console/dist/app.js": 404} {
 		resp := get(t, http.MethodGet, path)
 		require.Equal(t, code, resp.StatusCode, path)
@@ -59,7 +59,7 @@ func TestEveryAnswerIsGuarded(t *testing.T) {
 	require.Equal(t, 405, get(t, http.MethodPost, "/console/").StatusCode)
 }
 
-func TestCompressedAndRemembered(t *testing.T) {
+func TestConsoleAssetsSupportGzipAndETagCaching(t *testing.T) {
 	plain := get(t, http.MethodGet, "/console/app.js")
 	packed := get(t, http.MethodGet, "/console/app.js", "Accept-Encoding", "br, gzip;q=0.5")
 	require.Empty(t, plain.Header.Get("Content-Encoding"))
