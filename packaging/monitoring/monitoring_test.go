@@ -57,7 +57,7 @@ func check(t *testing.T, names map[string]bool, expr string) {
 	}
 }
 
-func TestDashboard(t *testing.T) {
+func TestDashboardIsUpToDateAndQueriesOnlyExistingMetrics(t *testing.T) {
 	stored, err := os.ReadFile(dashboardFile)
 	require.NoError(t, err)
 	require.Equal(t, string(dashboard()), string(stored), "make generate writes it")
@@ -104,7 +104,7 @@ func alerts(t *testing.T) map[string]alert {
 
 const runbookURL = "https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#"
 
-func TestAlerts(t *testing.T) {
+func TestEveryAlertHasRunbookEntryAndValidExpression(t *testing.T) {
 	names := served(t)
 	all := alerts(t)
 	runbook, err := os.ReadFile("../../docs/runbook.md")

@@ -112,7 +112,7 @@ func backups(due, succeeded, next string) string {
 	return series
 }
 
-func TestAlertsSpeak(t *testing.T) {
+func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {
 		name, alert, series string
