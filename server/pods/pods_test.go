@@ -64,7 +64,7 @@ func openFake(t *testing.T, k *kubernetes) *Set {
 
 const claims = `"volumeClaimTemplates":[{"metadata":{"name":"data"}}]`
 
-func TestOnlyScaledDownPodsAreDismissed(t *testing.T) {
+func TestOnlyScaledDownPodsCountAsPermanentlyRemoved(t *testing.T) {
 	for _, c := range []struct {
 		name, set, pod string
 		dismissed      bool
@@ -104,7 +104,7 @@ func keeper(t *testing.T, k *kubernetes, pod string, joins bool, leaves ...error
 	}), &tries
 }
 
-func TestRetire(t *testing.T) {
+func TestStoppingPodLeavesClusterOnlyWhenScaledDown(t *testing.T) {
 	smaller := fmt.Sprintf(`{"spec":{"replicas":3,%s}}`, claims)
 	t.Run("restart", func(t *testing.T) {
 		k, tries := keeper(t, &kubernetes{set: smaller}, "store-1", true)
@@ -167,7 +167,7 @@ func TestRetire(t *testing.T) {
 	})
 }
 
-func TestMembersOnLostNodesAreRemoved(t *testing.T) {
+func TestLongAbsentMembersOfScaledDownPodsAreRemoved(t *testing.T) {
 	long, short := time.Now().Add(-time.Hour), time.Now()
 	var removed []uint64
 	refuse := false
@@ -196,7 +196,7 @@ func TestMembersOnLostNodesAreRemoved(t *testing.T) {
 	require.Equal(t, []uint64{3, 5}, removed, "members that have been down for long and whose pods will not be recreated")
 }
 
-func TestZoneOfNode(t *testing.T) {
+func TestZoneIsReadFromKubernetesNodeLabel(t *testing.T) {
 	s := openFake(t, &kubernetes{})
 	for node, want := range map[string]string{"zoned": "north-1a", "plain": ""} {
 		zone, err := s.Zone(t.Context(), node)
