@@ -51,9 +51,9 @@ func (r *release) certify(secret string) *tls.Config {
 	return conf
 }
 
-// TestRestore restores a backup, and then recovers from permanent quorum loss. Authentication is
-// enabled, and the client logs in with its certificate.
-func TestRestore(t *testing.T) {
+// TestHelmReleaseRecoversFromBackupAndFromQuorumLoss restores a backup, and then recovers from
+// permanent quorum loss. Authentication is enabled, and the client logs in with its certificate.
+func TestHelmReleaseRecoversFromBackupAndFromQuorumLoss(t *testing.T) {
 	r := newRelease(t, "kept", "backup.enabled=true", "backup.size=1Gi",
 		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client", "tls.peer.enabled=true",
 		"auth.enabled=true", "auth.secret=kept-root", "auth.users[0].name=client", "auth.users[0].readwrite[0]=when")

@@ -32,8 +32,9 @@ func (r *release) evict(pod string) {
 	})
 }
 
-// TestDrain drains one node, and then evicts all pods at once.
-func TestDrain(t *testing.T) {
+// TestWritesContinueDuringNodeDrainAndPodEvictions drains one node, and then evicts all pods at
+// once.
+func TestWritesContinueDuringNodeDrainAndPodEvictions(t *testing.T) {
 	r := newRelease(t, "moving", "tolerations[0].key=spare", "tolerations[0].operator=Exists")
 	r.helm("install")
 	r.pods(3)

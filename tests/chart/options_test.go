@@ -50,7 +50,7 @@ func rendered(t *testing.T, values string) map[string]object {
 
 // The test node has neither cert-manager nor the Prometheus operator, so their objects are only
 // rendered.
-func TestOperatorObjects(t *testing.T) {
+func TestChartRendersCertManagerAndPrometheusObjects(t *testing.T) {
 	needsNode(t)
 	objects := rendered(t, `
 tls:
@@ -72,7 +72,7 @@ metrics: {serviceMonitor: {enabled: true}, alerts: {enabled: true, labels: {rele
 	require.Contains(t, objects["ConfigMap store-kvd-dashboard"].Data["kvd-dashboard.json"], `"title": "kvd"`)
 }
 
-func TestTenantList(t *testing.T) {
+func TestChartRendersTenantListAsConfigMapAndJob(t *testing.T) {
 	needsNode(t)
 	require.NotContains(t, rendered(t, "{}"), "Job store-kvd-tenants")
 	objects := rendered(t, "tenants: {prune: true, list: [{name: a, limits: {watches: 1000000}}]}")
@@ -88,7 +88,7 @@ func TestEveryPodCanPullFromAPrivateRegistry(t *testing.T) {
 	require.Equal(t, 5, strings.Count(text, " imagePullSecrets:"))
 }
 
-func TestInvalidValuesAreRejected(t *testing.T) {
+func TestChartRejectsInvalidValues(t *testing.T) {
 	needsNode(t)
 	const (
 		auth = "auth.enabled=true,auth.secret=s,"

@@ -6,8 +6,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestScaling adds and removes members, and pauses the cluster, under steady writes.
-func TestScaling(t *testing.T) {
+// TestScalingStatefulSetAddsAndRemovesMembersUnderWrites adds and removes members, and pauses the
+// cluster, under steady writes.
+func TestScalingStatefulSetAddsAndRemovesMembersUnderWrites(t *testing.T) {
 	r := newRelease(t, "store")
 	r.helm("install")
 	r.pods(3)
@@ -45,7 +46,7 @@ func TestScaling(t *testing.T) {
 }
 
 // Upgrades and scaling work both through Helm and through rendered manifests.
-func TestUpgradeAndRollback(t *testing.T) {
+func TestWritesContinueDuringHelmUpgradeAndRollback(t *testing.T) {
 	r := newRelease(t, "declared")
 	r.helm("install")
 	r.pods(3)
@@ -80,8 +81,9 @@ func TestUpgradeAndRollback(t *testing.T) {
 	require.Equal(t, began, r.startTimes(), "scaling restarts no other pod")
 }
 
-// TestVolumes expands the volumes, loses one and reinstalls the release, without losing data.
-func TestVolumes(t *testing.T) {
+// TestDataSurvivesVolumeExpansionVolumeLossAndReinstall expands the volumes, loses one and
+// reinstalls the release, without losing data.
+func TestDataSurvivesVolumeExpansionVolumeLossAndReinstall(t *testing.T) {
 	r := newRelease(t, "volumes")
 	r.helm("install")
 	r.pods(3)

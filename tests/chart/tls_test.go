@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestPeerTLS enables peer TLS in a running release, in two steps and under steady writes.
-func TestPeerTLS(t *testing.T) {
+// TestPeerTLSCanBeEnabledWhileWritesContinue enables peer TLS in a running release, in two steps
+// and under steady writes.
+func TestPeerTLSCanBeEnabledWhileWritesContinue(t *testing.T) {
 	r := newRelease(t, "secure")
 	r.helm("install")
 	r.pods(3)

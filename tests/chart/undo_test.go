@@ -66,9 +66,9 @@ func runs(t *testing.T, name string) {
 	run(t, "kubectl", "-n", name, "wait", "pods", "-l", "app=web", "--for=condition=Ready", "--timeout="+stepTimeout.String())
 }
 
-// TestUndoNamespaceDeletion deletes a namespace and restores it with kvctl undo. Its pods must run
-// again.
-func TestUndoNamespaceDeletion(t *testing.T) {
+// TestUndoRestoresDeletedNamespaceAndItsPodsRunAgain deletes a namespace and restores it with kvctl
+// undo. Its pods must run again.
+func TestUndoRestoresDeletedNamespaceAndItsPodsRunAgain(t *testing.T) {
 	needsNode(t)
 	deploy(t, "shop")
 	objects := func() string {

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestValues checks that values from a file and from --set reach kvd, and that Kubernetes accepts
-// the optional objects.
-func TestValues(t *testing.T) {
+// TestHelmValuesFromFileAndSetFlagReachKvd checks that values from a file and from --set reach kvd,
+// and that Kubernetes accepts the optional objects.
+func TestHelmValuesFromFileAndSetFlagReachKvd(t *testing.T) {
 	r := newRelease(t, "small", "initialMembers=1", "replicas=1", "podSecurityContext.runAsUser=null", "podSecurityContext.runAsGroup=null",
 		"networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.app=api",
 		"antiAffinity=hard", "backup.enabled=true", "zoneFromNode=true")
