@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestExpectedList(t *testing.T) {
+func TestExpectedFailureListIsParsedAndValidated(t *testing.T) {
 	list, err := readExpected("expected.txt")
 	require.NoError(t, err, "the list that is committed")
 	for name, reasons := range list {
@@ -36,7 +36,7 @@ func TestExpectedList(t *testing.T) {
 	require.ErrorContains(t, list.unknown([]string{"TestA"}), "TestB")
 }
 
-func TestReport(t *testing.T) {
+func TestReportListsOnlyUnexpectedTestResults(t *testing.T) {
 	list := expected{"TestKnown": {"one": "leases"}, "TestMended": {"one": "leases"}, "TestOther": {"split": "txn"}}
 	results := map[string]*result{
 		"TestGood": {ended: true}, "TestKnown": {ended: true, fault: "fails"}, "TestMended": {ended: true},
@@ -55,7 +55,7 @@ func TestReport(t *testing.T) {
 	}, wrong)
 }
 
-func TestChoice(t *testing.T) {
+func TestEtcdTestsAreSelectedByPatternAndCrossShardList(t *testing.T) {
 	all := append([]string{"TestOther"}, acrossShards...)
 	names, err := choose(all, regexp.MustCompile("."), true)
 	require.NoError(t, err)
@@ -69,7 +69,7 @@ func TestChoice(t *testing.T) {
 	require.ErrorContains(t, err, "etcd's suite has no test")
 }
 
-func TestResultsFromEvents(t *testing.T) {
+func TestGoTestEventsAreTurnedIntoPassFailAndSkipResults(t *testing.T) {
 	results := map[string]*result{}
 	for _, e := range []event{
 		{Action: "run", Test: "TestA"},
