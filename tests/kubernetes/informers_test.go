@@ -218,9 +218,10 @@ func inform(ctx context.Context, t *testing.T, from storage.Interface) (told *re
 	return told, asked, informer
 }
 
-// TestInformers migrates an API server's storage from etcd to kvd. Informers must receive each
-// write once, in order and with its version, and must never list again.
-func TestInformers(t *testing.T) {
+// TestInformersSeeEveryWriteOnceDuringMigrationFromEtcd migrates an API server's storage from etcd
+// to kvd. Informers must receive each write once, in order and with its version, and must never
+// list again.
+func TestInformersSeeEveryWriteOnceDuringMigrationFromEtcd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
 	defer cancel()
 	m := newMove(ctx, t)

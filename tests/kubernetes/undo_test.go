@@ -20,9 +20,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestUndo deletes the objects of a namespace and undoes that. Informers must see each object
-// return, owners first, and must not list again.
-func TestUndo(t *testing.T) {
+// TestInformersSeeObjectsRestoredByUndoWithoutRelisting deletes the objects of a namespace and
+// undoes that. Informers must see each object return, owners first, and must not list again.
+func TestInformersSeeObjectsRestoredByUndoWithoutRelisting(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
 	defer cancel()
 	kvctl := testcluster.Kvctl.Path(t)
