@@ -24,9 +24,9 @@ var (
 // first also injects two faults at once.
 var shortRounds = []uint64{17, 19}
 
-// TestGame runs rounds of simulated operator actions and faults (see the package documentation). A
-// seed determines everything in a round except timing.
-func TestGame(t *testing.T) {
+// TestClusterSurvivesRandomOperatorActionsAndFaults runs rounds of simulated operator actions and
+// faults (see the package documentation). A seed determines everything in a round except timing.
+func TestClusterSurvivesRandomOperatorActionsAndFaults(t *testing.T) {
 	if released() == "" {
 		t.Skip("needs the builds that `make operator` makes")
 	}
