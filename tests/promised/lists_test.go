@@ -47,9 +47,9 @@ func surfaceOf(t *testing.T, kvd, kvctl string) surface {
 	return all
 }
 
-// TestBuildHasAllReleasedNames checks that the current build still has every name in the
-// released.*.txt lists.
-func TestBuildHasAllReleasedNames(t *testing.T) {
+// TestBuildKeepsReleasedCommandsSettingsRoutesAndMetrics checks that the current build still has
+// every name in the released.*.txt lists.
+func TestBuildKeepsReleasedCommandsSettingsRoutesAndMetrics(t *testing.T) {
 	kvd, kvctl := os.Getenv("KVD_TEST_BIN"), os.Getenv("KVD_TEST_KVCTL")
 	if kvd == "" || kvctl == "" || *update {
 		t.Skip("needs the binaries of today's build")
