@@ -11,7 +11,7 @@ import (
 
 const someCommit = "663b4f5d1c692af2309582169d5e05f6aebe565e"
 
-func TestVersionOfAnArchive(t *testing.T) {
+func TestVersionIsDerivedFromGitArchiveMetadata(t *testing.T) {
 	for _, c := range []struct{ line, version string }{
 		{someCommit + " 1797895177 v0.3.0", "v0.3.0"},
 		{someCommit + " 1797895177 v0.3.0-12-g663b4f5", "v0.3.0-12-g663b4f5"},
@@ -29,9 +29,9 @@ func TestVersionOfAnArchive(t *testing.T) {
 	}
 }
 
-// TestArchiveIsFilledIn checks that `git archive` writes the commit and its time where fromArchive
-// expects them.
-func TestArchiveIsFilledIn(t *testing.T) {
+// TestGitArchiveEmbedsTheCommitHash checks that `git archive` writes the commit and its time where
+// fromArchive expects them.
+func TestGitArchiveEmbedsTheCommitHash(t *testing.T) {
 	head, err := exec.Command("git", "rev-parse", "HEAD").Output()
 	if err != nil {
 		t.Skip("this is no clone of the repository:", err)
@@ -45,7 +45,7 @@ func TestArchiveIsFilledIn(t *testing.T) {
 	require.Equal(t, strings.TrimSpace(string(head)), commit)
 }
 
-func TestVersionOfABuild(t *testing.T) {
+func TestVersionIsDerivedFromGoBuildInfo(t *testing.T) {
 	revision := []debug.BuildSetting{{Key: "vcs", Value: "git"}, {Key: "vcs.revision", Value: someCommit}}
 	kvd := func(version string) debug.Module { return debug.Module{Path: module, Version: version} }
 	other := debug.Module{Path: "example.com/program", Version: "v9.9.9"}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPrintBeginsWithTheEtcdVersion(t *testing.T) {
+func TestVersionOutputBeginsWithTheEtcdVersion(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, Print(&out))
 	lines := strings.Split(out.String(), "\n")
@@ -16,6 +16,6 @@ func TestPrintBeginsWithTheEtcdVersion(t *testing.T) {
 	require.Equal(t, "kvd Version: "+Version, lines[1])
 }
 
-func TestClusterVersionHasNoPatch(t *testing.T) {
+func TestClusterVersionHasPatchNumberZero(t *testing.T) {
 	require.Regexp(t, regexp.MustCompile(`^3\.7\.0$`), Cluster())
 }
