@@ -155,8 +155,9 @@ func pods(ctx context.Context, client *clientv3.Client) error {
 	return nil
 }
 
-// TestCluster tests the console while shards change and members join, crash and return.
-func TestCluster(t *testing.T) {
+// TestConsoleShowsShardAndMemberChanges tests the console while shards change and members join,
+// crash and return.
+func TestConsoleShowsShardAndMemberChanges(t *testing.T) {
 	c := start(t, nil, "--initial-split-keys=g,p")
 	client := testcluster.Client(t, c)
 	require.NoError(t, many(testcluster.Context(t), client, "many/", 2000))
@@ -174,8 +175,9 @@ var hostile = map[string]string{
 	"a\x00b\xff\x1b[31m/":          "\x00\x01\xfe",
 }
 
-// TestKeys tests browsing and editing keys, with and without authentication.
-func TestKeys(t *testing.T) {
+// TestConsoleBrowsesAndEditsKeysWithAndWithoutAuth tests browsing and editing keys, with and
+// without authentication.
+func TestConsoleBrowsesAndEditsKeysWithAndWithoutAuth(t *testing.T) {
 	borders := []string{"many/050000"}
 	for i := range 160 {
 		borders = append(borders, fmt.Sprintf("shards/%03d", i))
@@ -193,9 +195,9 @@ func TestKeys(t *testing.T) {
 // announced matches the output of kvctl console.
 var announced = regexp.MustCompile(`at +(http://\S+/console/)\n.* code +(\S+)\n`)
 
-// TestByKvctl checks that kvctl serves the console for a cluster that requires client certificates,
-// using its own certificate and user.
-func TestByKvctl(t *testing.T) {
+// TestKvctlServesConsoleUsingItsClientCertificate checks that kvctl serves the console for a
+// cluster that requires client certificates, using its own certificate and user.
+func TestKvctlServesConsoleUsingItsClientCertificate(t *testing.T) {
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
 	c := start(t, certs, "--unsafe-no-fsync")

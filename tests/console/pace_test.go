@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPace measures how long each console page takes with 100,000 keys, and how much CPU time the
-// members spend on each refresh of an open page. KVD_TEST_PACE sets the number of shards. Without
-// that variable the test is skipped, because the measurements need an idle machine.
+// TestMeasureConsolePageTimeAndCPU measures how long each console page takes with 100,000 keys, and
+// how much CPU time the members spend on each refresh of an open page. KVD_TEST_PACE sets the
+// number of shards. Without that variable the test is skipped, because the measurements need an
+// idle machine.
 //
-//	KVD_TEST_PACE=1000 go test -count=1 -v -run TestPace ./tests/console
-func TestPace(t *testing.T) {
+//	KVD_TEST_PACE=1000 go test -count=1 -v -run TestMeasureConsolePageTimeAndCPU ./tests/console
+func TestMeasureConsolePageTimeAndCPU(t *testing.T) {
 	shards, _ := strconv.Atoi(os.Getenv("KVD_TEST_PACE"))
 	if shards < 2 {
 		t.Skip("KVD_TEST_PACE says how many shards")
