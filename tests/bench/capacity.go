@@ -3,8 +3,8 @@ package main
 import "math"
 
 const (
-	// closeEnough ends the search: it is the accepted ratio between the smallest load that failed
-	// and the largest load that passed.
+	// closeEnough is the precision of the capacity search. The search ends once the smallest load
+	// that failed is at most this factor above the largest load that passed.
 	closeEnough = 1.1
 	// opinions is the number of consecutive failures after which a load counts as too high. A
 	// single failure may be caused by other work on the machine.

@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// cells returns the request cells that the options select.
+// cells returns the benchmark cases (cells) for every combination of request type, client count and
+// connection count that the options select.
 func (o *options) cells(members int) (cells []cell) {
 	for _, op := range requestCells {
 		if !slices.Contains(o.ops, op) {
@@ -22,7 +23,7 @@ func (o *options) cells(members int) (cells []cell) {
 	return cells
 }
 
-// measureMembers measures the request cells with one number of members.
+// measureMembers runs the selected request benchmarks on clusters with the given number of members.
 func measureMembers(ctx context.Context, o *options, r *report, members int) error {
 	cells := o.cells(members)
 	if len(cells) == 0 {
@@ -47,7 +48,8 @@ func memoryCells(members int) []cell {
 	return []cell{{op: "put", clients: 1000, conns: 100, members: members, memory: true}}
 }
 
-// measureCells measures cells one after the other on the same members.
+// measureCells starts the systems under test, and runs the benchmark cases (cells) one after the
+// other on the same members.
 func measureCells(ctx context.Context, o *options, r *report, members int, cells []cell) error {
 	systems, err := startAll(ctx, o, members)
 	if err != nil {
@@ -57,7 +59,8 @@ func measureCells(ctx context.Context, o *options, r *report, members int, cells
 	return runCells(ctx, o, r, systems, cells)
 }
 
-// runCells measures cells on running systems.
+// runCells runs the benchmark cases (cells) on systems that are already running, and adds the
+// results to r.
 func runCells(ctx context.Context, o *options, r *report, systems []*system, cells []cell) error {
 	for _, c := range cells {
 		progress := newProgress()
@@ -76,7 +79,8 @@ func runCells(ctx context.Context, o *options, r *report, systems []*system, cel
 	return nil
 }
 
-// progress is one line that is overwritten on a terminal, and silent elsewhere.
+// progress shows a status line that each update overwrites. It prints nothing unless stderr is a
+// terminal.
 type progress struct{ terminal bool }
 
 func newProgress() *progress {

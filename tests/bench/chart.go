@@ -13,8 +13,8 @@ const (
 	chartBars, chartLongestBar        = 465, 280
 )
 
-// chartHead takes the width, the height and the title. The opaque background keeps the chart
-// readable on dark pages.
+// chartHead is the format string for the start of the SVG chart. Its arguments are the width, the
+// height and the title. The opaque background keeps the chart readable on dark pages.
 const chartHead = `<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" role="img"
      font-family="Helvetica, Arial, sans-serif" font-size="14" fill="#1f2328">
 <title>%[3]s</title>

@@ -10,9 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// serverCodec is the codec of the empty server, tuned as a fast server's would be. It encodes the
-// frequent messages directly into pooled buffers and decodes them without reflection, skipping
-// fields that the load generator never sets. All other messages use the protobuf library.
+// serverCodec is the gRPC codec of [emptyServer], optimized like the codec of a fast real server.
+// It encodes the frequent messages directly into pooled buffers and decodes them without
+// reflection, skipping fields that the load generator never sets. All other messages use the
+// protobuf library.
 type serverCodec struct{}
 
 func (serverCodec) Name() string { return "proto" }

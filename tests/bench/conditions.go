@@ -14,16 +14,20 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// conditions are the network, disk and security under which all systems are measured.
+// conditions holds the network delay, disk delay and security settings under which all systems are
+// measured.
 type conditions struct {
-	// rtt is added to round trips between members, and syncDelay to each sync.
+	// rtt is the delay added to each round trip between members. syncDelay is the delay added to
+	// each fsync.
 	rtt, syncDelay time.Duration
-	// secure enables mutual TLS on all ports, and authentication. certs are then set by prepare.
+	// secure enables authentication, and mutual TLS on all ports. If it is set, prepare fills in
+	// certs.
 	secure bool
 	certs  *cluster.Certs
 }
 
-// cloudDelay is the round trip and the sync time of the cloud profile.
+// cloudDelay is the delay that the -cloud flag adds to each round trip between members and to each
+// fsync.
 const cloudDelay = 2 * time.Millisecond
 
 func (c *conditions) addFlags(fs *flag.FlagSet) {
@@ -57,14 +61,15 @@ func (c *conditions) prepare(dir string) (err error) {
 	return err
 }
 
-// slowSyncs runs the program in $KVD_BENCH_SERVER with delayed syncs. With -D, the program keeps
-// the script's process ID, so it can be measured and frozen.
+// slowSyncs is a shell script that runs the program in $KVD_BENCH_SERVER under strace, which delays
+// each fsync. With strace's -D flag, the program keeps the script's process ID, so the benchmark
+// can measure and pause the program.
 const slowSyncs = `#!/bin/sh
 exec strace -D -f -qq --seccomp-bpf -o /dev/null -e signal=none -e trace=fsync,fdatasync \
   -e inject=fsync,fdatasync:delay_exit=%d "$KVD_BENCH_SERVER" "$@"
 `
 
-// apply changes the options of a cluster of etcd or kvd.
+// apply sets the network proxy, TLS and fsync delay in the options of an etcd or kvd cluster.
 func (c *conditions) apply(opts *cluster.Options) error {
 	opts.Network, opts.ClientTLS, opts.PeerTLS = c.rtt > 0, c.certs, c.certs
 	if c.syncDelay == 0 {
@@ -75,7 +80,7 @@ func (c *conditions) apply(opts *cluster.Options) error {
 	return os.WriteFile(opts.Binary, fmt.Appendf(nil, slowSyncs, c.syncDelay.Microseconds()), 0o700)
 }
 
-// clientFlags returns the flags with which kvctl connects.
+// clientFlags returns the TLS flags that kvctl needs to connect, or nil without TLS.
 func (c *conditions) clientFlags() []string {
 	if c.certs == nil {
 		return nil
@@ -83,7 +88,8 @@ func (c *conditions) clientFlags() []string {
 	return []string{"--cacert=" + c.certs.CA, "--cert=" + c.certs.ClientCert, "--key=" + c.certs.ClientKey}
 }
 
-// enableAuth limits the user of the client certificate to the keys of the benchmark.
+// enableAuth enables authentication, and gives the user named in the client certificate access to
+// only the benchmark's keys.
 func (s *system) enableAuth(ctx context.Context, o *options) error {
 	for _, args := range [][]string{
 		{"user", "add", "root", "--no-password"}, {"user", "grant-role", "root", "root"},

@@ -18,10 +18,11 @@
 //
 // # The gate and the published figures
 //
-// groups.go lists the cells that matter, in groups that share their clusters. -floors measures
-// those that have a floor (floors.go). -figures measures all of them, checks the same floors, and
-// saves each finished group with the build and the machine (results.go). -render turns the saved
-// results into the tables of docs/performance.md and the README's chart (page_tables.go).
+// A floor is a performance threshold that kvd must meet, expressed as a ratio to etcd (floors.go).
+// groups.go lists the important cells, in groups that share their clusters. -floors measures the
+// cells that have a floor. -figures measures all listed cells, checks the same floors, and saves
+// each finished group with the build and the machine (results.go). -render turns the saved results
+// into the tables of docs/performance.md and the README's chart (page_tables.go).
 //
 // A published value is a system's median over the rounds, and a published ratio is the quotient of
 // two such values, so that readers can check it. Floors apply to the median of the ratios within

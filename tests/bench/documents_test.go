@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestDocumentsAreTheSameForAllSystems(t *testing.T) {
+func TestGeneratedDocumentsDependOnlyOnKeyAndSize(t *testing.T) {
 	for _, size := range []int{1, 20, 256, 5000} {
 		one := document(7, size)
 		if len(one) != size {
@@ -21,7 +21,7 @@ func TestDocumentsAreTheSameForAllSystems(t *testing.T) {
 }
 
 // JSON with IDs and timestamps in every record compresses to about a quarter of its size.
-func TestDocumentsCompressAsJSONDoes(t *testing.T) {
+func TestGeneratedDocumentsCompressLikeRealJSON(t *testing.T) {
 	for _, size := range []int{100, 256, 1000, 10_000} {
 		share, err := packed(func(n int) []byte { return document(n, size) })
 		if err != nil {
@@ -40,7 +40,7 @@ func BenchmarkDocument(b *testing.B) {
 }
 
 // Half of each object is incompressible, whatever the object's size.
-func TestObjectsCompressToHalfTheirSize(t *testing.T) {
+func TestGeneratedObjectsCompressToHalfTheirSize(t *testing.T) {
 	for _, size := range []int{256, 1000, 12_000} {
 		all := objects(size)
 		share, err := packed(func(n int) []byte { return all[n%len(all)] })

@@ -23,9 +23,10 @@ import (
 	"google.golang.org/grpc"
 )
 
-// emptyServer answers etcd's messages and keeps nothing: it is the ceiling that gRPC sets on this
-// machine. It is a process of its own and takes etcd's flags as far as it needs them. Puts reach
-// the watchers of all its siblings, so that fan-out can be measured as well.
+// emptyServer responds to etcd requests but stores nothing, so it shows the highest throughput that
+// gRPC allows on this machine. It runs as a separate process and accepts the etcd flags that it
+// needs. Puts are forwarded to watchers on the cluster's other empty servers (siblings), so that
+// watch fan-out can be measured too.
 type emptyServer struct {
 	etcdserverpb.UnimplementedKVServer
 	etcdserverpb.UnimplementedWatchServer
@@ -45,8 +46,8 @@ type emptyServer struct {
 	}
 }
 
-// serveEmpty runs the server until SIGTERM; it is what the benchmark's own binary does when it is
-// started with the first argument "empty".
+// serveEmpty runs an [emptyServer] until SIGTERM or SIGINT. The benchmark's binary calls it when
+// the environment variable [emptyEnv] is set.
 func serveEmpty(args []string) error {
 	fs := flag.NewFlagSet("empty", flag.ContinueOnError)
 	name := fs.String("name", "", "")
@@ -128,7 +129,7 @@ func (s *emptyServer) header() *etcdserverpb.ResponseHeader {
 	return &etcdserverpb.ResponseHeader{ClusterId: 0x1234567890abcdef, MemberId: s.member, Revision: s.revision.Load(), RaftTerm: 2}
 }
 
-// Put counts the revision and tells whoever watches.
+// Put increments the revision and notifies any watchers. It does not store the value.
 func (s *emptyServer) Put(_ context.Context, r *etcdserverpb.PutRequest) (*etcdserverpb.PutResponse, error) {
 	s.revision.Add(1)
 	if s.audience.Load() > 0 {
@@ -137,7 +138,7 @@ func (s *emptyServer) Put(_ context.Context, r *etcdserverpb.PutRequest) (*etcds
 	return &etcdserverpb.PutResponse{Header: s.header()}, nil
 }
 
-// Range gives made-up pairs of the right size and number.
+// Txn reports success and returns one put response per operation, without storing anything.
 func (s *emptyServer) Txn(_ context.Context, r *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
 	m := &etcdserverpb.TxnResponse{Header: s.header(), Succeeded: true}
 	for range r.Success {
@@ -147,6 +148,7 @@ func (s *emptyServer) Txn(_ context.Context, r *etcdserverpb.TxnRequest) (*etcds
 	return m, nil
 }
 
+// Range returns made-up key-value pairs of the expected size and number.
 func (s *emptyServer) Range(_ context.Context, r *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error) {
 	kvs := s.one
 	if len(r.RangeEnd) > 0 {
@@ -155,8 +157,8 @@ func (s *emptyServer) Range(_ context.Context, r *etcdserverpb.RangeRequest) (*e
 	return &etcdserverpb.RangeResponse{Header: s.header(), Kvs: kvs, Count: int64(len(kvs))}, nil
 }
 
-// tell hands a put to the watch streams here and, if it was put here, to the siblings that have
-// any.
+// tell sends a put event to this server's watch streams. If this server received the put from a
+// client (local), tell also forwards the put to the other servers that have subscribed.
 func (s *emptyServer) tell(key, value []byte, local bool) {
 	events := []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: key, Value: value, CreateRevision: 2, ModRevision: s.revision.Load(), Version: 3}}}
 	s.mu.Lock()
@@ -183,8 +185,8 @@ func (s *emptyServer) tell(key, value []byte, local bool) {
 	}
 }
 
-// acceptSubscribers registers siblings that want to hear of puts; one byte tells them that they
-// will.
+// acceptSubscribers accepts connections from other empty servers that want to receive this server's
+// puts. It confirms each subscription by sending one byte.
 func (s *emptyServer) acceptSubscribers(l net.Listener) {
 	for {
 		c, err := l.Accept()
@@ -202,7 +204,8 @@ func (s *emptyServer) acceptSubscribers(l net.Listener) {
 	}
 }
 
-// subscribe connects to every sibling once.
+// subscribe connects to the cluster's other empty servers to receive their puts. After the first
+// success, it does nothing.
 func (s *emptyServer) subscribe() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// toolCommands are the command lines of etcd's own tools/benchmark that the cell etcd-tool runs.
-// The first two write a single key, because the tool's key space has one key by default.
-// txn-mixed reads all keys, so it comes before the commands that add many.
+// toolCommands lists the arguments with which the etcd-tool benchmark runs etcd's own
+// tools/benchmark. The first two commands write a single key, because the tool's key space has one
+// key by default. txn-mixed reads all keys, so it comes before the commands that add many keys.
 var toolCommands = []struct{ name, args string }{
 	{"put", "--conns=100 --clients=1000 put --key-size=8 --sequential-keys --val-size=256 --total=40000"},
 	{"txn-put", "--conns=10 --clients=100 txn-put --total=20000"},
@@ -26,8 +26,8 @@ var toolCommands = []struct{ name, args string }{
 
 var toolTotal = regexp.MustCompile(`-total=\d{4,}`)
 
-// scaleTotal multiplies the number of requests in a command line by share. Totals below 1,000 count
-// something else.
+// scaleTotal multiplies the number of requests in a command line by share. It leaves totals below
+// 1,000 unchanged, because those are not request counts (for example, --watched-key-total).
 func scaleTotal(args string, share float64) string {
 	return toolTotal.ReplaceAllStringFunc(args, func(flag string) string {
 		total, _ := strconv.Atoi(strings.TrimPrefix(flag, "-total="))

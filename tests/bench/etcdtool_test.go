@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestParseToolOutput(t *testing.T) {
+func TestRequestRateIsParsedFromEtcdBenchmarkOutput(t *testing.T) {
 	for out, want := range map[string]float64{
 		"Summary:\n  Requests/sec:\t1200.5\n":                                                   1200.5,
 		"Requests/sec:\t100\nRequests/sec:\t50\n":                                               150,

@@ -20,8 +20,9 @@ func (f figure) ratio() float64 { return f.Kvd / f.Etcd }
 // figures maps a name such as "kvd/8: put, 100 clients, per second" to its figure.
 type figures map[string]figure
 
-// add keeps four significant digits. It drops a metric that JSON cannot hold, such as a quotient
-// whose divisor was zero.
+// add records a metric of etcd and kvd, rounded to four significant digits. It drops the metric if
+// a value is NaN or infinite, for example after a division by zero, because JSON cannot represent
+// such values.
 func (all figures) add(system, metric string, etcd, kvd float64) {
 	round := func(v float64) float64 {
 		rounded, _ := strconv.ParseFloat(strconv.FormatFloat(v, 'g', 4, 64), 64)
@@ -32,7 +33,8 @@ func (all figures) add(system, metric string, etcd, kvd float64) {
 	}
 }
 
-// addLines adds the figures of one request cell, except those of a run in which requests failed.
+// addLines records the throughput, latency and CPU use, or the memory, of etcd and kvd in one
+// benchmark case. It skips results in which requests failed.
 func (all figures) addLines(lines []line) {
 	at := slices.IndexFunc(lines, func(l line) bool { return l.system == kindEtcd })
 	if at < 0 {
@@ -56,7 +58,8 @@ func (all figures) addLines(lines []line) {
 	}
 }
 
-// addRounds adds a metric of which rounds[i] holds the samples of systems[i].
+// addRounds records the medians of a metric for etcd and for each kvd system. rounds[i] holds the
+// samples of systems[i].
 func (all figures) addRounds(metric string, systems []*system, rounds [][]float64) {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	for i, s := range systems {
@@ -66,7 +69,8 @@ func (all figures) addRounds(metric string, systems []*system, rounds [][]float6
 	}
 }
 
-// addFigures adds the columns of a table that are compared with etcd.
+// addFigures records the median of each table column that has a ratio to etcd. took[i] holds the
+// samples of systems[i].
 func addFigures[S any](all figures, systems []*system, took [][]S, columns []column[S]) {
 	for _, c := range columns {
 		if !c.ratio {
@@ -82,5 +86,6 @@ func addFigures[S any](all figures, systems []*system, took [][]S, columns []col
 	}
 }
 
-// higherIsBetter reports whether a figure is a throughput. All others are costs.
+// higherIsBetter reports whether the named metric is a throughput. For all other metrics, such as
+// time and memory, lower is better.
 func higherIsBetter(name string) bool { return strings.HasSuffix(name, "per second") }

@@ -9,43 +9,51 @@ import (
 // Floors are the performance limits that -gate enforces. Each is a ratio to etcd, and is looser
 // than the result in docs/performance.md to allow for noise.
 
-// sizeFloors are the lowest throughputs of puts by value size, where they differ from etcd's.
+// sizeFloors holds the minimum ratio of kvd's put throughput to etcd's, for the value sizes whose
+// minimum is not the default of 1.
 var sizeFloors = map[string]float64{"12 kB": 1.1, "1.4 MB": 0.95}
 
-// crossShardFloors are the highest p50 ratios of a single client's cross-shard transactions.
+// crossShardFloors holds the maximum ratio of kvd's median latency to etcd's, for cross-shard
+// transactions from a single client.
 var crossShardFloors = map[string]float64{"txn-far2": 2.2, "txn-far8": 2.8}
 
-// memoryFloors are the highest memory ratios in the memory cell, by system.
+// memoryFloors holds the maximum ratio of kvd's memory use to etcd's in the memory benchmark.
+// "kvd/8" means kvd with 8 shards.
 var memoryFloors = map[string]float64{"kvd/8": 2.3, "kvd/64": 4.3}
 
-// timeFloors are the highest ratios of elapsed or CPU time, by the name of the column.
+// timeFloors holds the maximum ratio of kvd's elapsed or CPU time to etcd's, by the name of the
+// result column.
 var timeFloors = map[string]float64{
 	"keys-only, ms": 1.5, "count, ms": 1, "compare, ms": 1, "delete, ms": 1.2, "snapshot save, s": 1.4, "cores for 1,000 nodes": 1,
 }
 
-// rateFloors are the lowest ratios of requests per second, by the name of the column.
+// rateFloors holds the minimum ratio of kvd's requests per second to etcd's, by the name of the
+// result column.
 var rateFloors = map[string]float64{
 	"put, per second": 1.2, "txn-put, per second": 1.5, "txn-mixed, per second": 1, "put, many keys, per second": 1, "range, per second": 1,
 	"stm, per second": evenFloor, "lease-keepalive, per second": evenFloor, "watch, per second": evenFloor,
 }
 
 const (
-	// putFloor is the lowest throughput ratio of puts from 100 clients on three members. In the
-	// cloud profile, it is cloudPutFloor.
+	// putFloor is the minimum ratio of kvd's put throughput to etcd's, with 100 clients and three
+	// members. cloudPutFloor replaces it under the delays of -cloud.
 	putFloor      = 1.5
 	cloudPutFloor = 1.2
-	// evenFloor is for throughputs that are about equal to etcd's.
+	// evenFloor is the minimum throughput ratio for benchmarks in which kvd is about as fast as
+	// etcd.
 	evenFloor = 0.85
-	// noFloor marks a cell that is measured only for docs/performance.md.
+	// noFloor marks a benchmark that has no performance threshold, and is measured only for
+	// docs/performance.md.
 	noFloor = -1
 )
 
-// hasFloors reports whether a system's speed is enforced.
+// hasFloors reports whether speed thresholds apply to the named system. They apply only to kvd with
+// 1 or 8 shards.
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
 
-// floor reports whether a result line has a floor, and whether it meets that floor. Unless a table
-// above says otherwise, kvd must match etcd's throughput with 100 clients or more, and etcd's p50
-// with one client.
+// floor reports whether a result has a performance threshold (checked), and whether the result
+// meets it (kept). Unless a table above says otherwise, kvd must match etcd's throughput with 100
+// clients or more, and etcd's median latency with one client.
 func (l line) floor() (checked, kept bool) {
 	if limit, ok := memoryFloors[l.system]; l.cell.memory {
 		return ok && l.rssToEtcd > 0, l.rssToEtcd <= limit
@@ -67,7 +75,8 @@ func (l line) floor() (checked, kept bool) {
 	return false, false
 }
 
-// missedFloors describes each column of a table in which kvd misses its floor.
+// missedFloors returns a message for each table column in which kvd misses its performance
+// threshold.
 func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (missed []string) {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	for i, s := range systems {
@@ -84,7 +93,8 @@ func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (mi
 	return missed
 }
 
-// addTable prints a table, keeps it for the Markdown file and the figures, and checks its floors.
+// addTable prints a result table and checks it against the performance thresholds. It also keeps
+// the table for the Markdown report, and its values for the published results.
 func addTable[S any](r *report, title string, systems []*system, took [][]S, columns []column[S]) {
 	text := title + "\n\n" + table(systems, took, columns)
 	fmt.Fprintln(r.out, text)

@@ -7,7 +7,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-func TestGateFailsIfTimeRatioExceedsItsLimit(t *testing.T) {
+func TestBenchmarkFailsIfTimeRatioToEtcdExceedsLimit(t *testing.T) {
 	systems := []*system{{name: "etcd", kind: kindEtcd}, {name: "kvd/1", kind: kindKvd}}
 	columns := []column[float64]{{"keys-only, ms", func(v float64) float64 { return v }, true}}
 	for kvd, want := range map[float64]bool{14: true, 16: false} {
@@ -19,7 +19,7 @@ func TestGateFailsIfTimeRatioExceedsItsLimit(t *testing.T) {
 	}
 }
 
-func TestLargePutAndMemoryFloorsAreEnforced(t *testing.T) {
+func TestPutThroughputAndMemoryThresholdsAreEnforced(t *testing.T) {
 	large, memory := cell{op: "put", clients: largeClients, size: humanize.Bytes(1_400_000)}, cell{op: "put", clients: 1000, memory: true}
 	for name, c := range map[string]struct {
 		line line

@@ -9,40 +9,45 @@ import (
 	"strings"
 )
 
-// A group is a set of cells that are measured, saved and repeated together. The list of groups
-// serves both the gate and the figures.
+// A group is a set of benchmarks that are measured, saved and repeated together. The same groups
+// are used to check the performance thresholds (-floors) and to produce the published results
+// (-figures).
 type group struct {
 	name string
-	// clusters has the flags of the clusters that all steps share. If it is empty, each step starts
-	// its own.
+	// clusters holds the command-line flags for the clusters that all steps share. If it is empty,
+	// each step starts its own clusters.
 	clusters string
 	// objects makes the values resemble Kubernetes objects.
 	objects bool
 	steps   []step
 }
 
-// A step measures the cells that its flags select. Its -shards selects among the shared clusters.
+// A step is one part of a [group]. It runs the benchmarks that its command-line flags select. Its
+// -shards flag selects which of the group's shared kvd clusters take part.
 type step struct {
 	flags string
-	// floor is the floor of the step's request cells; see cell.floor. The gate skips a step with
-	// noFloor.
+	// floor is the minimum throughput ratio to etcd for the step's request benchmarks; see
+	// cell.floor. The -floors mode skips a step whose floor is noFloor.
 	floor float64
-	// run is nil for request cells, and for steps that start their own clusters.
+	// run measures the step on the group's shared clusters. It is nil for plain request benchmarks,
+	// and for steps that start their own clusters.
 	run func(ctx context.Context, o *options, r *report, systems []*system) error
 }
 
 const (
 	// groupFlags apply to every step, unless the step or its group overrides them.
 	groupFlags = "-systems etcd,kvd -members 3 -clients 100 -pairs 3 -retries 2 -warmup 0.5 -seconds 1"
-	// quickFlags override those of the steps with -quick.
+	// quickFlags override every step's flags when -quick is set, to make the run very short.
 	quickFlags = "-pairs 1 -retries 0 -warmup 0.1 -seconds 0.7 -keys 2000 -nodes 100 -etcd-tool-share 0.02"
 )
 
-// basicSteps are measured under conditions that have no goal of their own.
+// basicSteps are the benchmarks for setups that have no special performance target, such as five
+// members or TLS.
 var basicSteps = []step{{flags: "-cells get,put"}, {flags: "-cells txn-far2", floor: evenFloor}}
 
-// Results near a floor get more rounds. Within a group, the steps that write the least come first,
-// so that the stores are still alike.
+// groups lists all benchmark groups. Benchmarks whose results are close to their threshold run more
+// rounds. Within a group, the steps that write the least come first, so that the compared systems
+// still hold similar data.
 var groups = []group{
 	{name: "requests", clusters: "-shards 1,8", steps: []step{
 		{flags: "-cells get,range -clients 1,100"},
@@ -60,7 +65,8 @@ var groups = []group{
 		{flags: "-cells put,txn-far2 -shards 64", floor: noFloor},
 		{flags: "-cells put,txn-far2,txn-far8 -shards 8", floor: noFloor, run: runSpread},
 	}},
-	// The proxy and strace count as other programs, so every round would be repeated.
+	// Retries are off, because the CPU time of the delay proxy and strace counts as interference
+	// from other programs, so every round would be repeated.
 	{name: "cloud", clusters: "-cloud -retries 0 -shards 1,8 -keys 5000", steps: []step{
 		{flags: "-cells get,put-hot"},
 		{flags: "-cells put", floor: cloudPutFloor},
@@ -84,8 +90,8 @@ var groups = []group{
 	{name: "kubernetes", steps: []step{{flags: "-cells kubernetes -search=false -shards 1 -warmup 3 -seconds 20"}}},
 }
 
-// selectGroups returns the named groups, or all if there are no names. With onlyFloors, it leaves
-// out the steps that have no floor.
+// selectGroups returns the named groups, or all groups if names is empty. With onlyFloors, it
+// leaves out the steps that have no performance threshold.
 func selectGroups(names []string, onlyFloors bool) (selected []group, err error) {
 	for _, name := range names {
 		if !slices.Contains(groupNames(), name) {
@@ -125,7 +131,7 @@ func (g group) options(flags string, args []string) (*options, error) {
 
 // measure runs the group's steps with the binaries and the directory of base.
 func (g group) measure(ctx context.Context, base *options, args []string) (*report, error) {
-	// Any request cell is valid under all conditions, unlike the default of -cells.
+	// The default of -cells is invalid with -secure, so name a benchmark that is always valid.
 	shared, err := g.options("-cells get", args)
 	if err != nil {
 		return nil, err
@@ -171,7 +177,8 @@ func (g group) measure(ctx context.Context, base *options, args []string) (*repo
 	return r, nil
 }
 
-// inherit copies what has been prepared for a run.
+// inherit copies the binary paths, directory, certificates and memory limit that were prepared for
+// the run.
 func (o *options) inherit(from *options) {
 	o.kvd, o.kvctl, o.etcd, o.etcdctl, o.etcdutl, o.etcdTool = from.kvd, from.kvctl, from.etcd, from.etcdctl, from.etcdutl, from.etcdTool
 	o.dir, o.certs, o.limit = from.dir, from.certs, from.limit
@@ -181,7 +188,8 @@ func runMemory(ctx context.Context, o *options, r *report, systems []*system) er
 	return runCells(ctx, o, r, systems, memoryCells(o.members[0]))
 }
 
-// runSpread spreads the owners of kvd's shards over the members, and then measures request cells.
+// runSpread distributes the owners of kvd's shards evenly over the members, and then runs the
+// request benchmarks.
 func runSpread(ctx context.Context, o *options, r *report, systems []*system) error {
 	err := takeTurns(ctx, systems, 0, func(_ int, s *system) error {
 		if s.kind != kindKvd {
@@ -205,7 +213,8 @@ func runRestartAfterKill(ctx context.Context, o *options, r *report, systems []*
 	return runRestart(ctx, o, r, systems, "kill -9")
 }
 
-// runKeysOnlyOverwritten first writes the second version of each key that the keys-only cell needs.
+// runKeysOnlyOverwritten overwrites every key once, and then runs the keys-only benchmark, which
+// needs two versions of each key.
 func runKeysOnlyOverwritten(ctx context.Context, o *options, r *report, systems []*system) error {
 	err := takeTurns(ctx, systems, 0, func(_ int, s *system) error {
 		if err := s.preload(ctx, o.load); err != nil {

@@ -13,16 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// groupTree is the tree of control groups that limits memory on this machine.
+// groupTree describes the cgroup hierarchy that has the memory controller on this machine.
 type groupTree struct {
 	own     string // directory of the group that this program was started in
 	unified bool   // version 2
-	// Files of a group: its limit, that of its swap, and how often the kernel killed for memory.
+	// These are the names of the cgroup files that hold the memory limit, the swap limit and the
+	// count of OOM kills.
 	limit, swap, events string
 }
 
-// findGroupTree prefers version 2 and takes version 1 where that has the memory, as on machines
-// with both.
+// findGroupTree finds the cgroup hierarchy that has the memory controller. It prefers cgroup v2,
+// and falls back to v1, which may have the controller on machines that mount both.
 func findGroupTree(root string) (groupTree, error) {
 	groups, err := os.ReadFile(filepath.Join(root, "proc/self/cgroup"))
 	if err != nil {
@@ -32,7 +33,7 @@ func findGroupTree(root string) (groupTree, error) {
 	if err != nil {
 		return groupTree{}, fmt.Errorf("looking for control groups: %w", err)
 	}
-	// Lines like "0::/user.slice" for version 2 and "4:memory:/user.slice" for version 1.
+	// The lines look like "0::/user.slice" for cgroup v2 and "4:memory:/user.slice" for v1.
 	own := map[bool]string{}
 	for line := range strings.Lines(string(groups)) {
 		f := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3)
@@ -42,6 +43,7 @@ func findGroupTree(root string) (groupTree, error) {
 	}
 	var legacy *groupTree
 	for line := range strings.Lines(string(mounts)) {
+		// A line of mountinfo looks like this:
 		// 36 35 98:0 /root /mount/point rw,noatime master:1 - type source rw,memory
 		before, after, _ := strings.Cut(line, " - ")
 		left, right := strings.Fields(before), strings.Fields(after)
@@ -56,7 +58,7 @@ func findGroupTree(root string) (groupTree, error) {
 		if !ok {
 			continue
 		}
-		// A container may see its own group as the root of the tree.
+		// A container may see its own cgroup as the root of the hierarchy.
 		below, err := filepath.Rel(left[3], group)
 		if err != nil || below == ".." || strings.HasPrefix(below, "../") {
 			below = "."
@@ -79,7 +81,8 @@ func hasMemory(group, file string) bool {
 	return err == nil && slices.Contains(strings.Fields(string(b)), "memory")
 }
 
-// removeLeftovers removes the groups of runs that were killed; their members died with them.
+// removeLeftovers removes the cgroups of earlier benchmark runs that were killed. The members of
+// those runs died with the benchmark process.
 func (t groupTree) removeLeftovers() {
 	old, err := filepath.Glob(filepath.Join(t.own, groupPrefix+"*"))
 	if err != nil {
@@ -94,19 +97,21 @@ func (t groupTree) removeLeftovers() {
 		if err != nil {
 			continue
 		}
-		// Only groups are directories, and one that has processes stays.
+		// Errors are ignored: rmdir fails for control files, and for cgroups that still have
+		// processes, and both must stay.
 		for _, group := range append(members, dir) {
 			_ = syscall.Rmdir(group)
 		}
 	}
 }
 
-// besides is the group for processes that had to make room.
+// besides is the name of the cgroup into which [memoryLimit.delegate] moves the processes of the
+// benchmark's original cgroup.
 const besides = "besides"
 
-// delegate has the groups of members limit memory. In version 2 a group does that for those below
-// it only while it has no processes itself. Where the group is this program's to arrange, which
-// systemd marks, its processes move aside.
+// delegate enables the memory controller for the members' cgroups. In cgroup v2, a cgroup can
+// enable a controller for its children only while it has no processes itself. So if systemd has
+// delegated the benchmark's cgroup, delegate first moves its processes into a separate cgroup.
 func (l *memoryLimit) delegate() error {
 	if !l.tree.unified {
 		return nil
@@ -138,7 +143,8 @@ func (l *memoryLimit) delegate() error {
 	return nil
 }
 
-// moveBack undoes what delegate did to processes that are not members.
+// moveBack disables the memory controller again, and returns the processes that delegate moved to
+// their original cgroup.
 func (l *memoryLimit) moveBack() error {
 	return errors.Join(
 		setGroup(l.dir, "cgroup.subtree_control", "-memory"),
@@ -147,7 +153,7 @@ func (l *memoryLimit) moveBack() error {
 	)
 }
 
-// delegated tells whether systemd left a group to the processes in it.
+// delegated reports whether systemd has delegated the management of a cgroup to its processes.
 func delegated(group string) bool {
 	value := make([]byte, 8)
 	for _, name := range []string{"user.delegate", "trusted.delegate"} {
@@ -158,8 +164,8 @@ func delegated(group string) bool {
 	return false
 }
 
-// moveAll moves the processes of a group to another. Those that they start meanwhile are moved by
-// one more turn.
+// moveAll moves all processes from one cgroup to another. It makes several passes, to catch
+// processes that are started during the move.
 func moveAll(from, to string) error {
 	for range 10 {
 		b, err := os.ReadFile(filepath.Join(from, "cgroup.procs"))

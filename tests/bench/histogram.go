@@ -6,8 +6,8 @@ import (
 )
 
 // histogram counts durations in buckets of constant relative width: 64 per power of two, so a
-// percentile is exact to about 1.6 percent. It is owned by one goroutine; merge adds one into
-// another.
+// percentile is exact to about 1.6 percent. It is not safe for concurrent use. Each goroutine keeps
+// its own histogram, and merge combines them.
 type histogram struct {
 	counts [subBuckets * 40]int64
 	n      int64

@@ -34,7 +34,7 @@ func TestHistogramQuantilesMatchSortedSlice(t *testing.T) {
 	}
 }
 
-func TestHistogramExtremes(t *testing.T) {
+func TestHistogramHandlesNoSamplesAndOutOfRangeDurations(t *testing.T) {
 	var h histogram
 	if got := h.quantile(0.5); got != 0 {
 		t.Errorf("empty histogram: got %v", got)

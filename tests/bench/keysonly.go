@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// keysOnlyValueBytes is the size of the values that the requests of the keys-only cell do not
-	// need.
+	// keysOnlyValueBytes is the value size in the keys-only benchmark, whose requests do not need
+	// to read the values.
 	keysOnlyValueBytes = 12_000
 	// Each round deletes 1/deletedShare of the keys, and revokes a lease to which 1/leasedShare of
 	// the keys are attached.
@@ -66,7 +66,8 @@ func runKeysOnly(ctx context.Context, o *options, r *report, systems []*system) 
 	return nil
 }
 
-// keysOnly takes one sample of a system, and puts the deleted keys back.
+// keysOnly times each request of the keys-only benchmark on one system, and then rewrites the keys
+// that it deleted.
 func (s *system) keysOnly(ctx context.Context, cfg loadConfig) (out keysOnlySample, err error) {
 	cli, err := s.cluster.Client(s.cluster.Members[0])
 	if err != nil {

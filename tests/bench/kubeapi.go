@@ -31,7 +31,7 @@ type apiServer struct {
 	watches [len(kinds)]*kindWatch
 }
 
-// kindWatch is a watch over all objects of a kind.
+// kindWatch is a watch on all Kubernetes objects of one kind, such as pods.
 type kindWatch struct {
 	stream grpc.ClientStream
 	// seen is the revision up to which the watch has delivered all events.
@@ -57,8 +57,8 @@ func connectAPIServers(s *system) (all []*apiServer, closeAll func(), err error)
 	return all, closeAll, nil
 }
 
-// follow opens a watch on each kind and consumes its events until ctx ends. It calls failed if a
-// watch ends earlier.
+// follow opens a watch on each kind of Kubernetes object and consumes the events until ctx ends. It
+// calls failed if a watch ends earlier.
 func (a *apiServer) follow(ctx context.Context, wg *sync.WaitGroup, failed func(error)) error {
 	for k := range kinds {
 		stream, err := openStream(ctx, a.conns[k])
@@ -209,7 +209,7 @@ func headerRevision(header []byte, revision *int64) error {
 	})
 }
 
-// pageFrame encodes a RangeRequest for a page; revision 0 is the current one.
+// pageFrame encodes a RangeRequest for one page of a list. Revision 0 means the current revision.
 func pageFrame(key, end []byte, revision int64) *frame {
 	f, _, _ := rangeFrame(key, end)
 	f.bytes = appendInt(f.bytes, 3, pageKeys)

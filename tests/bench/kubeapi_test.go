@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func TestAPIServerFramesDecodeAsEtcdRequests(t *testing.T) {
+func TestSimulatedAPIServerEncodesValidEtcdRequests(t *testing.T) {
 	var list etcdserverpb.RangeRequest
 	if err := proto.Unmarshal(pageFrame([]byte("a"), []byte("b"), 7).bytes, &list); err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func TestAPIServerFramesDecodeAsEtcdRequests(t *testing.T) {
 	}
 }
 
-func TestPageDecodesRangeResponse(t *testing.T) {
+func TestPaginationFieldsAreDecodedFromRangeResponse(t *testing.T) {
 	answer, err := proto.Marshal(&etcdserverpb.RangeResponse{
 		Header: &etcdserverpb.ResponseHeader{ClusterId: 3, MemberId: 4, Revision: 9, RaftTerm: 2},
 		Kvs:    []*mvccpb.KeyValue{{Key: []byte("a"), Value: []byte("v")}, {Key: []byte("b"), CreateRevision: 5}},

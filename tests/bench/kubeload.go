@@ -29,10 +29,11 @@ const (
 // errTooMany means that more than 1% of the lease renewals were late. It ends a run early.
 var errTooMany = errors.New("too many renewals are late")
 
-// errWrong means that a response contradicts what was written. Overload does not excuse that.
+// errWrong means that a response contradicts what was written. Unlike slow responses under
+// overload, this error fails the benchmark.
 var errWrong = errors.New("wrong answer")
 
-// job is a periodic task that the nodes perform in round-robin order.
+// job is a periodic task that the simulated Kubernetes nodes perform in round-robin order.
 type job struct {
 	every time.Duration
 	do    func(r *kubeRun, ctx context.Context, a *apiServer, node int) error
@@ -46,11 +47,12 @@ type kubeRun struct {
 	nodes int
 	win   window
 	apis  []*apiServer
-	// writes counts the writes of each kind, which every watch of that kind must deliver. last is
-	// the revision of the newest write.
+	// writes counts the writes to each kind of object. Every watch on that kind must deliver the
+	// same number of events. last is the revision of the newest write.
 	writes [len(kinds)]atomic.Int64
 	last   atomic.Int64
-	// late counts the renewals that took longer than renewLimit. The run stops above lateMost.
+	// late counts the lease renewals that took longer than renewLimit. The run stops when late
+	// exceeds lateMost.
 	late, lateMost int64
 	stop           context.CancelCauseFunc
 	mu             struct {

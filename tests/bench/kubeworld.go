@@ -73,7 +73,7 @@ func (w *world) value(k int) []byte {
 	return v[:kinds[k].least+rand.IntN(1+kinds[k].most-kinds[k].least)]
 }
 
-// known returns a pointer to an object's entry in revisions.
+// known returns a pointer to the last known ModRevision of a node's i-th object of kind k.
 func (w *world) known(k, node, i int) *int64 { return &w.revisions[k][node*kinds[k].each+i] }
 
 const (
@@ -112,8 +112,8 @@ func (w *world) resize(ctx context.Context, kv etcdserverpb.KVClient, nodes int)
 	return all
 }
 
-// place creates all objects of the nodes in [from, to) if there is true, and otherwise deletes
-// them.
+// place creates or deletes all objects of the nodes in [from, to), in one transaction. It creates
+// them if the parameter "there" is true.
 func (w *world) place(ctx context.Context, kv etcdserverpb.KVClient, from, to int, there bool) error {
 	var txn etcdserverpb.TxnRequest
 	var known []*int64

@@ -16,16 +16,16 @@ import (
 
 const (
 	minLargeBytes, maxLargeBytes = 10_000_000, 1_000_000_000_000
-	// diskReserve is the disk space that the large cell leaves free. It is above the space at which
-	// kvd raises its NOSPACE alarm.
+	// diskReserve is the disk space that the large-store benchmark leaves free. It is more than the
+	// free space at which kvd raises its NOSPACE alarm.
 	diskReserve = 2_000_000_000
 	// stepTimeout limits each step after the store has grown.
 	stepTimeout = 30 * time.Minute
 )
 
-// largeOptions are the flags of the large cell.
+// largeOptions holds the flags of the large-store benchmark.
 type largeOptions struct {
-	// bytes is the size of all values, live and history.
+	// bytes is the total size of all values to write, counting both current and old versions.
 	bytes      int64
 	splitBytes int64
 	steps      []string
@@ -45,12 +45,12 @@ func (o *largeOptions) parse(size, steps string) error {
 	return nil
 }
 
-// largeRun is the large cell on one system.
+// largeRun is one run of the large-store benchmark on one system.
 type largeRun struct {
 	o   *options
 	s   *system
 	cli *clientv3.Client
-	// puts counts the writes of large objects, and written adds up their values.
+	// puts counts the writes of large objects. written is the total size of their values in bytes.
 	puts    int
 	written int64
 	// compacted is set once the history has been discarded.
@@ -70,8 +70,8 @@ type largeResult struct {
 // errSkipped marks a step that cannot run here. It does not fail the benchmark.
 var errSkipped = errors.New("skipped")
 
-// measureLarge runs the large cell on one system after the other, so that each has the whole disk.
-// If a system fails, the others still run.
+// measureLarge runs the large-store benchmark on one system after the other, so that each system
+// has the whole disk. If a system fails, the others still run.
 func measureLarge(ctx context.Context, o *options, r *report, members int) error {
 	big := *o
 	big.load.keys, big.spread, big.quota = 0, false, max(o.quota, 4*o.large.bytes)
@@ -151,7 +151,8 @@ func (l *largeRun) reportFailure(step string, err error) {
 	}
 }
 
-// record prints a result and keeps it for the table. A repeated step gets new rows.
+// record prints a result and keeps it for the final table. If the name is already taken, because a
+// step was repeated, the result gets a new row with the suffix "(again)".
 func (l *largeRun) record(name string, value float64) {
 	for l.find(name) >= 0 {
 		name += " (again)"
@@ -174,7 +175,7 @@ func (l *largeRun) timed(name string, fn func() error) error {
 	return nil
 }
 
-// needDisk returns errSkipped unless that many bytes fit on the disk.
+// needDisk returns errSkipped unless the disk has room for the given bytes plus diskReserve.
 func (l *largeRun) needDisk(bytes int64) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(l.o.dir, &st); err != nil {

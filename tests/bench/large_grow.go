@@ -20,7 +20,7 @@ const (
 	// largeClientCount is the number of concurrent puts, and largeConns the number of connections.
 	largeClientCount = 100
 	largeConns       = 12
-	// The store grows in stages of at most maxStageBytes, and in at least minStages.
+	// The store is filled in at least minStages stages, each of which writes at most maxStageBytes.
 	maxStageBytes = 1_000_000_000
 	minStages     = 5
 	// putTimeout limits a put with all its retries.
@@ -62,8 +62,9 @@ func (s *putStats) amplification(members int) float64 {
 	return float64(s.diskWrites) / float64(s.bytes) / float64(members)
 }
 
-// grow fills the store while probes check that it keeps serving. kvd starts with one shard and
-// splits automatically. A failed request is an error for kvd, and only reported for etcd.
+// grow fills the store while probe clients check that it keeps serving. kvd starts with one shard
+// and splits automatically. A failed request fails the benchmark for kvd, but is only printed for
+// etcd.
 func (l *largeRun) grow(ctx context.Context) error {
 	if l.s.kind == kindKvd && l.o.large.splitBytes > 0 {
 		if _, err := l.s.kvctl(ctx, l.o, "cluster", "settings", "set", "split-bytes", fmt.Sprint(l.o.large.splitBytes)); err != nil {
@@ -106,7 +107,8 @@ func (l *largeRun) grow(ctx context.Context) error {
 	return errors.Join(failed, l.recordDisk(ctx, "disk space"))
 }
 
-// growInStages prints one line per stage. It stops early if the disk is nearly full.
+// growInStages fills the store in stages, and prints the measurements of each stage. It stops early
+// if the disk is nearly full.
 func (l *largeRun) growInStages(ctx context.Context, probes *probes) (stages []*putStats, err error) {
 	conns, closeConns, err := dial(l.s.tls)(l.s.cluster.Endpoints(), largeConns)
 	if err != nil {
@@ -145,7 +147,8 @@ func (l *largeRun) growInStages(ctx context.Context, probes *probes) (stages []*
 	return stages, nil
 }
 
-// putObjects continues the sequence of puts until it has reached the given length.
+// putObjects writes objects from concurrent clients until the run's total number of puts reaches
+// puts.
 func (l *largeRun) putObjects(ctx context.Context, conns []*grpc.ClientConn, templates [][]byte, puts int) (*putStats, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -200,8 +203,9 @@ func (s *putStats) put(ctx context.Context, kv etcdserverpb.KVClient, req *etcds
 	return nil
 }
 
-// waitForSplits waits until no shard is above the size at which it is split. That size applies to
-// the live half of a shard, which kvd only estimates.
+// waitForSplits waits until kvd has split every oversized shard. The check allows 2.5 times the
+// split threshold, because the threshold applies only to live data, which is half of a shard here,
+// and which kvd only estimates.
 func (l *largeRun) waitForSplits(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, splitTimeout)
 	defer cancel()

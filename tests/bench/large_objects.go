@@ -7,8 +7,9 @@ import (
 	"math/rand/v2"
 )
 
-// The objects of the large cell. An object's key and size depend only on its number, and its value
-// begins with that number, so a reader can check every object without a copy of the store.
+// These constants describe the objects of the large-store benchmark. An object's key and size
+// depend only on its number, and its value begins with that number, so a reader can check every
+// object without a copy of the store.
 const (
 	largePrefix                    = "/registry/"
 	minObjectBytes, maxObjectBytes = 10_000, 20_000
@@ -28,8 +29,9 @@ func appendObjectKey(dst []byte, n int) (key []byte, size int) {
 	return key, minObjectBytes + pick(maxObjectBytes-minObjectBytes+1)
 }
 
-// objectOfPut returns the object that a put writes. Puts alternate between a new object and a
-// random earlier one, so half of the store is history at any size.
+// objectOfPut returns the number of the object that the put with the given index writes. Puts
+// alternate between a new object and a random earlier one, so half of the store is old versions at
+// any size.
 func objectOfPut(put int) int {
 	if put%2 == 0 {
 		return put / 2
@@ -39,10 +41,11 @@ func objectOfPut(put int) int {
 	return int(rng.Uint64() % uint64(put/2+1))
 }
 
-// objectCount is the number of live objects after that many puts.
+// objectCount returns the number of distinct objects after the given number of puts.
 func objectCount(puts int) int { return (puts + 1) / 2 }
 
-// appendObjectValue appends a value of object n that is cut from template.
+// appendObjectValue appends a value of size bytes for object n: the number n, followed by bytes
+// from template.
 func appendObjectValue(dst []byte, n, size int, template []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(dst, uint64(n)), template[8:size]...)
 }

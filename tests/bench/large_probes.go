@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// probeInterval is the time between two rounds of a probe.
+	// probeInterval is how often each probe client puts, reads and deletes a key.
 	probeInterval = 50 * time.Millisecond
 	// maxProbeLatency is the longest that a probe's request may take.
 	maxProbeLatency = 5 * time.Second
@@ -36,7 +36,8 @@ type probes struct {
 	clients          []*clientv3.Client
 
 	mu sync.Mutex
-	// latency may be read without the lock after stop.
+	// latency holds the latencies of all probe requests. It may be read without mu once stop has
+	// returned.
 	latency histogram
 	slowest time.Duration
 	errs    []error

@@ -71,7 +71,8 @@ func (l *largeRun) checkCount(got int64) error {
 	return nil
 }
 
-// waitForCount waits until a member has counted all objects, which needs every shard.
+// waitForCount retries a count of all objects until it succeeds, and checks the result. The count
+// succeeds only when every shard is available.
 func (l *largeRun) waitForCount(ctx context.Context, cli *clientv3.Client) error {
 	var resp *clientv3.GetResponse
 	err := poll(ctx, 10*time.Millisecond, func() (err error) {
@@ -84,8 +85,8 @@ func (l *largeRun) waitForCount(ctx context.Context, cli *clientv3.Client) error
 	return l.checkCount(resp.Count)
 }
 
-// restart measures the time until every member has counted all objects, after a stop and after a
-// kill.
+// restart restarts all members, once after a clean stop and once after a kill. It measures the time
+// until every member can count all objects.
 func (l *largeRun) restart(ctx context.Context) error {
 	for _, way := range []struct {
 		name string
@@ -153,9 +154,9 @@ func (l *largeRun) replace(ctx context.Context) error {
 	})
 }
 
-// changeMembership retries a change until it succeeds, or fails with alreadyDone. A request to a
-// dead leader is lost, and both systems reject changes until they have seen the other members for a
-// while.
+// changeMembership retries a membership change until it succeeds, or fails with alreadyDone.
+// Retries are needed because a request to a dead leader is lost, and because etcd and kvd both
+// reject changes until they have been connected to the other members for a while.
 func changeMembership(ctx context.Context, alreadyDone error, change func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -235,7 +236,8 @@ func (l *largeRun) restore(ctx context.Context) error {
 	}
 	defer l.removeSnapshot()
 	c := l.s.cluster
-	// The restored stores take the place of the current ones, and may be a little larger.
+	// The restored data replaces the current data, but may be a little larger, so require 10% more
+	// disk space.
 	if err := l.needDisk(l.stored() / 10 * int64(len(c.Members))); err != nil {
 		return err
 	}

@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestHalfOfTheLargeStoreIsHistory(t *testing.T) {
+func TestHalfOfLargeStorePutsOverwriteExistingKeys(t *testing.T) {
 	template := objects(maxObjectBytes)[0]
 	keys := map[string]bool{}
 	var previous []byte
@@ -24,7 +24,7 @@ func TestHalfOfTheLargeStoreIsHistory(t *testing.T) {
 	}
 }
 
-func TestLargeTableLeavesGapsForSkippedSteps(t *testing.T) {
+func TestLargeStoreReportShowsDashesForSkippedSteps(t *testing.T) {
 	got := largeTable([]*largeRun{
 		{s: &system{name: "etcd", kind: kindEtcd}, results: []largeResult{{"list, s", 4}, {"save, s", 3}}},
 		{s: &system{name: "kvd", kind: kindKvd}, results: []largeResult{{"shards", 8}, {"list, s", 1}}},

@@ -16,29 +16,32 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// What a member's process is told when it is to start in a control group: the path of the group up
-// to the member's name, and the program that it becomes.
+// These environment variables make the benchmark's binary start a member inside a cgroup. groupEnv
+// holds the cgroup's path without the member's name at the end. programEnv holds the server binary
+// to execute.
 const (
 	groupEnv   = "KVD_BENCH_GROUP"
 	programEnv = "KVD_BENCH_PROGRAM"
 )
 
-// groupPrefix begins the name of the group of one run, which ends with the id of its process.
+// groupPrefix, followed by the benchmark's process ID, is the name of the cgroup of one run.
 const groupPrefix = "kvd-bench-"
 
-// memoryLimit gives every member a control group of its own that may use so much memory. All lie in
-// one group of this run, below the group that this program was started in: what holds for that
-// group holds for the members as well.
+// memoryLimit puts every member into its own cgroup with a memory limit. These cgroups are children
+// of one cgroup for the run, which is a child of the cgroup in which the benchmark was started. The
+// limits of that original cgroup therefore also apply to the members.
 type memoryLimit struct {
 	bytes int64
 	tree  groupTree
 	dir   string // the group of this run
-	// moved is set when processes had to leave the group that this program was started in.
+	// moved is set if delegate had to move processes out of the cgroup in which the benchmark was
+	// started.
 	moved  bool
 	killed []string // members that needed more
 }
 
-// memorySize reads the size that -memory-limit is given; none is 0.
+// memorySize parses the value of the -memory-limit flag. It returns 0, meaning no limit, for an
+// empty string.
 func memorySize(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
@@ -53,10 +56,11 @@ func memorySize(text string) (int64, error) {
 	return int64(n), nil
 }
 
-// leastMemory is what a member needs to start at all.
+// leastMemory is the minimum memory, in bytes, that a member needs to start.
 const leastMemory = 32 << 20
 
-// newMemoryLimit makes the group of this run and proves that groups with a limit can be made there.
+// newMemoryLimit creates the cgroup of this run, and checks that child cgroups with a memory limit
+// can be created in it.
 func newMemoryLimit(bytes int64) (*memoryLimit, error) {
 	tree, err := findGroupTree("/")
 	if err != nil {
@@ -80,7 +84,7 @@ func newMemoryLimit(bytes int64) (*memoryLimit, error) {
 	return l, nil
 }
 
-// add makes the group of a member.
+// add creates a member's cgroup, and sets its memory and swap limits.
 func (l *memoryLimit) add(group string) error {
 	if err := os.Mkdir(group, 0o755); err != nil {
 		return fmt.Errorf("making a control group: %w", err)
@@ -89,7 +93,7 @@ func (l *memoryLimit) add(group string) error {
 	if err := setGroup(group, l.tree.limit, value); err != nil {
 		return fmt.Errorf("limiting the memory of a control group: %w", err)
 	}
-	// Kernels that do not account for swap lack this file.
+	// The swap limit file does not exist on kernels without swap accounting.
 	if _, err := os.Stat(filepath.Join(group, l.tree.swap)); err != nil {
 		return nil
 	}
@@ -102,8 +106,8 @@ func (l *memoryLimit) add(group string) error {
 	return nil
 }
 
-// remove removes the group of a member that has ended, and notes if the kernel had to end it. It
-// may be called again.
+// remove deletes the cgroup of a member that has exited, and records whether the member was
+// OOM-killed. It does nothing if the cgroup is already gone.
 func (l *memoryLimit) remove(group, member string) error {
 	events, err := os.ReadFile(filepath.Join(group, l.tree.events))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -118,7 +122,7 @@ func (l *memoryLimit) remove(group, member string) error {
 	return removeGroup(group)
 }
 
-// close removes the group of this run. The error names the members that were killed for memory.
+// close removes the cgroup of this run. The returned error names any members that were OOM-killed.
 func (l *memoryLimit) close() error {
 	var all error
 	for _, member := range l.killed {
@@ -137,7 +141,7 @@ func (l *memoryLimit) close() error {
 	return errors.Join(all, removeGroup(l.dir))
 }
 
-// kills is how often the kernel ended a process of a group because memory was used up.
+// kills returns the number of OOM kills in the contents of a cgroup's memory events file.
 func kills(events string) int {
 	for line := range strings.Lines(events) {
 		if f := strings.Fields(line); len(f) == 2 && f[0] == "oom_kill" {
@@ -150,8 +154,9 @@ func kills(events string) int {
 	return 0
 }
 
-// enterGroup is what this program does as a member's process: it moves into the member's group and
-// becomes the member, which so has every byte of its memory there.
+// enterGroup moves the current process into a member's cgroup, and then replaces the process with
+// the server binary. All of the member's memory is therefore charged to that cgroup. It returns
+// only on failure.
 func enterGroup(args []string) error {
 	i := slices.IndexFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--name=") })
 	if i < 0 {
@@ -168,13 +173,13 @@ func enterGroup(args []string) error {
 	return fmt.Errorf("starting %s: %w", program, syscall.Exec(program, append([]string{program}, args...), env))
 }
 
-// setGroup writes one setting of a group.
+// setGroup writes a value to one of a cgroup's control files.
 func setGroup(group, file, value string) error {
 	return os.WriteFile(filepath.Join(group, file), []byte(value), 0o644)
 }
 
-// removeGroup removes a group that has none below it. The kernel may take a moment to see that its
-// last process is gone.
+// removeGroup removes a cgroup that has no children. It retries for up to 5 seconds, because the
+// kernel may take a moment to notice that the last process has exited.
 func removeGroup(dir string) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()

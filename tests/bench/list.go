@@ -10,20 +10,21 @@ import (
 )
 
 const (
-	// listLimit is the range limit in the list cell. It matches the page size of Kubernetes
+	// listLimit is the range limit in the list benchmark. It matches the page size of Kubernetes
 	// clients.
 	listLimit = 500
-	// listTimes is the number of ranges from which a median is computed.
+	// listTimes is the number of range requests from which a median latency is computed.
 	listTimes = 100
-	// listPause is the time between the ranges right after a restart and the last ones.
+	// listPause is the pause between the range requests right after a restart and the final series
+	// of range requests.
 	listPause = 10 * time.Second
 )
 
-// listSample is the result of one system in one round of the list cell.
+// listSample is the result of one system in one round of the list benchmark.
 type listSample struct {
 	disk int64 // disk usage of all members, in bytes
-	// first is the latency of the first range after the restart, next the median of those that
-	// follow, later the median after listPause.
+	// first is the latency of the first range request after the restart. next is the median latency
+	// of the requests that follow it. later is the median latency after listPause.
 	first, next, later time.Duration
 }
 
@@ -64,7 +65,8 @@ func measureList(ctx context.Context, o *options, r *report, members int) error 
 	return nil
 }
 
-// list takes one sample of a system.
+// list measures a system's disk usage, restarts its members, and times range requests for the first
+// page of keys.
 func (s *system) list(ctx context.Context, keys int) (out listSample, err error) {
 	if err := s.settle(ctx); err != nil {
 		return out, err

@@ -22,10 +22,10 @@ import (
 	"github.com/kvd-io/kvd/direct"
 )
 
-// rangeKeys is the number of keys that one request of the range cells reads.
+// rangeKeys is the number of keys that each request of the range benchmark reads.
 const rangeKeys = 1000
 
-// watchWriters is the number of concurrent puts in the watch cells with more than one watcher.
+// watchWriters is the number of concurrent writers in a watch benchmark with more than one watcher.
 const watchWriters = 10
 
 // cell is one benchmark case: an operation with a number of clients, connections and members.
@@ -36,8 +36,8 @@ type cell struct {
 	members int
 	size    string // value size, in cells that compare value sizes
 	memory  bool   // the cell measures memory instead of speed
-	// floor, unless 0, is the lowest throughput ratio with 100 clients or more. noFloor exempts
-	// the cell.
+	// floor is the minimum ratio of kvd's throughput to etcd's with 100 clients or more. 0 selects
+	// the default ratio of 1, and noFloor disables the check.
 	floor float64
 }
 
@@ -53,7 +53,7 @@ func (c cell) String() string {
 	return fmt.Sprintf("%s, %d clients on %d connections, %d members", c.name(), c.clients, c.conns, c.members)
 }
 
-// loadConfig holds the load settings that all cells share.
+// loadConfig holds the load settings that all benchmark cases share.
 type loadConfig struct {
 	keys       int
 	valueBytes int
@@ -96,8 +96,8 @@ type window struct{ start, end time.Time }
 
 func (w window) holds(t time.Time) bool { return !t.Before(w.start) && t.Before(w.end) }
 
-// runLoad puts a cell's load on the endpoints. The two hooks are called at the beginning and at the
-// end of the measured window.
+// runLoad sends the requests of benchmark case c to the endpoints. It calls begin at the start of
+// the measurement period, after the warm-up, and calls end when the period is over.
 func runLoad(ctx context.Context, endpoints []string, s *system, c cell, cfg loadConfig, begin, end func() error) (*result, error) {
 	conns, closeConns, err := s.connect(endpoints, c.conns)
 	if err != nil {
@@ -129,7 +129,7 @@ func runLoad(ctx context.Context, endpoints []string, s *system, c cell, cfg loa
 	return merge(results, cfg), nil
 }
 
-// atEdges calls the hooks when the window opens and closes.
+// atEdges calls begin at the start of the measurement period win, and calls end when it is over.
 func atEdges(ctx context.Context, win window, begin, end func() error) error {
 	for _, edge := range []struct {
 		at   time.Time
@@ -163,7 +163,7 @@ func merge(results []result, cfg loadConfig) *result {
 // connector opens a total of n connections to the members.
 type connector func(endpoints []string, n int) (conns []*grpc.ClientConn, closeAll func(), err error)
 
-// dial opens connections of stock clients, each to one member.
+// dial returns a connector that opens standard etcd clients, each connected to one member.
 func dial(secure *tls.Config) connector {
 	return func(endpoints []string, n int) ([]*grpc.ClientConn, func(), error) {
 		each := make([][]string, n)
@@ -224,16 +224,16 @@ type worker struct {
 	// is empty if the value never changes.
 	values  [][]byte
 	valueAt int
-	// more holds the offsets of a transaction's further keys in the request. Each key number is
-	// step above the previous one.
+	// more holds the byte offsets in the request of a transaction's keys after the first. step is
+	// the difference between the numbers of consecutive keys.
 	more    []int
 	step    int
 	picks   int // number of choices for the first key
 	atLeast int // minimum size of a valid response, in bytes
 	rng     *rand.Rand
-	// zipf picks the keys if they are not equally likely.
+	// zipf picks keys with a Zipf distribution. It is nil if all keys are equally likely.
 	zipf *rand.Zipf
-	// sharesFirstKey leaves the first key of a transaction unchanged.
+	// sharesFirstKey makes all transactions use the same first key, so that they conflict.
 	sharesFirstKey bool
 }
 
@@ -277,8 +277,9 @@ func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *w
 	return w
 }
 
-// txnCells are the transactions that put several keys. The keys are either adjacent, and so in one
-// shard of kvd, or spread over the whole store (far). In txn-hot, the first key is always the same.
+// txnCells describes the benchmarks of transactions that put several keys. The keys are either
+// adjacent, and so in one shard of kvd, or spread over the whole store (far). In txn-hot, the first
+// key is always the same.
 var txnCells = map[string]struct {
 	keys int
 	far  bool
@@ -291,7 +292,8 @@ var txnCells = map[string]struct {
 }
 
 const (
-	// With zipfExponent, the hottest of 50,000 keys gets 14% of the requests.
+	// zipfExponent is the skew of the Zipf key distribution. The hottest of 50,000 keys gets 14% of
+	// the requests.
 	zipfExponent = 1.1
 	// zipfStride is a prime that scatters the hot keys over the shards.
 	zipfStride = 1_000_003
@@ -371,7 +373,7 @@ func setKey(b []byte, n int) {
 	}
 }
 
-// In the watch cells, each value begins with a header: the time of the put (nanoseconds since
+// In the watch benchmark, each value begins with a header: the time of the put (nanoseconds since
 // fanout.base), the writer's number and the run's ID. These are the offsets of those fields.
 const (
 	stampAt  = 0
@@ -387,7 +389,7 @@ type fanout struct {
 	writers []underway
 }
 
-// underway is one writer's current put.
+// underway tracks the delivery of one writer's current put to the watchers.
 type underway struct {
 	missing atomic.Int64 // watchers that have not seen it
 	seen    chan struct{}
@@ -467,7 +469,8 @@ func runWatch(ctx context.Context, endpoints []string, connect connector, conns 
 	return sum, nil
 }
 
-// write runs one writer of a watch cell.
+// write runs one writer of the watch benchmark. After each put, it waits until all watchers have
+// received the event.
 func (f *fanout) write(ctx context.Context, w *worker, id int, watchers int64, win window, cfg loadConfig) error {
 	codec := grpc.ForceCodecV2(wireCodec{})
 	request, keyAt, valueAt := putFrame(benchKey(0), make([]byte, cfg.valueBytes))

@@ -17,14 +17,15 @@ import (
 	"time"
 )
 
-// emptyEnv tells this binary to be the empty server.
+// emptyEnv is the environment variable that makes this binary run as an [emptyServer] instead of as
+// the benchmark.
 const emptyEnv = "KVD_BENCH_EMPTY"
 
 type options struct {
 	kvd, kvctl, etcd string
-	// other is another build of kvd, to be measured beside it; empty for none.
+	// other is the path of a second kvd binary to measure for comparison, or empty.
 	other string
-	// etcdctl and etcdutl are for the snapshot cell.
+	// etcdctl and etcdutl are the paths of the binaries that save and restore snapshots.
 	etcdctl, etcdutl string
 	dir              string
 	ops              []string
@@ -59,8 +60,8 @@ type options struct {
 	suite       suiteOptions
 }
 
-// What -cells may name: requestCells are measured on the same members, each of otherCells on
-// members of its own.
+// These are the benchmarks that the -cells flag can name. All requestCells run on the same
+// clusters, while each of otherCells starts its own.
 var (
 	requestCells = []string{"get", "range", "put", "put-hot", "put-zipf", "txn-near2", "txn-far2", "txn-near8",
 		"txn-far8", "txn-hot", "watch"} // those that only read come first: the store is the same for all systems
@@ -103,8 +104,8 @@ func main() {
 		}
 		return
 	}
-	// The generator shares the machine with the servers: it collects rarely, with a limit in case a
-	// cell keeps much.
+	// The load generator shares the machine with the servers, so it collects garbage rarely to save
+	// CPU. The memory limit applies in case a benchmark retains a lot of memory.
 	debug.SetGCPercent(1000)
 	debug.SetMemoryLimit(2 << 30)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -115,8 +116,8 @@ func main() {
 	}
 }
 
-// leastKeys is how few keys the store may have: enough for transactions of several, and few enough
-// for the largest values.
+// leastKeys is the minimum number of keys in the store. It is enough for multi-key transactions,
+// and small enough for a store with the largest values.
 const leastKeys = 100
 
 func parseOptions(args []string) (*options, error) {
@@ -260,7 +261,8 @@ func numbers(name, list string) ([]int, error) {
 	return out, nil
 }
 
-// connsFor are the numbers of connections that are combined with a number of clients.
+// connsFor returns the connection counts to benchmark with the given number of clients. The default
+// is one connection per ten clients.
 func (o *options) connsFor(clients int) []int {
 	if len(o.conns) == 0 {
 		return []int{max(1, clients/10)}
@@ -320,7 +322,7 @@ func run(ctx context.Context, args []string) (err error) {
 	return nil
 }
 
-// measureAll measures the cells that -cells names, with each number of members.
+// measureAll runs the benchmarks that the -cells flag names, with each cluster size in -members.
 func measureAll(ctx context.Context, o *options, r *report) error {
 	for _, members := range o.members {
 		if err := measureMembers(ctx, o, r, members); err != nil {
@@ -382,8 +384,8 @@ func (o *options) prepare(ctx context.Context) error {
 	return nil
 }
 
-// startAll starts every system that was asked for, lets it come to rest, and freezes it until the
-// moment of its own measurement.
+// startAll starts every selected system, waits until its background work has finished, and pauses
+// its processes until that system is measured.
 func startAll(ctx context.Context, o *options, members int) (systems []*system, err error) {
 	defer func() {
 		if err != nil {
@@ -429,7 +431,8 @@ func startAll(ctx context.Context, o *options, members int) (systems []*system, 
 			if !o.direct {
 				continue
 			}
-			// The same members, asked by other clients.
+			// Add a second entry for the same cluster, whose clients send each request directly to
+			// the shard's owner.
 			again := *systems[len(systems)-1]
 			again.name, again.connect = again.name+" direct", dialDirect(again.tls)
 			if !o.stock {

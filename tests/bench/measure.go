@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// sample is one system's run in one round.
+// sample holds the measurements of one system in one round of a benchmark.
 type sample struct {
 	opsPerSecond float64
 	p50, p99     time.Duration
@@ -38,7 +38,8 @@ func (r round) foreign() float64 {
 	return f
 }
 
-// meter reads the CPU times that a sample needs at both ends of the window.
+// meter holds the CPU times of the members, the load generator and the machine at one moment. A
+// measurement reads one meter at its start and another at its end.
 type meter struct {
 	sys                        *system
 	members                    []time.Duration
@@ -62,7 +63,8 @@ func (m *meter) read() error {
 	return err
 }
 
-// foreignShare is the share of the machine's CPU that other programs used between two readings.
+// foreignShare returns the fraction of the machine's CPU time that programs other than the members
+// and the load generator used between before and after.
 func foreignShare(before, after *meter) float64 {
 	machine := after.machine - before.machine
 	if machine <= 0 {
@@ -72,7 +74,7 @@ func foreignShare(before, after *meter) float64 {
 	return max(0, float64(foreign)/float64(machine))
 }
 
-// measureOnce runs a cell's load on one system that is not frozen.
+// measureOnce runs benchmark case c once on a system, whose processes must not be paused.
 func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, error) {
 	before, after := meter{sys: s}, meter{sys: s}
 	endpoints, err := s.endpoints(ctx, o.viaLeader)
@@ -105,8 +107,9 @@ func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, er
 	return out, err
 }
 
-// measure runs rounds of a cell until o.pairs of them are undisturbed by other programs. After
-// o.retries extra rounds, it settles for the least disturbed ones.
+// measure repeats benchmark case c on all systems until o.pairs rounds have run without
+// interference from other programs. After o.retries extra rounds, it returns the rounds with the
+// least interference.
 func measure(ctx context.Context, o *options, systems []*system, c cell, progress func(string)) ([]round, error) {
 	var rounds []round
 	calm := 0
@@ -150,7 +153,8 @@ func median[T ~int64 | ~float64](v []T) T {
 	return (v[n/2-1] + v[n/2]) / 2
 }
 
-// line is one row of the report: a system's results in one cell, as medians over the rounds.
+// line is one row of the report: a system's results in one benchmark case, as medians over the
+// rounds.
 type line struct {
 	cell         cell
 	system       string

@@ -14,16 +14,17 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// The generated files, relative to the manual's directory.
+// These are the paths of the generated files, relative to the docs directory.
 const (
 	pageFile  = "performance.md"
 	chartFile = "images/performance.svg"
 )
 
-// generated matches a generated part of the page, with its markers.
+// generated matches a generated section of docs/performance.md, including the HTML comments that
+// mark its start and end.
 var generated = regexp.MustCompile(`(?s)<!--figures:([a-z-]+)-->\n.*?<!--/figures-->`)
 
-// render generates the page's tables and the chart from the saved results.
+// render generates the tables in docs/performance.md and the chart from the saved results.
 func render(docs string) error {
 	all, err := loadResults(docs)
 	if err != nil {
@@ -45,7 +46,7 @@ func render(docs string) error {
 	return nil
 }
 
-// generate returns the contents that the page and the chart should have, by file name.
+// generate returns the up-to-date contents of the performance page and the chart, by file name.
 func (all *results) generate(docs string) (map[string]string, error) {
 	if missing := all.missing(); len(missing) > 0 {
 		return nil, fmt.Errorf("%s lacks the groups %s; run make figures", resultsFile, strings.Join(missing, ", "))
@@ -64,7 +65,8 @@ func (all *results) generate(docs string) (map[string]string, error) {
 	return map[string]string{pageFile: page, chartFile: chart}, err
 }
 
-// part returns the text between the markers with the given name.
+// part returns the Markdown for the named generated section of the performance page: a table, or
+// the description of the setup.
 func (all *results) part(name string) (string, error) {
 	if s := all.Setup; name == "setup" {
 		return fmt.Sprintf("kvd %.8s (%s) and etcd %s on %s: %s, %d cores, %d GiB of memory.\n",
@@ -116,10 +118,11 @@ func (all *results) date() (latest string) {
 	return latest
 }
 
-// clearlyWorse is the factor from which a difference is more than noise.
+// clearlyWorse is the factor by which kvd must be worse than etcd for the difference to count as
+// more than noise.
 const clearlyWorse = 1.2
 
-// losses describes the figures in which kvd is clearly worse than etcd.
+// losses returns a message for each saved result in which kvd is clearly worse than etcd.
 func (all *results) losses() (notes []string) {
 	for _, group := range groupNames() {
 		saved := all.Groups[group].Figures

@@ -1,23 +1,26 @@
 package main
 
-// row selects a saved figure for a table or the chart.
+// row is one row of a published table or of the chart: a label, and the group and name of the saved
+// result to show.
 type row struct{ label, group, figure string }
 
 // pageTable is a generated table of docs/performance.md.
 type pageTable struct {
 	heading string
-	// bothShardCounts shows kvd with 1 and with 8 shards. The rows' figures then name no system.
+	// bothShardCounts gives the table columns for kvd with 1 shard and with 8 shards. The result
+	// names in rows then omit the system prefix, such as "kvd/8: ".
 	bothShardCounts bool
 	rows            []row
 }
 
-// The last parts of the names of request cells' figures.
+// These suffixes complete the name of a request benchmark's saved result, as in "put" + throughput.
 const (
 	throughput = ", 100 clients, per second"
 	latency    = ", 1 clients, p50, ms"
 )
 
-// pageTables maps the name in a marker to its table.
+// pageTables defines the generated tables of docs/performance.md, keyed by the NAME in the page's
+// <!--figures:NAME--> markers.
 var pageTables = map[string]pageTable{
 	"throughput": {"Per second", true, []row{
 		{"Get", "requests", "get" + throughput},

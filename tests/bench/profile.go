@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// profileCell runs a cell once more on every system and takes a CPU profile and then a heap
-// profile of each member. For kvd's puts, it also prints the serial stages.
+// profileCell runs benchmark case c once more on every etcd and kvd cluster, and takes a CPU
+// profile and then a heap profile of each member. For kvd's puts, it also prints the CPU time of
+// each serial [stage] of the request path.
 func profileCell(ctx context.Context, o *options, systems []*system, c cell) error {
 	if err := os.MkdirAll(o.profileDir, 0o755); err != nil {
 		return fmt.Errorf("making the directory of the profiles: %w", err)

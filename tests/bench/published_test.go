@@ -10,7 +10,7 @@ import (
 // maxPageWords keeps docs/performance.md short enough to be read.
 const maxPageWords = 1500
 
-func TestPublishedPageAndChartMatchTheSavedResults(t *testing.T) {
+func TestPerformancePageAndChartMatchSavedResults(t *testing.T) {
 	all, err := loadResults(projectDocs)
 	if err != nil {
 		t.Fatal(err)

@@ -20,7 +20,7 @@ type report struct {
 	lines []line
 	notes []string
 	more  []string // cells that have a table of their own, in Markdown
-	// missed describes the floors that those tables miss.
+	// missed holds a message for each performance threshold that kvd missed in the tables in more.
 	missed  []string
 	figures figures
 }
@@ -99,7 +99,7 @@ func (l line) row() []string {
 	}
 }
 
-// add prints the lines of one cell.
+// add records and prints the results of one benchmark case.
 func (r *report) add(lines []line) {
 	r.lines = append(r.lines, lines...)
 	r.figures.addLines(lines)
@@ -122,7 +122,7 @@ func (r *report) print(lines []line) {
 	w.Flush()
 }
 
-// finish prints everything once more in one table.
+// finish prints the title and all result lines again, as one table.
 func (r *report) finish() {
 	fmt.Fprintln(r.out)
 	for _, t := range r.title {
@@ -157,10 +157,11 @@ func (r *report) markdown(path string) error {
 	return nil
 }
 
-// floorKept reports whether every line that has a floor meets it without errors.
+// floorKept reports whether all results meet their performance thresholds and no request failed.
 func (r *report) floorKept() bool { return len(r.failures()) == 0 }
 
-// failures describes each result that misses its floor, or in which requests failed.
+// failures returns a message for each result that misses its performance threshold, or in which
+// requests failed.
 func (r *report) failures() []string {
 	all := slices.Clone(r.missed)
 	for _, l := range r.lines {

@@ -29,7 +29,8 @@ func measureRestart(ctx context.Context, o *options, r *report, members int) err
 	return runRestart(ctx, &big, r, systems, "stop", "kill -9")
 }
 
-// runRestart measures the restart time of running systems after each way of ending them.
+// runRestart measures the restart time of running systems, once for each shutdown method in ways
+// ("stop" or "kill -9").
 func runRestart(ctx context.Context, o *options, r *report, systems []*system, ways ...string) error {
 	updates := min(restartUpdates, o.load.keys)
 	took := make([]map[string][]float64, len(systems))

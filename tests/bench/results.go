@@ -17,16 +17,16 @@ import (
 	"syscall"
 )
 
-// resultsFile is the name of the saved results in the manual's directory.
+// resultsFile is the name of the file in the docs directory that holds the saved results.
 const resultsFile = "figures.json"
 
-// results are the saved figures of one build on one machine.
+// results holds the saved benchmark results of one build on one machine.
 type results struct {
 	Setup  setup                  `json:"setup"`
 	Groups map[string]groupResult `json:"groups"`
 }
 
-// setup is what all saved groups must have in common.
+// setup identifies the binaries and the machine. All saved results must come from the same setup.
 type setup struct {
 	Commit    string `json:"commit"`
 	SHA256    string `json:"sha256"` // of kvd's binary
@@ -35,7 +35,8 @@ type setup struct {
 	CPU       string `json:"cpu"`
 	Cores     int    `json:"cores"`
 	MemoryGiB int    `json:"memoryGiB"`
-	// Overrides is empty for figures that may be published.
+	// Overrides lists the flags that changed what was measured. Results may be published only if it
+	// is empty.
 	Overrides string `json:"overrides,omitempty"`
 }
 
@@ -91,7 +92,8 @@ func loadResults(docs string) (*results, error) {
 	return all, nil
 }
 
-// resume returns the results to which groups measured with the setup now can be added.
+// resume loads the saved results so that a run can add to them. It fails if their setup differs
+// from the current one (now). It returns empty results if fresh is set or nothing was saved.
 func resume(docs string, now setup, fresh bool) (*results, error) {
 	if _, err := os.Stat(docs); err != nil {
 		return nil, fmt.Errorf("-docs: %w", err)
@@ -111,7 +113,7 @@ func resume(docs string, now setup, fresh bool) (*results, error) {
 
 var indentedFigure = regexp.MustCompile(`\{\s+("etcd": [^,]+,)\s+("kvd": \S+)\s+\}`)
 
-// save replaces the file atomically. Each figure takes one line.
+// save atomically replaces the results file, with one metric per line.
 func (all *results) save(docs string) error {
 	text, err := json.MarshalIndent(all, "", "  ")
 	if err != nil {
@@ -129,8 +131,8 @@ func (all *results) missing() []string {
 	return slices.DeleteFunc(groupNames(), func(name string) bool { _, saved := all.Groups[name]; return saved })
 }
 
-// failures returns an error for each missed floor and each cell with failed requests, including
-// those of an earlier run.
+// failures returns an error for each missed performance threshold and each benchmark with failed
+// requests, including those saved by an earlier run.
 func (all *results) failures() (err error) {
 	for _, name := range groupNames() {
 		for _, note := range all.Groups[name].Failures {

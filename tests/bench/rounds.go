@@ -11,8 +11,8 @@ func (o *options) stores() []string {
 	return slices.DeleteFunc(slices.Clone(o.systems), func(s string) bool { return s == kindEmpty })
 }
 
-// takeTurns calls part for each system while the others are frozen. at is the system's index. The
-// round number n rotates which system goes first.
+// takeTurns calls part for each system in turn, while the processes of the other systems are
+// paused. at is the system's index. The round number n rotates which system goes first.
 func takeTurns(ctx context.Context, systems []*system, n int, part func(at int, s *system) error) error {
 	for i := range systems {
 		at := (i + n) % len(systems)

@@ -13,30 +13,29 @@ import (
 )
 
 const (
-	// settleLimit is how long a store may take to come to rest.
+	// settleLimit is how long a cluster may take to finish its background work.
 	settleLimit = 5 * time.Minute
-	// lookEvery is the time between two looks at a store that is to come to rest, calmLooks how
-	// many in a row must have found it at rest.
+	// lookEvery is the interval between checks of whether a cluster is idle. calmLooks is the
+	// number of consecutive checks that must find it idle.
 	lookEvery = time.Second
 	calmLooks = 3
 )
 
-// usage is what a cluster has used up to one moment: the CPU time of its members, and what they
-// have on disk.
+// usage holds the total CPU time and the disk space of a cluster's members at one moment.
 type usage struct {
 	cpu  time.Duration
 	disk int64
 }
 
-// calm tells whether members did nothing but wait between two looks: what they store kept its size,
-// and none used more than a tenth of a core on average.
+// calm reports whether the members were idle between two usage samples: their disk usage changed by
+// at most 0.1%, and they used at most a tenth of a core each on average.
 func calm(before, after usage, members int, between time.Duration) bool {
 	grown := max(after.disk-before.disk, before.disk-after.disk)
 	return grown <= before.disk/1000 && after.cpu-before.cpu <= between*time.Duration(members)/10
 }
 
-// settle waits until a cluster that was loaded or started has nothing more to do by itself, as to
-// compact what it stores. It gives up after settleLimit.
+// settle waits until a cluster has finished the background work, such as compactions, that follows
+// loading or starting it. It gives up after settleLimit.
 func (s *system) settle(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, settleLimit)
 	defer cancel()
@@ -78,7 +77,7 @@ func (s *system) usage() (u usage, err error) {
 	return u, err
 }
 
-// disk is what all members have on disk.
+// disk returns the total disk space that all members use, in bytes.
 func (s *system) disk() (sum int64, err error) {
 	for _, m := range s.cluster.Members {
 		n, err := allocated(m.DataDir)
@@ -90,8 +89,8 @@ func (s *system) disk() (sum int64, err error) {
 	return sum, nil
 }
 
-// allocated is the room that a directory takes on disk, as du counts it: the blocks of its files,
-// without holes, and those of a file with several names once. Files may come and go meanwhile.
+// allocated returns the disk space that a directory uses, as du counts it: holes in sparse files do
+// not count, and hard-linked files count once. Files may be created or deleted during the call.
 func allocated(dir string) (sum int64, err error) {
 	seen := map[uint64]bool{}
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
@@ -113,8 +112,9 @@ func allocated(dir string) (sum int64, err error) {
 	return sum, err
 }
 
-// cpuClock is the user and system time that a process has used, to the nanosecond; /proc tells it
-// to 10 ms, which an idle member takes a second to use.
+// cpuClock returns the user and system time that a process has used, with nanosecond resolution.
+// The 10 ms resolution of /proc is too coarse, because an idle member uses only about 10 ms per
+// second.
 func cpuClock(pid int) (time.Duration, error) {
 	const scheduled = 2 // the clock that counts what the scheduler gave; the kernel's CPUCLOCK_SCHED
 	var t unix.Timespec

@@ -11,13 +11,14 @@ import (
 
 const (
 	// sizeClients and sizeConns are the numbers of concurrent clients and of connections in the
-	// sizes cells.
+	// benchmarks that compare value sizes.
 	sizeClients = 100
 	sizeConns   = 10
 	// sizesBytes limits the data that is loaded before each value size is measured.
 	sizesBytes = 64 << 20
-	// Values of at least largeBytes use only largeClients clients, because a hundred clients would
-	// wait for seconds in any store. Their measurement lasts largeTimes as long.
+	// Values of at least largeBytes are written by only largeClients clients, because a hundred
+	// clients would wait for seconds in any store. The warm-up and the measurement are then longer
+	// by the factor largeTimes.
 	largeBytes   = 1 << 20
 	largeClients = 10
 	largeTimes   = 2

@@ -17,27 +17,31 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// snapshotSample is what one system did in one round of the snapshot cell.
+// snapshotSample holds the measurements of one system in one round of the snapshot benchmark.
 type snapshotSample struct {
-	// save and restore are how long each took, bytes the size of the file.
+	// save and restore are the times taken to save and to restore the snapshot. bytes is the size
+	// of the snapshot file.
 	save, restore time.Duration
 	bytes         int64
-	// memory is by how much the largest member grew above its idle memory while it saved without
-	// other load, tool the memory of the restoring program. Both are peaks.
+	// memory is the largest increase of any member's memory over its idle level, during a save
+	// without other load. tool is the peak memory of the program that restores the snapshot.
 	memory, tool int64
-	// calm and busy are p99 of a steady load of puts without and with a save beside it.
+	// calm is the p99 latency of a steady load of puts. busy is the same latency while snapshots
+	// are being saved.
 	calm, busy time.Duration
 }
 
 const (
-	// putters carry the steady load: enough of them that a slow answer delays nobody else's.
+	// putters is the number of goroutines that send the steady load of puts. There are enough that
+	// one slow response does not delay other puts.
 	putters = 64
 	// memoryEvery is how often the members' memory is read during a save.
 	memoryEvery = 10 * time.Millisecond
 )
 
-// measureSnapshot loads the same keys, with a second version of some, into all systems, and
-// measures saving (with etcdctl) and restoring (with etcdutl and kvctl).
+// measureSnapshot loads the same keys into all systems and overwrites some of them. It then
+// measures saving a snapshot with etcdctl, and restoring it with etcdutl (for etcd) or kvctl (for
+// kvd).
 func measureSnapshot(ctx context.Context, o *options, r *report, members int) error {
 	big := *o
 	big.load.keys = o.snapshotKeys
@@ -102,7 +106,8 @@ func runSave(ctx context.Context, o *options, r *report, systems []*system) erro
 	return nil
 }
 
-// snapshot takes one sample of a system.
+// snapshot measures one system's snapshot save and restore, and its put latency with and without
+// concurrent saves.
 func (s *system) snapshot(ctx context.Context, o *options) (out snapshotSample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
@@ -174,8 +179,8 @@ func (s *system) save(ctx context.Context, o *options, file string) (time.Durati
 	return time.Since(began), nil
 }
 
-// watchMemory watches the resident memory of processes until the returned function is called, which
-// tells by how much the one that grew most did.
+// watchMemory samples the resident memory of the processes until stop is called. stop returns the
+// largest increase of any process over its initial memory.
 func watchMemory(pids []int) (stop func() int64, err error) {
 	idle := make([]int64, len(pids))
 	for i, pid := range pids {
@@ -209,8 +214,8 @@ func watchMemory(pids []int) (stop func() int64, err error) {
 	}, nil
 }
 
-// steadyLoad puts keys at a steady rate while beside runs, and returns p99 of the time from when
-// each was due to its answer.
+// steadyLoad puts keys at a steady rate while the function beside runs. It returns the p99 latency,
+// measured from each put's scheduled time to its response.
 func (s *system) steadyLoad(ctx context.Context, o *options, beside func(context.Context) error) (time.Duration, error) {
 	cli, err := s.cluster.Client(s.cluster.Members[0])
 	if err != nil {
@@ -245,8 +250,8 @@ func (s *system) steadyLoad(ctx context.Context, o *options, beside func(context
 	return all.quantile(0.99), err
 }
 
-// putSteadily is one of the putters, whose puts are due every so often. What is due before began
-// counts as warming up.
+// putSteadily runs one goroutine of the steady load. It sends puts at the interval every until stop
+// is closed. Puts that are scheduled before began are the warm-up, and are not recorded in h.
 func putSteadily(ctx context.Context, cli *clientv3.Client, p int, o *options, value string,
 	began time.Time, every time.Duration, stop <-chan struct{}, h *histogram) error {
 	due := time.Now().Add(every * time.Duration(p) / putters)
@@ -268,8 +273,8 @@ func putSteadily(ctx context.Context, cli *clientv3.Client, p int, o *options, v
 	}
 }
 
-// snapshotTable is the report in Markdown: medians, and medians of the ratios to etcd within the
-// rounds.
+// snapshotTable returns the snapshot results as a Markdown table, with each system's medians and
+// the medians of its per-round ratios to etcd.
 func snapshotTable(o *options, systems []*system, took [][]snapshotSample, members int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Snapshots of %d members with %d keys of %d bytes and %d updates, medians of %d; p99 of %d puts/s, alone and while snapshots are saved. "+

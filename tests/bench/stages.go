@@ -16,9 +16,10 @@ import (
 // through. Its CPU time per request limits the throughput, however many cores the machine has.
 type stage struct {
 	name string
-	// function matches a function that is on every stack of the stage.
+	// function matches the name of a function that appears in every stack trace of the stage.
 	function *regexp.Regexp
-	// each returns the number of goroutines that run the stage on a member with that many peers.
+	// each returns the number of goroutines that run the stage on one member, given the number of
+	// other members.
 	each func(others int) int
 }
 

@@ -11,19 +11,21 @@ import (
 	"time"
 )
 
-// projectDocs is the manual's directory, relative to this module.
+// projectDocs is the path of the docs directory, relative to this module.
 const projectDocs = "../../docs"
 
-// suiteOptions are the flags that measure the groups instead of -cells.
+// suiteOptions holds the flags for running the predefined benchmark groups instead of the
+// benchmarks that -cells names.
 type suiteOptions struct {
 	figures, floors, render, fresh, quick bool
 	groups                                []string
 	docs                                  string
-	// overrides are the given flags that change what the groups measure.
+	// overrides lists the flags on the command line that change what is measured.
 	overrides []string
 }
 
-// neutralFlags do not change what the groups measure.
+// neutralFlags lists the flags that do not change what is measured, and so are allowed for
+// published results.
 var neutralFlags = strings.Fields("figures groups fresh docs dir kvd kvctl etcd etcdctl etcdutl etcd-tool retries gate")
 
 // parse adds the suite's flags to fs, and parses args.
@@ -57,7 +59,7 @@ func (s *suiteOptions) parse(fs *flag.FlagSet, args []string) error {
 	return nil
 }
 
-// runSuite measures the groups. A group that fails does not stop the others.
+// runSuite runs the predefined benchmark groups. A group that fails does not stop the others.
 func runSuite(ctx context.Context, o *options, args []string) error {
 	s := o.suite
 	if s.figures && len(s.overrides) > 0 && s.docs == projectDocs {
@@ -112,8 +114,8 @@ func runSuite(ctx context.Context, o *options, args []string) error {
 	return failed
 }
 
-// measure adds the selected groups to the results, and saves each one if the options ask for
-// figures. It skips a saved group unless the options name it.
+// measure runs the selected benchmark groups and adds their results to all. With -figures, it saves
+// the results after each group. It skips a group that is already saved, unless -groups names it.
 func (all *results) measure(ctx context.Context, s suiteOptions, selected []group, measure func(group) (*report, error)) (failed error) {
 	for _, g := range selected {
 		if _, saved := all.Groups[g.name]; saved && s.groups == nil {

@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// needsStrace reports whether err only says that this machine cannot run the cloud profile.
+// needsStrace reports whether err only means that strace, which -cloud needs, is not installed.
 func needsStrace(err error) bool { return errors.Is(err, exec.ErrNotFound) }
 
-func TestGateMeasuresEveryCellWithAFloor(t *testing.T) {
+func TestPerformanceGateRunsEveryBenchmarkWithAThreshold(t *testing.T) {
 	selected, err := selectGroups(nil, true)
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestGateMeasuresEveryCellWithAFloor(t *testing.T) {
 	}
 }
 
-func TestAllStepsHaveValidFlags(t *testing.T) {
+func TestAllBenchmarkStepsHaveValidFlags(t *testing.T) {
 	for _, g := range groups {
 		for _, s := range g.steps {
 			for _, args := range [][]string{nil, strings.Fields(quickFlags)} {
@@ -67,10 +67,10 @@ func TestAllStepsHaveValidFlags(t *testing.T) {
 	}
 }
 
-func TestInterruptedRunContinuesWithTheSameBuildOnly(t *testing.T) {
+func TestInterruptedBenchmarkResumesOnlyWithTheSameBuild(t *testing.T) {
 	s, build := suiteOptions{figures: true, docs: t.TempDir()}, setup{Commit: "abcdef0", SHA256: "1"}
 	var ran []string
-	// run measures the first three groups. The second one misses a floor.
+	// run measures the first three groups. The second group misses a performance threshold.
 	run := func(failing string) (*results, error) {
 		all, err := resume(s.docs, build, false)
 		if err != nil {
@@ -111,7 +111,7 @@ func TestInterruptedRunContinuesWithTheSameBuildOnly(t *testing.T) {
 	}
 }
 
-func TestCellWithFailedRequestsFailsTheGateAndHasNoFigures(t *testing.T) {
+func TestBenchmarkWithRequestErrorsFailsAndSavesNoResults(t *testing.T) {
 	c := cell{op: "put", clients: 100, floor: noFloor}
 	for failed, want := range map[int64]bool{0: true, 1: false} {
 		r := &report{out: io.Discard, figures: figures{}}
@@ -122,9 +122,9 @@ func TestCellWithFailedRequestsFailsTheGateAndHasNoFigures(t *testing.T) {
 	}
 }
 
-func TestShortRunsCannotBePublished(t *testing.T) {
+func TestShortenedBenchmarkRunsCannotBePublished(t *testing.T) {
 	for _, flag := range []string{"-quick", "-pairs=1"} {
-		// The missing binary ends the run even if the check does not.
+		// The binaries do not exist, so no benchmark starts even if the flag is wrongly accepted.
 		err := run(t.Context(), []string{"-figures", flag, "-groups=sizes", "-dir", t.TempDir(), "-etcd=missing", "-kvd=missing"})
 		if err == nil || !strings.Contains(err.Error(), "cannot be measured with "+flag) {
 			t.Errorf("%s: %v", flag, err)
@@ -132,7 +132,7 @@ func TestShortRunsCannotBePublished(t *testing.T) {
 	}
 }
 
-func TestRenderReplacesOnlyTheMarkedParts(t *testing.T) {
+func TestRenderReplacesOnlyMarkedSectionsOfPerformancePage(t *testing.T) {
 	docs, all := t.TempDir(), &results{Groups: map[string]groupResult{}}
 	for _, name := range groupNames() {
 		all.Groups[name] = groupResult{Figures: figures{}}
@@ -154,7 +154,8 @@ func TestRenderReplacesOnlyTheMarkedParts(t *testing.T) {
 		!strings.HasPrefix(page, "before\n<!--figures:recovery-->\n") || !strings.HasSuffix(page, "<!--/figures-->\nafter\n") {
 		t.Errorf("%v:\n%s", err, page)
 	}
-	// The same ratio is a loss in the first panel, and a gain in the second.
+	// kvd's lower value is worse in the chart's first panel (throughput), and better in the second
+	// (time and memory).
 	if got := strings.Count(files[chartFile], `class="worse"`); got != len(chartPanels[0].rows) {
 		t.Errorf("%d bars are marked as worse", got)
 	}

@@ -39,7 +39,7 @@ const (
 // loadingTime is the time allowed for loading one key, from which the startup timeout is computed.
 const loadingTime = 200 * time.Microsecond
 
-// startSystem starts a cluster and fills it with the keys that all cells read and overwrite.
+// startSystem starts a cluster and fills it with the keys that the benchmarks read and overwrite.
 func startSystem(ctx context.Context, o *options, name, kind string, shards, members int) (*system, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute+time.Duration(o.load.keys*max(1, o.load.versions))*loadingTime)
 	defer cancel()
@@ -242,8 +242,8 @@ func (s *system) kvctl(ctx context.Context, o *options, args ...string) ([]byte,
 	return s.cluster.Kvctl(ctx, o.kvctl, append(o.clientFlags(), args...)...)
 }
 
-// thaw resumes a frozen system, and waits until every member serves a write and a linearizable
-// read.
+// thaw resumes the paused processes of a system, and waits until every member serves a write and a
+// linearizable read.
 func (s *system) thaw(ctx context.Context) error {
 	if err := s.cluster.ResumeAll(); err != nil {
 		return err

@@ -14,7 +14,8 @@ type column[S any] struct {
 	ratio bool
 }
 
-// medianRatio is the median of the ratios within each round.
+// medianRatio divides the column's value in each of rounds by its value in the same round of base,
+// and returns the median of these ratios.
 func (c column[S]) medianRatio(rounds, base []S) float64 {
 	var ratios []float64
 	for n, sample := range rounds {

@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestTableComputesRatiosPerRound(t *testing.T) {
+func TestResultTableShowsMedianOfPerRoundRatiosToEtcd(t *testing.T) {
 	systems := []*system{{name: "kvd/1", kind: kindKvd}, {name: "etcd", kind: kindEtcd}}
 	took := [][]float64{{1, 40, 9}, {2, 10, 3}}
 	columns := []column[float64]{

@@ -36,8 +36,8 @@ func (f *frame) key(at int) []byte {
 // answer records only the encoded length of a response, which is enough to detect an empty one.
 type answer struct{ size int }
 
-// watchBatch calls event for every event of a watch response while it is being decoded; value is
-// valid only during the call.
+// watchBatch is the decoding target for one watch response. Decoding calls event for each event
+// that has a value. The value is valid only during that call.
 type watchBatch struct {
 	event   func(watchID int64, value []byte)
 	at      time.Time // when it arrived
@@ -114,7 +114,8 @@ func (w *watchBatch) decode(b []byte) error {
 	})
 }
 
-// fields calls fn for every field of an encoded message: n for varints, data for bytes.
+// fields calls fn for every field of an encoded protobuf message. fn receives the value of a varint
+// field in n, and the contents of a length-delimited field in data.
 func fields(b []byte, fn func(num protowire.Number, n uint64, data []byte) error) error {
 	for len(b) > 0 {
 		num, typ, l := protowire.ConsumeTag(b)

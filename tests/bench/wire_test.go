@@ -10,8 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// TestFramesDecodeAsEtcdRequests decodes what the generator sends with etcd's own types.
-func TestFramesDecodeAsEtcdRequests(t *testing.T) {
+// TestLoadGeneratorEncodesValidEtcdRequests checks that etcd's own protobuf types can decode the
+// requests that the load generator encodes by hand.
+func TestLoadGeneratorEncodesValidEtcdRequests(t *testing.T) {
 	f, keyAt, valueAt := putFrame([]byte("aaa"), make([]byte, 300))
 	copy(f.bytes[keyAt:], "xyz")
 	copy(f.bytes[valueAt:], "value")
@@ -41,7 +42,7 @@ func TestFramesDecodeAsEtcdRequests(t *testing.T) {
 	}
 }
 
-func TestWatchBatchSeesEveryEvent(t *testing.T) {
+func TestWatchResponseDecoderReportsEveryPutValue(t *testing.T) {
 	b, err := proto.Marshal(&etcdserverpb.WatchResponse{
 		Header:  &etcdserverpb.ResponseHeader{Revision: 9},
 		WatchId: 7,
@@ -115,7 +116,7 @@ func TestServerCodecAgreesWithProtobuf(t *testing.T) {
 	}
 }
 
-func TestTxnFrameDecodesAsOnePutPerKey(t *testing.T) {
+func TestEncodedTxnRequestHasOnePutPerKey(t *testing.T) {
 	f, at := txnFrame(3, 5)
 	for i, k := range at {
 		setKey(f.bytes[k:], 7*i)
