@@ -208,11 +208,15 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 			}
 		},
 	})
-	if err == nil && answer == nil {
+	if err != nil {
+		// After a canceled wait, the change may still be writing answer.
+		return nil, err
+	}
+	if answer == nil {
 		// The lease expired before the renewal was applied.
 		return nil, s.awaitGone(ctx, l)
 	}
-	return answer, err
+	return answer, nil
 }
 
 // alive returns "lease not found" if the lease is gone or is being revoked. A keep-alive calls it

@@ -1,6 +1,9 @@
 package lessor
 
 import (
+	"context"
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,4 +94,29 @@ func TestLeaseDeletedAndRegrantedInOneBatchGetsFullTTL(t *testing.T) {
 		require.Equal(t, testTTL, remaining(l.record), "the checkpoint was for the earlier lease")
 		<-old.gone
 	})
+}
+
+// plainErrors is an owner that returns the cause of an unknown outcome unchanged.
+type plainErrors struct{ Tenure }
+
+func (plainErrors) Ambiguous(cause error) error { return cause }
+
+// The race detector checks that the call does not read the result of its change, which another
+// goroutine still writes.
+func TestKeepAliveThatIsCanceledLeavesItsRenewalRunning(t *testing.T) {
+	s, l := agedLease(t)
+	s.env.Tenure = plainErrors{}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	var applying sync.WaitGroup
+	applying.Go(func() {
+		for !s.next() {
+			runtime.Gosched()
+		}
+	})
+	answer, err := s.keepAlive(ctx, testLease)
+	applying.Wait()
+	require.ErrorIs(t, err, context.Canceled)
+	require.Nil(t, answer)
+	require.Equal(t, testTTL, remaining(l.record))
 }
