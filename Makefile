@@ -357,7 +357,7 @@ lint: $(TOOLS)/staticcheck $(TOOLS)/buf ## Run gofmt, go vet, staticcheck, buf l
 .PHONY: generate
 generate: $(TOOLS)/buf $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## Regenerate protobuf code, the reference pages, the dashboard and the console bundle.
 	cd proto && ../$(TOOLS)/buf generate
-	go test -count=1 ./server/config ./cmd/kvctl ./placement/clusterstate -run '^Test(Configuration|Reference|Settings)Page$$' -update
+	go test -count=1 ./server/config ./cmd/kvctl ./placement/clusterstate -run '^Test(ConfigurationDocMatchesFlagTable|ReferencePage|SettingsPage)$$' -update
 	cd packaging/monitoring && go run .
 	$(MAKE) console
 
