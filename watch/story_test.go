@@ -29,7 +29,7 @@ import (
 //	restore id=N                           the replica skips to its log's end by a snapshot
 //	close id=N                             stop the local replica
 //	compact rev=R                          compact all stores
-//	break id=N / mend id=N                 make the store unreadable / readable
+//	break id=N / repair id=N               make the store unreadable / readable
 //	watch s=S id=N key=K [end=E] [rev=R] [prev] [fragment] [progress] [noput] [nodelete]
 //	cancel s=S id=N
 //	progress s=S / tick s=S
@@ -118,7 +118,7 @@ func (st *story) run(t *testing.T, d *datadriven.TestData) string {
 		for _, s := range st.shards {
 			s.compacted = rev
 		}
-	case "break", "mend":
+	case "break", "repair":
 		st.shards[id].broken = d.Cmd == "break"
 		st.hub.wakeGroups()
 	case "watch":

@@ -62,13 +62,13 @@ func lockPorts(ctx context.Context) (unlock func(), err error) {
 const (
 	firstPort = 20000
 	ports     = 25
-	// portPatience is how long to wait for other programs to release the ports.
-	portPatience = time.Minute
+	// portTimeout is how long to wait for other programs to release the ports.
+	portTimeout = time.Minute
 )
 
 // awaitPorts waits until all ports that etcd's tests need are free.
 func awaitPorts(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, portPatience, errors.New("another program listens there"))
+	ctx, cancel := context.WithTimeoutCause(ctx, portTimeout, errors.New("another program listens there"))
 	defer cancel()
 	for port := firstPort; port < firstPort+ports; port++ {
 		for {

@@ -24,9 +24,9 @@ const (
 	loudWrites  = 100
 	// passEvery is the interval at which a neighboring tenant is created, corrupted and deleted.
 	passEvery = time.Second
-	// callPatience limits the time to create, corrupt and delete one neighboring tenant. The calls
+	// callTimeout limits the time to create, corrupt and delete one neighboring tenant. The calls
 	// could otherwise block, because tests stop members and cause loss of quorum.
-	callPatience = 5 * time.Second
+	callTimeout = 5 * time.Second
 )
 
 // neighbours runs the noisy tenant and the short-lived tenants until ctx ends. They all write the
@@ -69,7 +69,7 @@ func (m *member) shout(ctx context.Context, admin kvdpb.TenantAdminClient) error
 // pass creates a tenant, corrupts its SST files and makes it read them, and then deletes and purges
 // the tenant.
 func (m *member) pass(ctx context.Context, admin kvdpb.TenantAdminClient, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	made, err := admin.Create(ctx, &kvdpb.TenantCreateRequest{Name: name})
 	if err != nil {
