@@ -15,9 +15,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". From the next release on, these
 // names are covered by the compatibility guarantee.
-var apiExceptions = map[string]string{
-	"shard/latch.Manager.TryAdd": "it needs the private state of a released type",
-}
+var apiExceptions = map[string]string{}
 
 func TestNewExportedNamesAreOnlyInInternalPackages(t *testing.T) {
 	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {

@@ -61,6 +61,9 @@ func _[_ any]() {
 	var _ interface{ HasWriter(keyspace.Span) bool } = new(latch.Manager)
 	var _ interface{ Release(*latch.Guard) } = new(latch.Manager)
 	var _ interface {
+		TryAdd(*latch.Guard, []latch.Latch) bool
+	} = new(latch.Manager)
+	var _ interface {
 		WaitWriters(*latch.Guard, []keyspace.Span, latch.Waiter) latch.Status
 	} = new(latch.Manager)
 }
