@@ -69,7 +69,7 @@ var groups = []group{
 	// from other programs, so every round would be repeated.
 	{name: "cloud", clusters: "-cloud -retries 0 -shards 1,8 -keys 5000", steps: []step{
 		{flags: "-cells get,put-hot"},
-		{flags: "-cells put", floor: cloudPutFloor},
+		{flags: "-cells put -pairs 7", floor: cloudPutFloor},
 		{flags: "-cells txn-far2,txn-hot -shards 8", floor: evenFloor},
 	}},
 	{name: "five-members", clusters: "-members 5 -shards 8 -keys 5000", steps: basicSteps},
