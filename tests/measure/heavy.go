@@ -69,8 +69,10 @@ func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []str
 // heavyResult has the measurements for one kind of load.
 type heavyResult struct {
 	alone, nextToLight, nextToQuiet loadResult
-	// pair has the results of two equally busy tenants.
+	// pair has the results of two equally busy tenants. otherAlone is the baseline of the second
+	// one, which needs its own because a different member may own its shards.
 	pair                    [2]loadResult
+	otherAlone              loadResult
 	quietAlone, quietLoaded time.Duration
 	peakMemory              int64
 }
@@ -78,7 +80,11 @@ type heavyResult struct {
 // ratio compares a throughput with that of the busy tenant alone.
 func (h *heavyResult) ratio(r loadResult) float64 { return r.Rate / h.alone.Rate }
 
-func (h *heavyResult) slowerOfPair() float64 { return min(h.ratio(h.pair[0]), h.ratio(h.pair[1])) }
+// slowerOfPair compares each of two busy tenants with its own throughput alone, and returns the
+// lower ratio.
+func (h *heavyResult) slowerOfPair() float64 {
+	return min(h.ratio(h.pair[0]), h.pair[1].Rate/h.otherAlone.Rate)
+}
 
 func (h *heavyResult) print(kind string) {
 	fmt.Printf("| %s | %.0f MiB/s | %.2f× | %.2f× | %.2f× | %.1f ms | %.1f ms | %d MiB |\n", kind, h.alone.Rate,
@@ -91,7 +97,7 @@ func (h *heavyResult) missedGoals() (missed error) {
 			missed = errors.Join(missed, fmt.Errorf(format, args...))
 		}
 	}
-	require(h.alone.Rate > 0, "the busy tenant completed nothing on its own")
+	require(h.alone.Rate > 0 && h.otherAlone.Rate > 0, "a busy tenant completed nothing on its own")
 	require(h.ratio(h.nextToLight) >= minNextToLight, "the throughput next to light tenants is below %.1f×", minNextToLight)
 	require(h.nextToLight.Refused == 0, "%d requests were rejected next to light tenants: %s", h.nextToLight.Refused, h.nextToLight.LastRefusal)
 	require(h.ratio(h.nextToQuiet) >= minNextToQuiet, "the throughput next to the quiet tenant is below %.1f×", minNextToQuiet)
@@ -129,6 +135,7 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 		{send(noisyTenant, &h.alone)},
 		{send(noisyTenant, &h.nextToLight), puts(quietTenant, lightInterval, new(time.Duration)), puts(otherTenant, lightInterval, new(time.Duration))},
 		{send(noisyTenant, &h.nextToQuiet), puts(quietTenant, quietInterval, &h.quietLoaded), func() error { return r.profileLoad(ctx, kind) }},
+		{send(otherTenant, &h.otherAlone)},
 		{send(noisyTenant, &h.pair[0]), send(otherTenant, &h.pair[1])},
 	}
 	var withFaulty time.Duration
