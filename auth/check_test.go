@@ -117,7 +117,7 @@ func TestEachKVRequestKindRequiresItsPermissions(t *testing.T) {
 
 // The key range that Caller.Around returns never extends to keys that the caller has no permission
 // for.
-func TestCallerAroundReturnsOnlyKeysThatTheCallerMayAccess(t *testing.T) {
+func TestPermittedRangeAroundKeyExcludesForbiddenKeys(t *testing.T) {
 	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.role("role")
@@ -139,7 +139,7 @@ func TestCallerAroundReturnsOnlyKeysThatTheCallerMayAccess(t *testing.T) {
 
 // Reads accept only tokens of the current auth revision. Writes and watches also accept a later
 // revision.
-func TestOldTokenIsRejectedAndFutureTokenIsRejectedOnlyForReads(t *testing.T) {
+func TestTokenRevisionMustNotBeStaleAndMustMatchExactlyForReads(t *testing.T) {
 	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.turn(true)

@@ -28,7 +28,7 @@ func (p waitingPlacement) Current(ctx context.Context) (ownership.Grant, error) 
 	return g, err
 }
 
-func TestWithoutQuorumOnlyOptedInRequestsUseLocalPermissions(t *testing.T) {
+func TestMemberWithoutQuorumAuthorizesOnlyRequestsThatNeedNoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, func(c *Config) {
 			c.Placement, c.RequestTimeout = waitingPlacement{c.Placement.(*fakePlacement)}, time.Minute
@@ -58,7 +58,7 @@ func TestWithoutQuorumOnlyOptedInRequestsUseLocalPermissions(t *testing.T) {
 	})
 }
 
-func TestLoginWithoutQuorumGivesNoAccessAfterPasswordChange(t *testing.T) {
+func TestTokenIssuedForOldPasswordIsRejectedOnceQuorumReturns(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	w.f.setCut(true)

@@ -52,8 +52,8 @@ var (
 	cores  = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 )
 
-// turn waits for a hashing slot and a core, and then runs f. It fails immediately if the queue is
-// full.
+// turn runs f, which computes a password hash, once both this hasher's concurrency limit and the
+// process-wide CPU limit allow it. It fails immediately if too many hashes are already queued.
 func (h *hasher) turn(ctx context.Context, f func()) error {
 	select {
 	case h.waiting <- struct{}{}:

@@ -175,8 +175,8 @@ func (s *Service) Changed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if on && !s.mu.on {
-		// The member has just learned that authentication is enabled. Treat that as a confirmation
-		// from the sequencer that its users and roles are current.
+		// This member has just learned that authentication is enabled, so treat its users and roles
+		// as if the sequencer had just confirmed that they are current.
 		s.contact.responded(s.cfg.Now(), true)
 	}
 	s.mu.on = on
@@ -203,8 +203,9 @@ func (s *Service) Run(ctx context.Context, check Check, do func(ctx context.Cont
 	return s.authorizeAndRun(ctx, check, do, false)
 }
 
-// RunConfirmed is Run for requests that never reach a shard. It compares the auth version with the
-// sequencer's before it calls do.
+// RunConfirmed is like Run, but for requests that never reach a shard. No shard can check such a
+// request's auth version, so RunConfirmed itself confirms the version with the sequencer before it
+// calls do.
 func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx context.Context) error) error {
 	return s.authorizeAndRun(ctx, check, do, true)
 }
@@ -272,9 +273,9 @@ func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.
 	return nil
 }
 
-// confirm asks the sequencer whether rules has the current auth version. If the sequencer is
-// unreachable, confirm still returns true in two cases: authentication is disabled on this member,
-// or the request may be served without quorum.
+// confirm asks the sequencer whether the given users and roles (rules) are still current. If the
+// sequencer is unreachable, confirm still returns true in two cases: authentication is disabled on
+// this member, or the request may be served without quorum.
 func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err error) {
 	timeout := s.cfg.RequestTimeout
 	if rules.Version() == 0 {

@@ -26,7 +26,8 @@ const (
 	// maxInUse limits the number of tokens whose last use is tracked. Using an untracked token does
 	// not extend it: it expires one TTL after it was issued.
 	maxInUse = 1 << 16
-	// extendStep is the granularity by which a token's expiry is extended.
+	// extendStep is the smallest extension of a token's expiry. Using a token leaves its expiry
+	// unchanged if it would move by less than this.
 	extendStep = time.Second
 	// maxTokenBytes is the maximum length of a token. Longer tokens are rejected without decoding.
 	maxTokenBytes = 4096

@@ -34,8 +34,8 @@ func Exempt(ctx context.Context) context.Context {
 	return withMark(ctx, mark{version: ownership.AuthExempt})
 }
 
-// Version returns the auth version under which a request was authorized, for shard.Request.Auth. It
-// is zero if authentication was disabled.
+// Version returns the version of the users and roles under which a request was authorized. Callers
+// pass it to the shard in shard.Request.Auth. It is zero if authentication was disabled.
 func Version(ctx context.Context) uint64 { return markOf(ctx).version }
 
 // IsOld reports whether an error means that a request was not executed because it was authorized
