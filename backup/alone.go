@@ -79,10 +79,14 @@ func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSou
 	return sources, p.check()
 }
 
-// completeTxns adjusts the sources so that the snapshot contains each cross-shard transaction
-// entirely or not at all. A partly received transaction cannot be left out if the history before it
-// has been compacted; the snapshot is then marked as defective. Even if writes are left out, the
-// snapshot keeps the highest revision number, so that a restored cluster does not reuse a revision.
+// completeTxns adjusts the replicas' readers so that the snapshot contains each cross-shard
+// transaction entirely or not at all.
+//
+// A transaction that this member has only partly received is normally left out. That is impossible
+// if the history before the transaction is compacted, so the snapshot is then marked as defective.
+//
+// The snapshot keeps the highest revision number even if writes are left out, so that a restored
+// cluster does not reuse a revision.
 func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crossshard.Commit, resolved, dropped int64) (err error) {
 	shards := make([]*shardTxns, len(sources))
 	for i, src := range sources {

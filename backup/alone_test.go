@@ -287,7 +287,7 @@ func TestSnapshotUsesLocalReplicasIfOneShardLacksQuorum(t *testing.T) {
 	})
 }
 
-func TestSnapshotEndsAtLaggingReplicaRevisionIfCommitListIsIncomplete(t *testing.T) {
+func TestSnapshotStopsAtSlowestReplicaIfOlderCommitsAreUnknown(t *testing.T) {
 	record := &kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants, Revision: 90}
 	x := decideTxns([]*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}, []crossshard.Commit{{Record: record, First: 90}})
 	require.EqualValues(t, 89, x.completeUpTo(0, 10))

@@ -46,9 +46,11 @@ type localTxns struct {
 	commits map[string]crossshard.Commit
 }
 
-// decideTxns finds the cross-shard transactions that are known to be committed. There are three
-// kinds of evidence: a replica has a commit record, the member's list of applied commits (ledger)
-// has an entry, or all participating shards have staged their writes for a parallel commit.
+// decideTxns finds the cross-shard transactions that are known to be committed. A transaction is
+// committed if any of the following is true:
+//   - A replica has its commit record.
+//   - It is in ledger, the member's list of applied commits.
+//   - It uses a parallel commit, and all participating shards have prepared their writes.
 func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *localTxns {
 	x := &localTxns{shards: shards, commits: map[string]crossshard.Commit{}}
 	for _, s := range shards {
@@ -100,9 +102,9 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 			switch applied := max(s.revision, resolved, 1); {
 			case applied >= c.Record.Revision || s.Prepared[id] != nil:
 			case applied < dropped:
-				// The replica is so far behind that the member's list of commits may not reach back
-				// to it. The replica may also lack unlisted transactions, so trust only the
-				// revisions that it has applied.
+				// This replica is so far behind that the member's list of recent commits may omit
+				// transactions that the replica lacks. Trust only the revisions that the replica
+				// has applied.
 				limit = min(limit, applied)
 			default:
 				limit = min(limit, max(applied, c.First-1))
@@ -112,10 +114,11 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	return limit
 }
 
-// checkedUpTo returns the last revision up to which the local replicas can be checked for
-// incomplete cross-shard transactions. The check uses the member's list of recent commits
-// (crossshard.Ledger). It is impossible beyond the revision of a replica that lags further than the
-// list reaches back. checkedUpTo returns math.MaxInt64 if no replica lags that far.
+// checkedUpTo returns the last revision up to which incomplete cross-shard transactions can be
+// detected in the local replicas. Detection relies on the member's list of recent commits
+// (crossshard.Ledger), which may lack entries up to the revision "dropped". If any replica is below
+// that revision, the result is the lowest revision of such a replica. Otherwise the result is
+// math.MaxInt64.
 func (x *localTxns) checkedUpTo(resolved, dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for _, s := range x.shards {

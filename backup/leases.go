@@ -37,7 +37,8 @@ type leaseCollector struct {
 const (
 	// goneTTL is the TTL, in seconds, given to leases that expired or were revoked during the save.
 	goneTTL = 5
-	// leaseBuffer limits the sorter's memory, and recentLeases the size of leaseCollector.recent.
+	// leaseBuffer is the memory limit for sorting leases, in bytes. recentLeases is the maximum
+	// number of lease IDs in the cache leaseCollector.recent.
 	leaseBuffer  = 1 << 20
 	recentLeases = 16 << 10
 )

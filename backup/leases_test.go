@@ -17,7 +17,7 @@ import (
 )
 
 // The saved leases are consistent with the saved keys, even if leases change during the save.
-func TestSavedLeasesMatchSavedKeys(t *testing.T) {
+func TestSnapshotIncludesLeaseOfEveryAttachedKey(t *testing.T) {
 	b, err := newLeaseCollector(filepath.Join(t.TempDir(), "leases"))
 	require.NoError(t, err)
 	record := func(id, ttl int64, revoking bool) {

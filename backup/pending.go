@@ -32,10 +32,10 @@ func (p pendingPart) txns() ([]command.Txn, error) {
 	return []command.Txn{{Revision: p.revision, Effects: effects, Subs: subs}}, nil
 }
 
-// pendingVersions returns the key versions that would be added to sn if the prepared writes in
-// parts were applied, up to revision upto. They are sorted as in mvcc.Snapshot.Versions. A prepared
-// transaction holds latches on its keys, so these versions are newer than any version of the same
-// key in sn.
+// pendingVersions returns the key versions that the given prepared transactions would write to the
+// store snapshot sn, up to the revision "upto". The result is sorted like mvcc.Snapshot.Versions.
+// Each result is newer than every version of its key in sn, because a prepared transaction blocks
+// other writes to its keys with latches.
 func pendingVersions(sn *mvcc.Snapshot, parts []pendingPart, upto int64) (all []mvcc.Version, _ error) {
 	for _, p := range parts {
 		txns, err := p.txns()

@@ -25,7 +25,7 @@ const (
 	// pinTimeout limits the total time, including retries, to get a consistent view of all shards
 	// at one revision. It is long enough for a failover or a split.
 	pinTimeout = 30 * time.Second
-	// attemptTimeout limits a single attempt to pin replicas for a snapshot.
+	// attemptTimeout limits a single attempt to open replicas for a snapshot.
 	attemptTimeout = 5 * time.Second
 	retryFirst     = 20 * time.Millisecond
 	retryMax       = time.Second
@@ -203,8 +203,8 @@ func (c *cancelingSource) close() {
 	c.cancel()
 }
 
-// check verifies that the sources cover the key space without gaps or overlaps, and that none is
-// compacted beyond the snapshot's revision.
+// check verifies that the opened replicas cover the key space without gaps or overlaps, and that
+// none is compacted beyond the snapshot's revision.
 func (p *pinned) check() error {
 	order := make([]int, len(p.sources))
 	for i := range order {

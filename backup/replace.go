@@ -18,9 +18,9 @@ type replacedDir struct {
 	dir         *datadir.Dir
 }
 
-// setAside renames the data directory at path to path.replaced, and returns nil if there is no such
-// directory. If an interrupted restore left a path.replaced behind, that directory is cleaned up
-// too.
+// setAside renames the data directory at path by appending ".replaced", so that a restore can take
+// its place. It returns nil if there is no data directory to replace. If an interrupted restore
+// left a ".replaced" directory behind, that directory is removed now or after the restore succeeds.
 func setAside(path string, discardTenants bool) (*replacedDir, error) {
 	r := &replacedDir{path: path, aside: filepath.Clean(path) + ".replaced"}
 	for _, dir := range []string{r.path, r.aside} {

@@ -140,8 +140,8 @@ func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey
 		go func() { verified <- r.VerifySum(ctx) }()
 	}
 	s, err := surveyFile(ctx, r, c.ShardBytes)
-	// Report a checksum mismatch in preference to a scan error, because corruption would be the
-	// cause of both.
+	// If both the checksum and the scan fail, report the checksum error. The file is corrupt, which
+	// also explains the scan error.
 	if err := cmp.Or(<-verified, err); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.File, err)
 	}

@@ -40,10 +40,10 @@ func (b *builder) readLeases(ctx context.Context) error {
 	})
 }
 
-// writeLeases writes each lease's record to the shard that stores the lease. It also removes the
-// leases that are not in the snapshot file from the stores' lease indexes. It must run after all
-// rows are imported. A record depends only on the file and the shard boundaries, so it is the same
-// on all members.
+// writeLeases writes each lease's record to the shard that stores the lease. It also cleans up each
+// store's lease index, by removing the leases that the snapshot file does not list. It must run
+// after all rows are imported. All members write the same records, because a record depends only on
+// the file and the shard boundaries.
 func (b *builder) writeLeases(ctx context.Context, imports []*mvcc.Import) error {
 	shards := b.cluster.Init.Shards
 	for _, id := range slices.Sorted(maps.Keys(b.leases)) {

@@ -355,7 +355,7 @@ func TestKeySamplerChoosesEvenlySizedShards(t *testing.T) {
 
 // Earlier releases split a large store at different keys by default, so their members must get
 // different IDs. A small store has one shard in every release.
-func TestRestoredClusterIDDependsOnShardSizeOnlyForLargeStores(t *testing.T) {
+func TestShardSizeAffectsRestoredClusterIDOnlyIfSnapshotIsLarge(t *testing.T) {
 	cfg := restoreConfig(t, snapshotFile(t, 3, &etcdfile.Contents{}, nil), "m1")
 	r, err := etcdfile.Open(cfg.File)
 	require.NoError(t, err)

@@ -41,8 +41,8 @@ func (it *item) set(v *mvcc.Version) (ok bool) {
 	return true
 }
 
-// appendItem encodes an item and appends it to dst, the Rows field of a RowsChunk message for
-// another member.
+// appendItem encodes a key version for transfer to another member, and appends it to dst. dst is
+// the Rows field of a RowsChunk message.
 func appendItem(dst []byte, it *item) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(it.row)))
 	dst = binary.AppendUvarint(dst, uint64(len(it.value)))
@@ -76,10 +76,11 @@ func takeItem(b []byte, it *item) (rest []byte, err error) {
 	return b[k+v:], nil
 }
 
-// filter selects the rows that belong in a snapshot. It keeps all rows above the compaction
-// revision, and each key's version as of that revision. Rows must arrive in key order, with each
-// key's newest version first. The filter also skips rows that arrive twice after a failover to
-// another replica.
+// filter selects the key versions (rows) that belong in a snapshot. It keeps all rows above the
+// compaction revision. For each key, it also keeps the version that was current at the compaction
+// revision. It skips rows that arrive twice after a failover to another replica.
+//
+// Rows must arrive in key order, with each key's newest version first.
 type filter struct {
 	compact, upto int64
 	// key, rev and sub are the key, revision and sub-revision of the previous row. The flag "base"
@@ -103,7 +104,7 @@ func (f *filter) take(it *item) (bool, error) {
 	case c > 0:
 		f.key, f.base, f.newest = append(f.key[:0], it.key...), false, true
 	case it.rev.Main > f.rev || (it.rev.Main == f.rev && it.rev.Sub >= f.sub):
-		// A duplicate: the previous source delivered this row before it failed.
+		// Skip this duplicate row. The previous replica already delivered it before the failover.
 		return false, nil
 	}
 	f.rev, f.sub = it.rev.Main, it.rev.Sub

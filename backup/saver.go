@@ -104,9 +104,9 @@ type Begun struct {
 	release func()
 }
 
-// Begin starts a snapshot at the current revision, by pinning a view of every shard. That needs a
-// response from every shard's owner. ctx must not end before the file is built. Begin returns
-// ResourceExhausted if too many snapshots are in progress.
+// Begin starts a snapshot at the current revision, by taking a fixed view of every shard. That
+// needs a response from every shard's owner. ctx must not end before the file is built. Begin
+// returns ResourceExhausted if too many snapshots are in progress.
 func (s *Saver) Begin(ctx context.Context) (*Begun, error) {
 	select {
 	case s.files <- struct{}{}:
@@ -211,8 +211,8 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 	}
 	for attempt := 0; ; attempt++ {
 		err := p.sources[i].read(ctx, f.key, p.compact, to)
-		// Do not fail over without quorum (p.alone), because another replica may have applied a
-		// different set of transactions.
+		// A snapshot without quorum (p.alone) never fails over to another replica, because that
+		// replica may have applied a different set of transactions.
 		if err == nil || ctx.Err() != nil || p.alone || !errors.Is(err, errSourceLost) || attempt == maxReopens {
 			return err
 		}

@@ -22,17 +22,17 @@ type source interface {
 	span() keyspace.Span
 	// compacted returns the first revision for which the source has complete history.
 	compacted() int64
-	// read passes the shard's leases to the sink, followed by the versions of all keys from the
-	// given start key on. It omits the history before the given compaction revision, which must not
-	// be below the result of compacted. read is called only once.
+	// read passes the shard's leases to the given sink, followed by the versions of all keys from
+	// the given start key on. It omits the history before the revision "compact". That revision
+	// must be at least the one that source.compacted returns. read is called only once.
 	read(ctx context.Context, start []byte, compact int64, to *sink) error
 	close()
 }
 
-// sink receives the leases and rows of a source.
+// sink holds the callbacks that receive a shard's leases and key versions during a snapshot.
 type sink struct {
-	// lease receives the lease records. They reflect approximately the time when the source was
-	// opened.
+	// lease receives each lease record. Leases have no revision, so the records show the leases as
+	// of roughly the time when the replica was opened for reading.
 	lease func(*kvdpb.LeaseRecord) error
 	// row receives rows in key order, with the newest version of each key first.
 	row func(*item) error
@@ -60,8 +60,8 @@ type localSource struct {
 	pin     *shard.Pinned
 	request pinRequest
 	// pending holds the writes of committed cross-shard transactions that the replica has not
-	// applied yet. They are read as if they were applied. It is set only for a snapshot without
-	// quorum, which always reads a shard from its first key.
+	// applied yet. The snapshot includes these writes as if they were applied. The field is set
+	// only for a snapshot without quorum. Such a snapshot always reads a shard from its first key.
 	pending []pendingPart
 }
 
@@ -143,7 +143,8 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 	if err != nil {
 		return nil, err
 	}
-	// The stream stays open after this function returns, so the source keeps the cancel function.
+	// Do not defer cancel, because the stream must stay open after this function returns. The
+	// returned source keeps the cancel function.
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := kvdpb.NewBackupClient(conn).Rows(ctx, &kvdpb.RowsRequest{
 		Shard: w.shard, Generation: w.generation, Applied: w.applied, Revision: w.revision, Start: start, CompactRevision: w.compact,

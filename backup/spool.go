@@ -12,8 +12,8 @@ import (
 // mergeBytes is the memory for read buffers that a snapshot holds while a client downloads it.
 const mergeBytes = 2 << 20
 
-// spool holds a snapshot's rows and leases on disk, and lists them in the order of the file. It
-// implements etcdfile.Source.
+// spool buffers a snapshot's rows and leases in temporary files. It returns them in the order that
+// etcd's snapshot format requires, and implements etcdfile.Source.
 type spool struct {
 	rows   *extsort.Sorter
 	leases *leaseCollector

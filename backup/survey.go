@@ -32,9 +32,9 @@ type change struct {
 }
 
 const (
-	// DefaultShardBytes is the approximate size of a restored cluster's shards. It equals the
-	// average shard size in a cluster that splits shards at 512 MiB, which is the smallest default
-	// of the split-bytes setting.
+	// DefaultShardBytes is the approximate size of a restored cluster's shards. It is the average
+	// shard size in a cluster that splits shards at 512 MiB. (The default of the split-bytes
+	// setting varies, and 512 MiB is its lowest value.)
 	DefaultShardBytes = 384 << 20
 	// legacyShardBytes was the default shard size of a restore up to cluster compatibility level 5.
 	// Tenant restores still use it: each host restores its own member of the tenant, and hosts that
