@@ -38,8 +38,9 @@ func tenantDir(name string, clusterID uint64) string {
 	return fmt.Sprintf("%s/%s-%016x", tenantsDir, name, clusterID)
 }
 
-// FormerTenants returns the timelines in a host cluster's backup that belong to tenants which are
-// not in present. The map key is the tenant's directory. id is the host cluster's backup ID.
+// FormerTenants lists the tenants' timelines in a host cluster's backup, except those of the
+// tenants given in the parameter "present". The map key is the tenant's directory. id is the host
+// cluster's backup ID.
 func FormerTenants(ctx context.Context, s store.Store, id uint64, present []*kvdpb.ArchiveTenant) (map[string][]*Catalog, error) {
 	skip := map[string]bool{}
 	for _, t := range present {
@@ -74,9 +75,9 @@ func IsTenantTarget(url string) bool {
 	return path.Base(path.Dir(url)) == tenantsDir
 }
 
-// ErrNoConfig means that the backup has no record of the cluster configuration. The release that
-// wrote the backup either did not record the configuration, or could store a base snapshot before
-// the first record.
+// ErrNoConfig means that the backup has no record of the cluster configuration. This happens with
+// backups from older releases. Some never recorded the configuration, and others could store a base
+// snapshot before they first recorded it.
 var ErrNoConfig = errors.New("the backup has no record of settings and tenants at that time")
 
 // ReadConfig returns the settings, rate limits and tenants that the cluster had at the time w.At.
@@ -93,10 +94,10 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		last = len(logs) - 1
 	}
 	at := w.At.UnixMilli()
-	// resumed is the configuration that a backup writer recorded when it started after w.At. It
-	// counts only if that writer's log begins before the requested point. If it differs from the
-	// configuration found for w.At, the time of the change is unknown, so the result is marked as
-	// uncertain.
+	// resumed is the configuration that a backup writer recorded at its startup, if it started
+	// after the requested time (w.At). It is set only if that writer's log begins before the
+	// requested point. If it differs from the configuration found for w.At, the time of the change
+	// is unknown. The result is then marked as uncertain.
 	var resumed *kvdpb.ArchiveConfig
 	read := func(l Log) error {
 		var inFile *kvdpb.ArchiveConfig

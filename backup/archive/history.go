@@ -20,9 +20,9 @@ type Place struct {
 	Keys *seal.Identities
 }
 
-// lostState decides whether to tolerate err, which says that changes to users, roles, leases or the
-// configuration are unreadable although all keys are readable. If the store has a LostState method
-// that returns nil, lostState returns nil and reading continues without those changes.
+// lostState decides whether to tolerate err. The error means that all keys are readable, but some
+// changes to users, roles, leases or the configuration are not. The store's optional LostState
+// method makes the decision. A nil result means that reading continues without those changes.
 func (p Place) lostState(err error) error {
 	if s, ok := p.Store.(interface{ LostState(error) error }); ok && err != nil {
 		return s.LostState(err)

@@ -20,9 +20,9 @@ const (
 	mergedSpan = time.Hour
 )
 
-// MergedRun marks a log file that was merged from a group returned by Mergeable. It takes the place
-// of the writer's random ID (Log.Run) in the file's name, and no backup writer uses it as its ID.
-// Only a file with this mark can replace log files that have no revisions.
+// MergedRun is a reserved writer ID (Log.Run) in the name of a log file. It marks a file that was
+// merged from a group that Mergeable returned. No real backup writer uses this ID. Log files that
+// have no revisions can be replaced only by a file with this ID.
 const MergedRun = math.MaxUint32
 
 // Mergeable returns groups of log files that can each be merged into one file. A group consists of
@@ -30,9 +30,9 @@ const MergedRun = math.MaxUint32
 // order, and stop at the first failure.
 func (c *Catalog) Mergeable(before time.Time) (groups [][]Log) {
 	all := c.inOrder()
-	// loose holds the log files that have no revisions and are not in any group to be merged yet. A
-	// merged file's name implies which of these files it contains. A group is therefore skipped if
-	// its name would cover such a file that is not in the group.
+	// loose holds the log files that have no revisions and do not belong to a group yet. Readers
+	// assume that a merged file contains every such file within the revisions and time in its name.
+	// Skip a group if that assumption would be false for its merged file.
 	loose := slices.DeleteFunc(slices.Clone(all), func(l Log) bool { return !l.Empty() })
 	var group []Log
 	size := int64(0)
@@ -71,8 +71,8 @@ func mergedName(group []Log, run uint32) Log {
 	return Log{From: group[0].From, To: last.To, Time: last.Time, Run: run}
 }
 
-// contains reports whether the merged log file l includes the given log file, which must have no
-// revisions. It decides from the file names alone.
+// contains reports whether the merged log file l includes another log file, "empty", which must
+// have no revisions. It decides from the file names alone.
 func (l Log) contains(empty Log) bool {
 	return empty.Run != MergedRun && l.From <= empty.From && empty.To <= l.To && sameSpan(l, empty) && !empty.Time.After(l.Time)
 }

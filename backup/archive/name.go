@@ -103,7 +103,7 @@ func parseRun(text string) (uint32, bool) {
 	return uint32(n), err == nil
 }
 
-// Line is one timeline of a cluster.
+// Line identifies a timeline, which is one unbroken sequence of revisions in a cluster's backup.
 type Line struct {
 	Cluster uint64
 	Number  int

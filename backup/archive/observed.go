@@ -24,9 +24,9 @@ type observations struct {
 
 	auth   *kvdpb.ArchiveAuth
 	authAt Moment
-	// resumed holds the users and roles that a backup writer recorded when it started after the
-	// restore point. If they differ from the restored users and roles, the change may have happened
-	// before the restore point, so the restore warns.
+	// resumed holds the users and roles that a backup writer recorded at its startup, if it started
+	// after the restore point. If they differ from the restored users and roles, the time of the
+	// change is unknown. The restore then warns that the change may precede the restore point.
 	resumed   *kvdpb.ArchiveAuth
 	resumedAt time.Time
 
@@ -34,8 +34,9 @@ type observations struct {
 	// late is a change to leases that the backup writer observed after the restore point, but that
 	// may have happened before it.
 	late datedLeases
-	// ttls holds, by lease ID, the TTLs from lease changes that are not applied. They are needed
-	// because a restored key may refer to a lease that the backup writer observed only later.
+	// ttls maps lease IDs to TTLs, taken from the lease changes that the restore does not apply. A
+	// restored key may need such a TTL, because the backup writer may have recorded the key's lease
+	// only after the restore point.
 	ttls map[int64]int64
 
 	// A state file is a log file that has no revisions but changes users, roles, leases or the
@@ -66,7 +67,8 @@ func (m Moment) compare(other Moment) int {
 	return cmp.Or(cmp.Compare(m.Revision, other.Revision), m.Time.Compare(other.Time))
 }
 
-// frame processes the next frame of a log file.
+// frame processes the next record of a log file, and collects its changes to users, roles and
+// leases.
 func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	if head := f.GetHead(); head != nil {
 		o.head = head
@@ -85,8 +87,9 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	at := Moment{block.Observed.GetRevision(), time.UnixMilli(block.Observed.GetAtMs())}
 	stale := at.compare(o.base) < 0
 	if block.Observed == nil {
-		// Log files from older releases do not date these changes. Those releases checked for
-		// changes once per log part, at most five seconds after the part's first revision.
+		// Older releases did not record when users, roles or leases changed, so assume the revision
+		// just before this section of the log file. Those releases checked for changes once per
+		// section, at most five seconds after its first revision.
 		at, stale = Moment{o.head.From - 1, l.Time}, false
 	}
 	applies := at.compare(o.point) <= 0
@@ -113,8 +116,8 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 
 // mayPrecede reports whether a change may have been made before the restore point, although the
 // backup writer observed it only afterward. An uncertainty of up to a second is ignored, because
-// recorded times are no more accurate than that. A change in a writer's first observation after it
-// starts may have been made at any earlier time.
+// recorded times are no more accurate than that. If the writer found the change on its first check
+// after startup, the change may have been made at any earlier time.
 func (o *observations) mayPrecede(seen *kvdpb.ArchiveObserved) bool {
 	at := o.point.Time
 	if at.IsZero() || seen == nil {

@@ -79,7 +79,7 @@ func TestResolveRejectsMissingOrAmbiguousRestorePoint(t *testing.T) {
 
 // A lease change that the backup writer observes just after the restore point may have happened
 // long before it.
-func TestRestoreDetectsLeaseChangesWhoseTimeIsUncertain(t *testing.T) {
+func TestLeaseChangeRecordedLateMayPrecedeRestorePoint(t *testing.T) {
 	o := newObservations(Base{Revision: 1}, 5, time.UnixMilli(20_000))
 	o.head = &kvdpb.ArchiveHead{From: 6}
 	require.True(t, o.mayPrecede(&kvdpb.ArchiveObserved{AtMs: 20_500, First: true}))

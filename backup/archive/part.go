@@ -31,7 +31,8 @@ type part struct {
 	kind byte
 	want []byte
 	sum  hash.Hash
-	// content reads the part's content and adds it to sum. left tracks the unread bytes.
+	// content reads this section of the log file, and feeds the bytes to the hash in the field
+	// "sum". left tracks how many bytes are unread.
 	content io.Reader
 	left    *io.LimitedReader
 }
@@ -74,8 +75,8 @@ func (r *partReader) damaged(format string, args ...any) error {
 	return fmt.Errorf("%s: %w: %s", r.name, ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-// next starts reading the next part. The previous part must have been read completely. It returns
-// io.EOF after the last part.
+// next starts reading the log file's next checksummed section (part). The previous section must
+// have been read completely. next returns io.EOF after the last section.
 func (r *partReader) next() (*part, error) {
 	var head [partHeader]byte
 	_, err := io.ReadFull(r.r, head[:])
@@ -102,7 +103,7 @@ func (r *partReader) next() (*part, error) {
 	return p, nil
 }
 
-// finish reads the rest of a part and verifies its length and checksum.
+// finish reads the rest of the log file section p, and verifies its length and checksum.
 func (r *partReader) finish(p *part) error {
 	if _, err := io.Copy(io.Discard, p.content); err != nil {
 		return r.damaged("%v", err)
@@ -122,7 +123,8 @@ func writePartHeader(b []byte, kind byte) {
 	copy(b[partHeader-sha256.Size:], sum[:])
 }
 
-// copyParts copies a file and verifies the checksums of its parts. It needs no private key.
+// copyParts copies a log file, and verifies the checksum of each of its sections. It needs no
+// private key.
 func copyParts(to io.Writer, content io.Reader, name string) error {
 	r := newPartReader(io.TeeReader(content, to), name)
 	for {

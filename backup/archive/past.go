@@ -57,7 +57,7 @@ func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	return p, err
 }
 
-// sort adds every version of the selected keys, up to w.Revision, to the sorter into.
+// sort adds every version of the selected keys, up to w.Revision, to the given sorter.
 func (w *Wanted) sort(ctx context.Context, files plan, base *etcdfile.Reader, into *extsort.Sorter) error {
 	add := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 || !w.has(rev, kv) {
@@ -111,8 +111,8 @@ func (p *Past) fill(ctx context.Context, sorted *extsort.Sorter) error {
 	return errors.Join(err, out.Flush())
 }
 
-// Page returns the next page of keys, or no keys at the end. If first is set, it starts from the
-// beginning, as the first call must.
+// Page returns the next page of keys, or no keys at the end. If the parameter "first" is true, Page
+// starts from the beginning. The first call must pass true.
 func (p *Past) Page(first bool) (keys []*kvdpb.HistoryKey, err error) {
 	if first {
 		if _, err := p.file.Seek(0, io.SeekStart); err != nil {

@@ -9,8 +9,11 @@ import (
 // a file expires when no restore to a point in the retention period would read it.
 
 // Obsolete returns the names of the files that are not needed to restore the given time or any
-// later time. Regardless of their age, it keeps the newest least+1 base snapshots, which are taken
-// daily, and their log files. That way a clock that runs ahead cannot make the whole backup expire.
+// later time.
+//
+// It always keeps a minimum number of the newest daily base snapshots, with their log files. That
+// number is the parameter "least" plus one. A clock that runs ahead therefore cannot make the whole
+// backup expire.
 func (c *Catalog) Obsolete(since time.Time, least int) []string {
 	return c.ObsoleteAvoiding(func(string) bool { return false }, since, least)
 }
@@ -60,10 +63,11 @@ func (c *Catalog) firstNeeded(since time.Time) Base {
 	return p.base
 }
 
-// Superseded reports whether c, a timeline that is no longer written, has expired. Two conditions
-// must hold. First, c ended before the given time. Second, the current timeline has stored more
-// base snapshots since then than the parameter "least". The second condition keeps a clock that
-// runs ahead from expiring c early.
+// Superseded reports whether c, a timeline that is no longer written, has expired. Both of these
+// conditions must hold:
+//   - c ended before the given time.
+//   - The number of base snapshots that the current timeline has stored since c ended exceeds the
+//     parameter "least". This keeps a clock that runs ahead from expiring c early.
 func (c *Catalog) Superseded(current *Catalog, since time.Time, least int) bool {
 	end, newer := c.Latest(), 0
 	for _, b := range current.Bases {

@@ -108,7 +108,7 @@ func (r *Reader) begin() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// open returns a reader that decrypts an encrypted part.
+// open returns a reader that decrypts an encrypted section of the log file.
 func (r *Reader) open(content io.Reader) (io.Reader, error) {
 	plain, err := r.keys.Reader(content)
 	switch {
@@ -149,8 +149,8 @@ func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// end finishes the current part of the log file. It checks the part's revisions and number of
-// changes against the end frame, and verifies the checksum.
+// end finishes the current section of the log file. It checks that the revisions and the number of
+// changes read match the section's end record, and verifies the checksum.
 func (r *Reader) end(end *kvdpb.ArchiveEnd) error {
 	if end.To < r.last || end.Changes != r.changes {
 		return r.damaged("the end of a part does not fit to its changes")

@@ -21,9 +21,9 @@ type Verified struct {
 	From, To int64
 	// Gaps are the revision ranges that are missing from the backup.
 	Gaps []GapError
-	// Files and Changes count the files and the key changes that were read. Hashes counts the
-	// successful comparisons of the replayed state with a hash that the cluster reported or with a
-	// base snapshot.
+	// Files and Changes count the files and the key changes that were read. Hashes counts the hash
+	// checks that passed. Each check compares the replayed keys with a base snapshot, or with a
+	// hash that the cluster reported.
 	Files, Changes, Hashes int
 	// Keys is the number of keys at revision To, and Sum is their hash as HashKV reports it.
 	Keys int
@@ -31,11 +31,14 @@ type Verified struct {
 }
 
 // Verify checks a timeline by reading it as a restore would and replaying its changes in memory. It
-// checks that every file is intact, that every change is consistent with the key's previous
-// version, and that the replayed state matches each base snapshot and each hash that the cluster
-// reported. Gaps are returned in the result, not as an error. After a corrupt or missing file,
-// Verify checks the remaining files and resumes the replay at the next base snapshot. dir holds
-// temporary copies of remote or encrypted snapshots.
+// checks that:
+//   - every file is intact;
+//   - every change is consistent with the key's previous version;
+//   - the replayed state matches each base snapshot, and each hash that the cluster reported.
+//
+// Gaps are returned in the result, not as an error. After a corrupt or missing file, Verify checks
+// the remaining files and resumes the replay at the next base snapshot. dir holds temporary copies
+// of remote or encrypted snapshots.
 func Verify(ctx context.Context, from Place, c *Catalog, dir string) (Verified, error) {
 	v := &verifier{ctx: ctx, from: from, c: c, dir: dir, sums: map[int64]uint32{}, read: map[Log]bool{}}
 	if len(c.Bases) == 0 {
@@ -74,8 +77,8 @@ type verifier struct {
 	dir  string
 	// state is the replayed state. It is nil after a gap or a bad file.
 	state *state
-	// sums maps revisions to the hash of the replayed state. It has an entry for each base snapshot
-	// and for the end of each part of a log file.
+	// sums maps revisions to the hash of the replayed keys. It has an entry for the revision of
+	// each base snapshot, and for the last revision of each section of a log file.
 	sums  map[int64]uint32
 	read  map[Log]bool
 	found Verified

@@ -41,9 +41,9 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// Gaps returns the ranges of revisions that cannot be restored although the log continues after
-// them, oldest first. A gap extends to the next base snapshot, or else to the last stored revision.
-// A snapshot that is merely newer than the end of the log does not create a gap.
+// Gaps returns the holes in the backup's log, as ranges of revisions that cannot be restored,
+// oldest first. A gap extends to the next base snapshot, or else to the last stored revision.
+// Revisions after the end of the log are not a gap, even if a newer snapshot exists.
 func (c *Catalog) Gaps() (gaps []GapError) {
 	logged := int64(0)
 	for _, l := range c.Logs {
@@ -125,8 +125,8 @@ func (c *Catalog) plan(revision int64, at time.Time) (plan, error) {
 		break // an older base snapshot would need the same missing log files
 	}
 	if i := slices.IndexFunc(c.Bases, func(b Base) bool { return b.Revision >= revision }); i >= 0 && at.IsZero() {
-		// Try a later base snapshot, whose history may still include the revision. The file name
-		// does not show that, so the caller checks the content.
+		// Fall back to a base snapshot at or after the revision, because the snapshot's history may
+		// still include that revision. The caller must open the snapshot to confirm this.
 		return plan{base: c.Bases[i], late: true}, nil
 	}
 	if first := c.Bases[0]; gap == nil {

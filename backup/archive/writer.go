@@ -38,11 +38,12 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Writer builds a log file of the continuous backup in memory. The file has a single part (see the
-// package documentation for the format).
+// Writer builds a log file of the continuous backup in memory. The file consists of a single
+// checksummed section, which the package documentation calls a part.
 type Writer struct {
 	file bytes.Buffer
-	// content receives the frames. It is either file or an encrypting writer on top of file.
+	// content receives the encoded records. It is either w.file itself, or a writer that encrypts
+	// the records into w.file.
 	content io.Writer
 	sealed  io.Closer
 	encoder *zstd.Encoder
@@ -139,9 +140,10 @@ func (w *Writer) Config(config *kvdpb.ArchiveConfig) error {
 }
 
 // Link records two timestamps that let a restore detect a missing state file. A state file is a log
-// file that has no revisions but changes users, roles or leases. If this file is a state file,
-// stateMs is the time in its name. If the last file that was stored and kept is a state file,
-// previousStateMs is the time in that file's name. See kvdpb.ArchiveEnd.
+// file that has no revisions but changes users, roles or leases. See kvdpb.ArchiveEnd.
+//   - stateMs is the time in this file's name, if this file is a state file.
+//   - previousStateMs is the time in the name of the previous log file that remains in the backup,
+//     if that file is a state file.
 func (w *Writer) Link(stateMs, previousStateMs int64) {
 	w.stateMs, w.previousStateMs = stateMs, previousStateMs
 }
