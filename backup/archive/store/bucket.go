@@ -228,8 +228,8 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 	return err
 }
 
-// Clean implements Store. It aborts old multipart uploads, because the server keeps their parts
-// until then.
+// Clean implements Store. It aborts old, unfinished multipart uploads, because the server keeps
+// their data until they are aborted.
 func (b *bucket) Clean(ctx context.Context, before time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel() // which ends the listing

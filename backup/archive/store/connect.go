@@ -165,8 +165,8 @@ func openBucketWith(ctx context.Context, t target.Target, timing timing, transpo
 		if err != nil {
 			return err
 		}
-		// Use dual-stack host names only if the endpoint has one. minio prefers them, but VPC
-		// endpoints do not serve them.
+		// Use dual-stack (IPv4 and IPv6) host names only if the configured endpoint is dual-stack.
+		// minio-go uses them by default, but AWS VPC endpoints do not serve them.
 		b.core.SetS3EnableDualstack(strings.Contains(c.endpoint.Host, ".dualstack."))
 		// Test access by listing one object. Unlike HeadBucket, that works under an access policy
 		// that is limited to the prefix.

@@ -50,7 +50,7 @@ func TestStalledUploadIsRetried(t *testing.T) {
 	})
 }
 
-func TestTemporaryS3AndSTSErrorsOnOpenCountAsTransient(t *testing.T) {
+func TestTemporaryS3AndSTSFailuresAreClassifiedAsRetryable(t *testing.T) {
 	m := newMockS3(t)
 	m.fail(slices.Repeat([]string{"503"}, fewAttempts)...)
 	_, err := m.open(t, "")

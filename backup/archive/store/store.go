@@ -41,7 +41,7 @@ var ErrMissing = fs.ErrNotExist
 // been listed.
 type UnreadableError struct {
 	Directories []string
-	// Err is the error of the first directory.
+	// Err is the error from the first directory that could not be read.
 	Err error
 }
 
