@@ -31,7 +31,8 @@ type Target struct {
 	// SSE requests server-side encryption: SSES3, SSEKMS, or empty for the bucket's default. KMSKey
 	// is the key for SSEKMS.
 	SSE, KMSKey string
-	// Credentials is WebIdentity, or empty for keys from the environment or the credentials file.
+	// Credentials selects how to authenticate to S3. It is the constant WebIdentity, or empty to
+	// use access keys from the environment or the AWS credentials file.
 	Credentials string
 }
 
