@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Format is the layout version that kvd writes to a data directory as long as the directory has no
-// cluster compatibility level above 0.
+// Format is the layout version of a data directory at cluster compatibility level 0. Directories at
+// higher levels have the layout version levelFormat.
 const Format = 1
 
 // levelFormat is the layout version of a data directory that records a cluster compatibility level.
@@ -226,7 +226,7 @@ func NewIncarnation() (uint64, error) {
 	if _, err := rand.Read(b[:]); err != nil {
 		return 0, fmt.Errorf("generate an incarnation ID: %w", err)
 	}
-	// Clear the top bit so that the number fits every encoding, and set the lowest bit so that it
-	// is never zero.
+	// Clear the top bit so that the ID also fits in a signed 64-bit integer. Set the lowest bit so
+	// that the ID is never zero.
 	return binary.BigEndian.Uint64(b[:])>>1 | 1, nil
 }
