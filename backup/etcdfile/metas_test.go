@@ -19,7 +19,7 @@ func TestFirstPageIsTheSameInEverySnapshot(t *testing.T) {
 
 // bbolt's next transaction must not overwrite the second meta page, which is the only one that
 // points to the rows until that transaction commits.
-func TestNextBoltTransactionPreservesSecondMetaPage(t *testing.T) {
+func TestWritingToSnapshotWithBoltLeavesSecondMetaPageIntact(t *testing.T) {
 	for _, n := range []int{1, 500, 3000} {
 		path := writeSample(t, n, true)
 		before, err := os.ReadFile(path)

@@ -51,7 +51,8 @@ const (
 type pages struct {
 	r    io.ReaderAt
 	size int64
-	// pageSize and count come from the active meta page.
+	// pageSize is the page size in bytes, and count is the number of pages. Both are read from
+	// bbolt's active meta page.
 	pageSize int64
 	count    uint64
 	root     uint64
@@ -225,8 +226,8 @@ func (q page) row(i int) (key, value []byte, bucket bool, err error) {
 	if key, err = q.slice(at, pos, ksize); err != nil {
 		return nil, nil, false, err
 	}
-	// pos is relative to the element's header, and the value follows the key. Check that they start
-	// within the page.
+	// The value starts right after the key, at offset pos+ksize from the element's header. Check
+	// that this offset does not exceed the page's size.
 	if uint64(pos)+uint64(ksize) > uint64(len(q.b)) {
 		return nil, nil, false, corruptf("row outside of its page")
 	}

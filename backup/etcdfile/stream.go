@@ -53,7 +53,8 @@ func (s *Stream) finish(ctx context.Context, e *encoder) (layout, error) {
 // Size returns the size of the database in bytes.
 func (s *Stream) Size() int64 { return s.layout.size() }
 
-// WriteTo writes the database, without a checksum, until ctx ends. It begins with FirstPage.
+// WriteTo writes the database without a checksum, and stops early if ctx ends. The output begins
+// with the bytes that [FirstPage] returns.
 func (s *Stream) WriteTo(ctx context.Context, to io.Writer) error {
 	buffer := bufio.NewWriterSize(&ctxWriter{ctx, to}, writeBuffer)
 	if _, err := buffer.Write(s.layout.metaPages()); err != nil {

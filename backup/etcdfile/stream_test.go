@@ -113,11 +113,11 @@ func TestStreamedSnapshotMatchesWriterAndIsReadableByBolt(t *testing.T) {
 	}
 }
 
-// TestBoltCanDeleteFromWrittenTreesOfEveryShape checks that bbolt can delete rows from the B+trees
-// that this package writes, as etcd's compaction does. bbolt panics if it deletes below a branch
-// that has only one child. The test covers trees of up to five levels, with every possible number
-// of elements in the last node of each level. Long keys make the trees deep.
-func TestBoltCanDeleteFromWrittenTreesOfEveryShape(t *testing.T) {
+// TestBoltCanDeleteRowsFromSnapshotsWithAnyBTreeShape checks that bbolt can delete rows from the
+// B+trees that this package writes, as etcd's compaction does. bbolt panics if it deletes below a
+// branch that has only one child. The test covers trees of up to five levels, with every possible
+// number of elements in the last node of each level. Long keys make the trees deep.
+func TestBoltCanDeleteRowsFromSnapshotsWithAnyBTreeShape(t *testing.T) {
 	for count := range 70 {
 		c := &Contents{}
 		for i := range count {

@@ -46,7 +46,7 @@ type node struct {
 	// data holds the elements' keys and values in order. The values are left out if the pages are
 	// only being counted, not written (a dry run).
 	data []byte
-	// size is the encoded size without the page header.
+	// size is the node's encoded size in bytes, without the page header.
 	size int
 }
 
@@ -76,7 +76,8 @@ func (p *pageWriter) write(n *node, kind uint16) (uint64, error) {
 	h := le.AppendUint64(p.header[:0], id)
 	h = le.AppendUint16(le.AppendUint16(h, kind), uint16(len(n.elements)))
 	h = le.AppendUint32(h, uint32(count-1))
-	// The position of a key is relative to the header of its element.
+	// bbolt stores each key's offset relative to the header of the key's own element, not to the
+	// start of the page.
 	position := len(n.elements) * elementLen
 	for _, e := range n.elements {
 		if kind == flagLeaf {
@@ -152,8 +153,8 @@ func (t *tree) close(n *node, kind uint16, parent int) error {
 	}
 	b, e := t.branches[parent], element{keyLen: n.elements[0].keyLen, child: id}
 	if len(b.elements) > minElements && !b.fits(e) {
-		// Move the full branch's last child to the next branch, so that the next branch starts with
-		// two children.
+		// The branch node is full, so start a new one. Move the full node's last child to the new
+		// node, because bbolt needs at least two children in every branch.
 		moved := b.elements[len(b.elements)-1]
 		movedKey := bytes.Clone(b.data[len(b.data)-moved.keyLen:])
 		b.elements, b.data = b.elements[:len(b.elements)-1], b.data[:len(b.data)-moved.keyLen]

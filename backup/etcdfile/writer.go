@@ -87,8 +87,8 @@ func (w *Writer) Size() (int64, error) {
 	return w.size, nil
 }
 
-// WriteTo writes the finished database, without a checksum, until ctx ends. It begins with
-// FirstPage.
+// WriteTo writes the finished database without a checksum, and stops early if ctx ends. The output
+// begins with the bytes that [FirstPage] returns.
 func (w *Writer) WriteTo(ctx context.Context, to io.Writer) error {
 	if w.size == 0 {
 		return errUnfinished
