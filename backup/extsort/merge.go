@@ -55,8 +55,8 @@ func (s *Sorter) merge(ctx context.Context, fn func(*runReader) error) error {
 	return nil
 }
 
-// section reads a part of the file. It counts the bytes that are left, so that a truncated file is
-// an error and not a shorter run.
+// section reads a byte range of the sorter's temporary file. It counts the unread bytes, so that a
+// truncated file causes an error instead of silently losing rows.
 type section struct {
 	reader *bufio.Reader
 	left   int64
@@ -98,7 +98,8 @@ func readError(err error) error {
 // runReader reads one sorted run of rows from the sorter's file.
 type runReader struct {
 	index, values section
-	// number is the position of the run in the file.
+	// number is the index of this sorted run in the file. Among rows with equal keys, the row from
+	// the run with the lower index comes first.
 	number   int
 	key      []byte
 	valueLen int
@@ -123,7 +124,8 @@ func (r *runReader) next() error {
 	return err
 }
 
-// readValue reads the current row's value. A merge must read either all values or none.
+// readValue reads the current row's value. Values are read sequentially, so the caller must call it
+// for every row or for none.
 func (r *runReader) readValue(buffer []byte) ([]byte, error) {
 	return r.values.read(buffer, r.valueLen)
 }

@@ -15,11 +15,12 @@ import (
 
 // Options configure a Sorter.
 type Options struct {
-	// Dir is the directory for the sorted runs. It must exist, and must not be shared.
+	// Dir is the directory for the sorter's temporary file. It must exist, and must not be shared.
 	Dir string
 	// Bytes limits the memory for buffered rows. 0 means DefaultBytes.
 	Bytes int
-	// MergeBytes is shared among the read buffers of a merge. 0 means DefaultMergeBytes.
+	// MergeBytes is the total memory for read buffers while the sorted rows are merged. 0 means
+	// DefaultMergeBytes.
 	MergeBytes int
 }
 
@@ -49,7 +50,8 @@ type Sorter struct {
 	spilled chan error
 	// err is the first error from writing a sorted run to the file.
 	err error
-	// file holds the runs. It is nil until the first one is written.
+	// file is the temporary file that holds the sorted batches of rows (runs). It is nil until the
+	// first batch is written.
 	file *os.File
 	runs []run
 }
@@ -68,8 +70,9 @@ func (b *buffer) key(r row) []byte { return b.arena[r.at : r.at+r.key] }
 
 func (b *buffer) value(r row) []byte { return b.arena[r.at+r.key : r.at+r.key+r.value] }
 
-// run is a sorted part of the file. Its index has each row's key length, value length and key. The
-// values follow the index, so that a merge can list keys without reading values.
+// run is one sorted batch of rows in the temporary file. It starts with an index, which holds each
+// row's key length, value length and key. The values follow the index, so that a merge can list
+// keys without reading values.
 type run struct{ index, values, end int64 }
 
 // New returns an empty sorter.
@@ -116,14 +119,14 @@ func (s *Sorter) waitForSpill() error {
 	return s.err
 }
 
-// spillAll writes all added rows, and frees the buffers.
+// spillAll writes all buffered rows to the temporary file, and frees the buffers.
 func (s *Sorter) spillAll() error {
 	err := cmp.Or(s.startSpill(), s.waitForSpill())
 	s.filling, s.spilling = buffer{}, buffer{}
 	return err
 }
 
-// spill sorts a buffer and writes it as a run.
+// spill sorts the rows of a buffer, and appends them to the temporary file as one sorted run.
 func (s *Sorter) spill(b *buffer) error {
 	if s.file == nil {
 		f, err := os.OpenFile(filepath.Join(s.opts.Dir, "runs"), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
@@ -176,7 +179,7 @@ func (s *Sorter) SortSizes(ctx context.Context, fn func(key []byte, size int) er
 	return s.merge(ctx, func(r *runReader) error { return fn(r.key, r.valueLen) })
 }
 
-// Close removes the file.
+// Close removes the sorter's temporary file.
 func (s *Sorter) Close() error {
 	_ = s.waitForSpill() // the rows are discarded
 	f := s.file
