@@ -111,9 +111,13 @@ func (w *writer) message(t reflect.Type) (int, error) {
 	return number, nil
 }
 
-// field describes a struct field of type t. The kind is a word such as "string", with the prefix
-// "*" for a list or "{}" for a map with string keys. The caller adds the suffix "?" if JSON omits
-// empty values that protobuf includes. An embedded message has an empty name.
+// field returns the schema entry for a struct field of type t. The entry holds the field's name,
+// which is empty for an embedded message, and its kind. The kind is a word such as "string", with
+// optional markers:
+//   - The prefix "*" means a list.
+//   - The prefix "{}" means a map with string keys.
+//   - The suffix "?", which the caller adds, means that JSON omits empty values that protobuf
+//     includes.
 func (w *writer) field(name string, t reflect.Type) (field, error) {
 	prefix := ""
 	if t.Kind() == reflect.Pointer {
