@@ -188,7 +188,8 @@ func (c *replicator) compareLast(ctx context.Context, there *source.Source) erro
 // errEnough is returned by a callback to stop reading once the sample for a comparison is complete.
 var errEnough = errors.New("enough")
 
-// compare checks that the first page of keys is equal in both clusters at the etcd's revision.
+// compare spot-checks that kvd and etcd have the same data. It compares the first page of keys in
+// both clusters, at etcd's current revision.
 func (c *replicator) compare(ctx context.Context, there *source.Source) error {
 	var sides [2][]*mvccpb.KeyValue
 	for i, side := range []*source.Source{c.From, there} {
@@ -244,8 +245,8 @@ func (c *replicator) take(ctx context.Context, batch *source.Batch) error {
 			return err
 		}
 	}
-	// Also write fillers for the revisions that kvd skipped after its last change, because a
-	// rollback needs the etcd to reach the same revision.
+	// kvd may have skipped revision numbers after its last change. Write the filler key once for
+	// each of those too, because a rollback needs etcd to reach the same revision as kvd.
 	if err := c.fill(ctx, batch.Reached); err != nil {
 		return err
 	}
@@ -269,8 +270,8 @@ func (c *replicator) fill(ctx context.Context, to int64) error {
 	return nil
 }
 
-// many is the number of events from which a revision counts as large. In a large revision,
-// single-key deletes are merged into range deletes, to stay within etcd's request size limit.
+// many is the minimum number of events in a large revision. In such a revision, single-key deletes
+// are merged into range deletes, to stay within etcd's request size limit.
 const many = 1000
 
 // ops converts a revision's events to operations. In a large revision, consecutive deletions become
@@ -302,8 +303,9 @@ func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdse
 	return ops, nil
 }
 
-// deletions converts delete events, sorted by key, to as few range deletes as it can find. A range
-// must not cover any other key in the etcd, or any key in puts.
+// deletions combines delete events, which must be sorted by key, into as few range deletes as it
+// can. A range never covers another key that exists in etcd, or a key listed in the parameter
+// "puts".
 func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) == 1 {
 		return replay.Ops(events, nil), nil

@@ -32,10 +32,10 @@ type step struct {
 // etcd's limit on operations per transaction.
 func (s *step) joins(maxOps int) bool { return len(s.events) <= min(joinedEvents, maxOps/4) }
 
-// bundle is a sequence of consecutive revisions (steps) that are encoded in one transaction. The
-// transaction is sent once per step, and each time its compares select the first step that the etcd
-// has not applied yet. Many of these requests may therefore be in flight at once, and they may be
-// reordered or repeated.
+// bundle is a sequence of consecutive kvd revisions (steps) that are encoded in one etcd
+// transaction. Each execution of the transaction applies only one revision: its compares select the
+// first revision that etcd has not applied yet. The same transaction is therefore sent once per
+// revision. These requests can safely be concurrent, reordered or repeated.
 type bundle struct {
 	steps []*step
 	// touches maps each key to the bundle's revisions (steps) that change it, in order. It is nil
@@ -59,9 +59,10 @@ type fork struct {
 	has     int
 }
 
-// newBundle bundles the longest prefix of steps for which compares can determine how many steps the
-// etcd has applied. That is not always possible: if one step creates a key and the next deletes it,
-// the etcd's keys look the same as before both.
+// newBundle groups as many of the leading revisions (steps) as possible into one bundle. The
+// bundle's transaction must be able to determine, by comparing keys, how many of its revisions etcd
+// has applied. That is not always possible. For example, if one revision creates a key and the next
+// deletes it, the keys look the same before and after the two revisions.
 func newBundle(steps []*step) *bundle {
 	b := &bundle{steps: steps}
 	if len(steps) > 1 {
@@ -88,14 +89,14 @@ func newBundle(steps []*step) *bundle {
 }
 
 // tell builds a decision tree of etcd compares that determines how many of the bundle's revisions
-// the etcd has applied. That number must be known to lie in the range [least, most]. tell returns
+// etcd has applied. The tree assumes that this number is in the range [least, most]. tell returns
 // nil if compares cannot distinguish all numbers in that range.
 func (b *bundle) tell(least, most int) *fork {
 	if least == most {
 		return &fork{has: least}
 	}
-	// Look for a revision for which a compare can tell whether the etcd has applied it, and branch
-	// there. Try the middle of the range first, to keep the decision tree shallow.
+	// Split the range at a revision whose effect on the keys a compare can detect. Try the middle
+	// of the range first, to keep the decision tree shallow.
 	middle := (least + most + 1) / 2
 	for away := 0; away <= most-least; away++ {
 		for _, at := range [2]int{middle - away, middle + away} {
@@ -127,9 +128,9 @@ func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 			case t.step > at:
 				clear = clear && t.deletes == deletes
 			case deletes:
-				// The compare would test that the deleted key is missing. That proves nothing if
-				// the key was also missing earlier in the bundle, because an earlier revision
-				// deletes or creates it.
+				// To detect a delete, the compare tests that the key is missing. That test is
+				// ambiguous if an earlier revision in the bundle deletes or creates the key,
+				// because the key is then also missing at an earlier point.
 				clear = clear && !t.deletes && !t.creates
 			}
 		}
@@ -180,8 +181,8 @@ func (f *fork) ops(ops [][]*etcdserverpb.RequestOp) []*etcdserverpb.RequestOp {
 	return ops[f.has]
 }
 
-// had derives from a transaction's response how many of the bundle's revisions the etcd had already
-// applied before that transaction.
+// had returns how many of the bundle's revisions etcd had already applied before it executed a
+// transaction. It determines this from the compare results in the transaction's response.
 func (b *bundle) had(resp *etcdserverpb.TxnResponse) int {
 	for at := b.root; ; resp = resp.Responses[0].GetResponseTxn() {
 		if resp.Succeeded {

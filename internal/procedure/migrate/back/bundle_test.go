@@ -125,7 +125,7 @@ func TestBatchedRevisionsApplyOnceDespiteRepeatedRequests(t *testing.T) {
 
 // A bundle ends before the first revision for which no compare can tell whether the etcd has
 // applied it.
-func TestRevisionsAreBatchedOnlyIfComparesCanTellWhichWereApplied(t *testing.T) {
+func TestRevisionsAreNotBatchedIfTxnCannotDetectWhichWereApplied(t *testing.T) {
 	put := func(number int64, key string) *step {
 		return &step{number: number, events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: number, CreateRevision: number}}}}
 	}

@@ -45,9 +45,10 @@ func (q *sendQueue) put(ctx context.Context, s *step) error {
 	}
 }
 
-// take waits for an entry in the queue, and removes the revisions to send together next. It returns
-// either several small revisions, or a single revision that is too large to be combined with
-// others. The parameter "most" limits the number of revisions. The result may be empty.
+// take waits until the queue has an entry. It then removes and returns the next group of revisions
+// to send. A group is either several small revisions, or one revision that is too large to be
+// combined with others. The parameter "most" limits the number of revisions. The result may be
+// empty.
 func (q *sendQueue) take(ctx context.Context, most, maxOps int) (some []*step, err error) {
 	next, bytes := q.first, 0
 	q.first = nil

@@ -87,9 +87,9 @@ func (c *replicator) changeLeader(ctx context.Context) error {
 		}
 		return nil
 	}
-	// Only the leader accepts a leadership transfer, and each retry goes to the next member. Never
-	// choose the current leader as the target, because etcd would report success without changing
-	// the leader.
+	// Retry until the transfer request reaches the leader, because other members reject it. Each
+	// retry goes to the next member. Never transfer leadership to the current leader, because etcd
+	// would report success without changing the leader.
 	next := 0
 	return c.retrier.Do(ctx, "changing the etcd's leader", func(ctx context.Context) error {
 		status, err := pb.NewMaintenanceClient(c.To.ActiveConnection()).Status(ctx, &pb.StatusRequest{})

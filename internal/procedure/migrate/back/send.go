@@ -38,8 +38,9 @@ func (c *replicator) send(ctx context.Context) error {
 	}
 }
 
-// commit applies a bundle of kvd revisions to the etcd, by sending the bundle's transaction
-// concurrently once per revision. Each kvd revision becomes one etcd revision.
+// commit applies a group of kvd revisions (a bundle) to etcd. It sends one copy of the bundle's
+// transaction per revision, all concurrently. Each copy applies the next kvd revision as one etcd
+// revision.
 func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 	for i, s := range b.steps {
@@ -52,7 +53,7 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 		}
 		ops[i] = all
 	}
-	// The same transaction is sent once per revision, so marshal it only once.
+	// All of the concurrent requests carry the same transaction, so marshal it only once.
 	message, err := proto.Marshal(b.request(ops))
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)

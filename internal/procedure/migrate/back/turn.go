@@ -24,9 +24,10 @@ const quietPeriod = 8 * time.Second
 // errTurned stops the replication when the etcd is ready to take over.
 var errTurned = errors.New("the etcd has taken over")
 
-// Turn replicates like Run and cuts over to the etcd once it has caught up. It fences kvd, waits
-// until all writes in flight are replicated, and lets proxies switch to the etcd. kvd stays fenced.
-// If Turn fails before that or ctx ends, the fence is lifted.
+// Turn rolls a migration back from kvd to etcd. It replicates like Run until etcd has caught up. It
+// then blocks kvd's writes with the fence, waits until all writes in flight are replicated, and
+// lets proxies switch to etcd. After that, kvd stays fenced. If Turn fails or ctx ends before the
+// switch, the fence is lifted.
 func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64, err error) {
 	stopsRenewals, err := fence.CanStopRenewals(ctx, kvd)
 	if err != nil {
