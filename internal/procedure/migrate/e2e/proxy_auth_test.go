@@ -35,7 +35,7 @@ func protect(ctx context.Context, t *testing.T, c *cluster.Cluster) *clientv3.Cl
 
 // Authentication is enabled in both clusters while the proxy runs. The proxy's certificate names no
 // user, so the proxy must log in to keep polling the clusters for the cutover.
-func TestProxyLogsInWhenAuthIsEnabledWhileItRuns(t *testing.T) {
+func TestRunningProxyAuthenticatesAfterAuthIsEnabled(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	certs, err := cluster.NewCerts(t.TempDir())
