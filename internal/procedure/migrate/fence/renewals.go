@@ -34,8 +34,10 @@ func AllowRenewals(ctx context.Context, client *clientv3.Client) error {
 
 // StopRenewals makes a fenced kvd cluster reject lease keep-alives until Lift is called. It also
 // blocks writes through a member that has missed the fence alarm. It fails if the cluster is no
-// longer at the given revision. Call it right before another cluster takes over, so that clients
-// can renew their leases for as much of the write pause as possible.
+// longer at the given revision.
+//
+// Call it as late as possible before another cluster takes over, so that clients can keep renewing
+// their leases while writes are paused.
 func StopRenewals(ctx context.Context, client *clientv3.Client, revision int64) error {
 	f := fence{client: client}
 	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover); err != nil {
