@@ -34,7 +34,7 @@ type Leases struct {
 	from    *source.Source
 	to      *clientv3.Client
 	retrier *retry.Retrier
-	// ctx bounds the keep-alives of all leases.
+	// ctx is the context for all lease keep-alives. They stop when it ends.
 	ctx context.Context
 
 	mu struct {
@@ -175,7 +175,8 @@ func (l *Leases) lookOnce(ctx context.Context) error {
 	if err := l.hold(ctx, living); err != nil || len(held) == 0 {
 		return err
 	}
-	// The keys of the ended leases were deleted at or before this revision.
+	// Read the source's current revision. The leases that have ended lost their keys at or before
+	// this revision.
 	revision, err := l.from.Revision(ctx)
 	if err != nil {
 		return err
