@@ -100,8 +100,8 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 	})
 }
 
-// errLeaseEnded makes the retrier resend a transaction after withoutEnded has removed the expired
-// leases from its puts.
+// errLeaseEnded means that a transaction referred to expired leases, which have now been removed
+// from its puts. Returning this error makes the retrier resend the transaction.
 var errLeaseEnded = errors.New("a lease has expired in the meantime")
 
 // withoutEnded removes the lease ID from each put whose lease no longer exists in the destination.

@@ -28,7 +28,8 @@ type Config struct {
 	// Once makes Run return when the destination has caught up to the revision that the source had
 	// when Run started.
 	Once bool
-	// Finish is like Once, but also deletes the checkpoint, so that the copy cannot be resumed.
+	// Finish is like Once, but also deletes the copy's stored progress, so that the copy cannot be
+	// resumed.
 	Finish bool
 	// MaxTxnOps is the destination's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
@@ -85,7 +86,8 @@ type copier struct {
 	run    string
 
 	place place
-	// modified is the checkpoint's mod revision.
+	// modified is the mod revision of the destination key that stores the copy's progress (the
+	// checkpoint).
 	modified int64
 	goal     int64
 	progress Progress
@@ -165,9 +167,9 @@ func (c *copier) begin(ctx context.Context) (err error) {
 	return c.commit(ctx, nil, next)
 }
 
-// lookForEnded restarts the comparison of all keys if a lease exists at the source but not in the
-// destination. Such a lease may have expired in the destination while the copy was stopped, which
-// deletes its keys there.
+// lookForEnded makes the copy compare all keys again if a lease exists at the source but not in the
+// destination. Such a lease may have expired in the destination while the copy was stopped. The
+// destination would then have deleted the lease's keys.
 func (c *copier) lookForEnded(ctx context.Context) error {
 	if c.same || c.place.Copying {
 		return nil
@@ -232,7 +234,8 @@ func (c *copier) renamed(key []byte) []byte {
 	return append([]byte(c.ToPrefix), key[len(c.Prefix):]...)
 }
 
-// copyKeys makes the destination match the source at the checkpoint's revision, page by page.
+// copyKeys runs the initial copy. Page by page, it makes the destination's keys match the source's
+// keys at the revision c.place.Revision.
 func (c *copier) copyKeys(ctx context.Context) error {
 	state, err := c.src.State(ctx)
 	if err != nil {
