@@ -10,7 +10,8 @@ import (
 )
 
 // AuthEnabled reports whether a cluster has authentication enabled. etcd 3.4 has no AuthStatus
-// call, so AuthEnabled falls back to a login without a name, whose error gives the answer.
+// call, so AuthEnabled falls back to logging in with an empty user name. The login's error shows
+// whether authentication is enabled.
 func AuthEnabled(ctx context.Context, client clientv3.Auth) (bool, error) {
 	if now, err := client.AuthStatus(ctx); err == nil {
 		return now.Enabled, nil

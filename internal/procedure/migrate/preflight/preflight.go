@@ -61,8 +61,8 @@ type Destination struct {
 	Free     int64    `json:"free_bytes"`
 	Problems []string `json:"problems"`
 	Written  bool     `json:"written_to"`
-	// Standby is set if the destination is already a standby. Follows is then its source's cluster
-	// ID, and OtherSource its source's endpoints.
+	// Standby is set if the destination is already a standby. In that case, Follows is the ID of
+	// the cluster that it replicates from, and OtherSource lists that cluster's endpoints.
 	Standby     bool   `json:"standby"`
 	Copying     bool   `json:"copying"`
 	Follows     string `json:"follows_cluster_id"`

@@ -21,9 +21,9 @@ const (
 )
 
 // FindOversized looks for source values that are too large for a destination with the given
-// --max-request-bytes. etcd does not report its own limit, so FindOversized first sends the source
-// a read request of that size. It scans all keys, which can take minutes, only if the source
-// accepts that request.
+// --max-request-bytes. Scanning all keys can take minutes, so it scans only if the source accepts
+// larger requests than the destination. etcd does not report its limit, so FindOversized tests it
+// with a read request that is just too large for the destination.
 func (s *Source) FindOversized(ctx context.Context, client *clientv3.Client, maxRequestBytes uint64) error {
 	if maxRequestBytes == 0 || maxRequestBytes > maxProbeBytes {
 		return nil
