@@ -109,7 +109,8 @@ func (s *side) close() {
 	}
 }
 
-// callOptions forward encoded messages of any size.
+// callOptions are the gRPC options for forwarded calls. They pass messages through without decoding
+// them, and lift the message size limits.
 var callOptions = []grpc.CallOption{
 	grpc.ForceCodecV2(verbatim.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
 }

@@ -77,8 +77,8 @@ func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 	return p.lookOnce(ctx)
 }
 
-// looked records a check that found the active cluster unfenced: when the check began, and the
-// routing that it confirmed.
+// looked records a check that found no fence on the active cluster. It holds the check's start
+// time, and the proxy's routing state at that check.
 type looked struct {
 	began time.Time
 	at    *routing
@@ -87,10 +87,10 @@ type looked struct {
 // lookOnce checks whether the active cluster is fenced. If so, it pauses requests, and switches to
 // the other cluster as soon as that cluster accepts writes.
 //
-// A cluster without a fence may still be outdated: a rollback lifts the old source's fence, and
-// instead marks it as not ready for clients (fence.Reserve). lookOnce looks for that mark only if
-// there was no recent successful check. With regular checks the proxy has already seen the fence,
-// because the fence lasts longer than the interval between two checks.
+// A cluster without a fence may still be outdated. A rollback lifts the fence of the old source,
+// and marks that cluster as not ready for clients instead (fence.Reserve). lookOnce looks for this
+// marker only if it has no recent successful check. A proxy that checks regularly does not need the
+// marker: it cannot miss the fence, which lasts longer than the interval between checks.
 func (p *Proxy) lookOnce(ctx context.Context) error {
 	now := p.routing.Load()
 	began := time.Now()
@@ -148,8 +148,9 @@ func (p *Proxy) confirm(ctx context.Context) (*routing, error) {
 		if err := p.lookAfter(ctx, arrived); err != nil {
 			return nil, status.Errorf(codes.Unavailable, "kvd proxy: cannot determine whether the cutover has happened: %v", err)
 		}
-		// A check that began after the request arrived is good enough for this request, even if it
-		// took longer than checkValidity.
+		// Accept any check that began after this request arrived, even if the check is now older
+		// than checkValidity. Such a check shows that the cluster had not been replaced when the
+		// request arrived.
 		if last := p.looked.Load(); last != nil && last.began.After(arrived) && last.at == now {
 			return now, nil
 		}

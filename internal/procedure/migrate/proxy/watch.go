@@ -30,9 +30,11 @@ type watcher struct {
 	// next is the first revision that the client has not received completely.
 	next int64
 	// These two counters prevent duplicate events when a server stream breaks within a fragmented
-	// response. Both count events from revision w.next on. w.has counts the events that the client
-	// has received. w.came counts the events that the current server stream has delivered. The
-	// first w.has events of a stream are not forwarded again.
+	// response. Both count only events at or after the revision w.next:
+	//   - w.has counts the events that the client has received.
+	//   - w.came counts the events that the current server stream has delivered.
+	//
+	// The proxy forwards an event only once w.came exceeds w.has.
 	has, came int
 }
 
@@ -306,8 +308,8 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 }
 
 // now returns the cluster's current revision plus one, which is where a new watch starts. It
-// returns 0 if the read fails. If the cause is a missing permission, the server rejects the
-// client's watch too.
+// returns 0 if it cannot read the revision. A read that fails for lack of permission does no harm,
+// because the server then rejects the client's watch too.
 func now(ctx context.Context, side *side, key []byte) int64 {
 	if len(key) == 0 {
 		key = []byte{0}
@@ -342,8 +344,9 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 		watcher.created = true
 		response.WatchId = watcher.id
 		if watcher.request.StartRevision == 0 && watcher.next > 0 {
-			// Clients expect a watch without a start revision to begin right after the revision in
-			// this header.
+			// Set the header's revision to one below the watch's actual start revision. A client
+			// that gave no start revision expects its watch to begin right after the header's
+			// revision.
 			response.Header.Revision = watcher.next - 1
 		}
 		return w.tell(response)
