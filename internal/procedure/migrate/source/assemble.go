@@ -28,7 +28,8 @@ import (
 type assembler struct {
 	// reached is the last revision that was delivered completely.
 	reached int64
-	// limit is how many bytes of one revision are buffered.
+	// limit is how many bytes of one revision are buffered before the revision is delivered in
+	// pieces.
 	limit int
 	// held buffers the events of a revision that may be incomplete.
 	held      []*mvccpb.Event
@@ -41,8 +42,8 @@ type assembler struct {
 		hash     uint64
 	}
 	// again holds the count and hash of the duplicate events that the source has resent after a
-	// reconnect. They are compared with the field a.parts, to verify that the same events arrived
-	// in the same order.
+	// reconnect. They must match the count and hash of the events already delivered (a.parts). That
+	// proves that the same events arrived in the same order.
 	again struct {
 		events int
 		hash   uint64
@@ -59,9 +60,11 @@ func (a *assembler) resume() {
 	a.again.events, a.again.hash = 0, 0
 }
 
-// take converts a watch response to a batch. It returns nil if the response has events but none can
-// be delivered yet. The parameter "exact" is true if the source sends a requested progress
-// notification only after all earlier events. Only then may such a notification advance the last
+// take converts a watch response to a batch of changes. It returns nil if the response has events
+// but none can be delivered yet.
+//
+// The parameter "exact" is true if the source never sends a requested progress notification ahead
+// of earlier events. If it is false, such notifications are unreliable and do not advance the last
 // delivered revision.
 func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, error) {
 	if resp.CompactRevision > 0 {

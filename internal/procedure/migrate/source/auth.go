@@ -96,8 +96,8 @@ func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after A
 			return err
 		}
 		version = AuthVersion{Revision: auth.Revision, Enabled: auth.Enabled}
-		// Skip an outdated snapshot. A lagging member may have sent the users and roles from before
-		// the change.
+		// Ignore the result if it is no newer than the users and roles that the caller already has.
+		// It may come from a lagging member that has not applied the change yet.
 		if version == after || version.Revision < after.Revision {
 			continue
 		}

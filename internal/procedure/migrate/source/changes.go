@@ -121,8 +121,8 @@ type following struct {
 	fragments bool
 }
 
-// errCaughtUp ends a watch stream with fragmentation once it has caught up, so that Follow reopens
-// the stream without fragmentation.
+// errCaughtUp ends a watch stream that has fragmentation enabled, once the stream has caught up
+// with the source. Fragmentation is slow, so Follow then reopens the stream without it.
 var errCaughtUp = errors.New("all is caught up")
 
 // callersError wraps an error of the caller's function, which is never retried.

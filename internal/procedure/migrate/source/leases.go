@@ -23,8 +23,9 @@ type Lease struct {
 // leaseCalls is how many leases are queried concurrently. Each takes a round trip.
 const leaseCalls = 256
 
-// Leases returns all leases, sorted by ID. The lease API has no revisions. A lease that a key
-// refers to but that is missing here has ended, and a later revision deletes that key.
+// Leases returns all current leases, sorted by ID. Leases cannot be read at a past revision, so a
+// key that was read earlier may refer to a lease that is not in the result. Such a lease has ended,
+// and a later revision deletes the key.
 func (s *Source) Leases(ctx context.Context) ([]Lease, error) {
 	ids, err := s.LeaseIDs(ctx)
 	if err != nil {

@@ -93,8 +93,8 @@ func (e *OtherClusterError) Error() string {
 // errBehind means that a member has not reached a revision yet.
 var errBehind = errors.New("the queried member has not reached that revision yet")
 
-// same fails unless a response is from the expected cluster. Unless Config.ClusterID is set, the
-// first response determines that cluster.
+// same returns an error if a response header is not from the expected cluster. The expected cluster
+// is Config.ClusterID, or the cluster of the first response if that field is 0.
 func (s *Source) same(header *etcdserverpb.ResponseHeader) error {
 	got := header.GetClusterId()
 	if got == 0 || s.cluster.CompareAndSwap(0, got) {

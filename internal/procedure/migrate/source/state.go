@@ -22,7 +22,8 @@ type State struct {
 	Revision int64
 	// Keys is the number of keys at that revision.
 	Keys int64
-	// ClusterID is the value for Config.ClusterID when the copy is resumed.
+	// ClusterID is the source's cluster ID. Pass it as Config.ClusterID when resuming an
+	// interrupted copy.
 	ClusterID uint64
 }
 
@@ -63,8 +64,8 @@ func (s *Source) kv() etcdserverpb.KVClient {
 }
 
 const (
-	// pageBytes is the target size of a page. etcd counts all remaining keys for each page, so
-	// small pages are expensive.
+	// pageBytes is the target size of one page of keys. Small pages are expensive, because etcd
+	// counts all remaining keys of the range for every Range request.
 	pageBytes = 4 << 20
 	// maxPageBytes limits the size of a page that has more than one key.
 	maxPageBytes  = 32 << 20
