@@ -23,8 +23,8 @@ const liftTimeout = 30 * time.Second
 func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err error) (revision int64, _ error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liftTimeout)
 	defer cancel()
-	// Start a new session at the standby first. After that, no request of this replicator that is
-	// still in flight can complete the cutover.
+	// Start a new replication session first. The standby rejects requests from earlier sessions, so
+	// a cutover request that is still in flight can no longer succeed.
 	for delay := backoff.New(pauseFirst, pauseMax); ; {
 		_, failed := c.enter(ctx, true)
 		if failed == nil {
@@ -66,8 +66,8 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	if _, err := from.State(ctx); err != nil {
 		return err
 	}
-	// Start a new session at the standby before lifting the fence, so that no earlier session can
-	// still complete the cutover.
+	// Start a new replication session before the source accepts writes again. The standby rejects
+	// requests from earlier sessions, so an earlier cutover attempt can no longer succeed.
 	if _, err := admin.Follow(ctx, &kvdpb.StandbyFollow{Source: now.Standby.Source, Name: now.Standby.Name, Feeder: rand.Uint64()}); err != nil {
 		return err
 	}

@@ -164,17 +164,17 @@ func (x *copying) flush(upto int64) error {
 	return err
 }
 
-// sweep deletes the standby's keys that the source no longer has. The deletes get the revision
-// x.sweepAt. The parameter "next" is the revision of the snapshot's next row. sweep acts only once,
-// on the first call in which that revision is above x.sweepAt.
+// sweep deletes the standby's keys that the source no longer has, at the revision x.sweepAt. To
+// keep the events in revision order, it runs only once: just before the first snapshot row above
+// x.sweepAt. The parameter "next" is the revision of the next row.
 func (x *copying) sweep(ctx context.Context, next int64) error {
 	if x.sweepAt == 0 || next <= x.sweepAt {
 		return nil
 	}
 	at, first := x.sweepAt, int64(0)
 	x.sweepAt = 0
-	// Hold back the buffered events that have the same revision as the deletes. That revision is
-	// not complete until the deletes have been appended to it.
+	// Do not flush the buffered events of the revision at which the stale keys are deleted. That
+	// revision is not complete until those deletes have been added to it.
 	held := x.events
 	for i, e := range x.events {
 		if e.Revision == at {

@@ -142,9 +142,9 @@ func eventOf(revision, sub int64, e *mvccpb.Event) *kvdpb.HistoryEvent {
 	return h
 }
 
-// attach adds to the write m the leases that its events refer to and that the standby lacks, so
-// that they are granted before the events are written. It skips a lease that has already ended at
-// the source, because a later revision deletes that lease's keys.
+// attach finds the leases that the events in m refer to but that the standby lacks. It adds those
+// leases to m, so that the standby grants them before it writes the events. It skips a lease that
+// has already ended at the source, because a later revision deletes that lease's keys.
 func (f *following) attach(ctx context.Context, m *kvdpb.StandbyWrite) error {
 	var unknown []int64
 	f.mu.Lock()

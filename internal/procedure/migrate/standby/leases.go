@@ -11,8 +11,8 @@ import (
 )
 
 // followLeases periodically updates the standby's leases to match the source's, until an error
-// occurs. It can miss a lease that lives for less than one period. If a key uses such a lease,
-// following.attach copies the lease instead.
+// occurs. It can miss a lease that is granted and ends between two polls. If a key uses such a
+// lease, following.attach copies the lease when the key is replicated.
 func (f *following) followLeases(ctx context.Context) error {
 	for {
 		if err := f.matchLeases(ctx); err != nil {

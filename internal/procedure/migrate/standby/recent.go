@@ -47,8 +47,8 @@ func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
 	sourceAt, err := revision, c.compareRecent(ctx, revision)
 	if err != nil && !Diverged(err) {
 		// The comparison could not be made, for example because the source has compacted the
-		// revision. Compare with the source's current keys instead. The check cannot simply be left
-		// out: even a new snapshot copy would not repair a difference, because it skips the
+		// revision. Compare with the source's current keys instead. Skipping the check is not safe,
+		// because a difference would never be repaired: even a new snapshot copy skips the
 		// revisions that the standby already has.
 		sourceAt, err = c.cfg.Source.Revision(ctx)
 	}
@@ -103,8 +103,8 @@ func (c *Replicator) compareRecent(ctx context.Context, revision int64) error {
 // errEnough stops Follow once enough changes have been read.
 var errEnough = errors.New("enough")
 
-// compareOwnRecent compares the keys that changed on the standby shortly before revision with the
-// source's keys at revision sourceAt.
+// compareOwnRecent finds the keys that changed on the standby shortly before the given revision. It
+// compares each with the same key in the source, read at the revision sourceAt.
 func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt int64) error {
 	resp, err := etcdserverpb.NewKVClient(c.cfg.Standby.ActiveConnection()).Range(ctx, &etcdserverpb.RangeRequest{
 		Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision, MinModRevision: max(revision-recent, 1), KeysOnly: true, Limit: recent,
@@ -124,9 +124,9 @@ func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt in
 func (c *Replicator) compareKeys(ctx context.Context, revision, sourceAt int64, keys map[string]bool) error {
 	c.replacingUsers.Lock()
 	defer c.replacingUsers.Unlock()
-	// Send a single request before the concurrent ones. If the standby's users were just replaced,
-	// the auth token is invalid. This request renews it, so that the concurrent requests do not all
-	// log in.
+	// Send one request first, to renew the auth token if necessary. The token is invalid if the
+	// standby's users were just replaced, and each of the concurrent requests below would then log
+	// in separately.
 	if _, err := c.standby.Revision(ctx); err != nil {
 		return err
 	}

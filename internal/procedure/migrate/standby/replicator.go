@@ -108,8 +108,8 @@ type Replicator struct {
 	}
 }
 
-// feeding returns the number of this replicator's current session at the standby, or 0 if it has
-// none yet.
+// feeding returns the ID of this replicator's current replication session with the standby, or 0 if
+// it has none yet.
 func (c *Replicator) feeding() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,8 +13,8 @@ const (
 	// reportEvery is how often the replicator reports its progress to the standby.
 	reportEvery   = 2 * time.Second
 	reportTimeout = 5 * time.Second
-	// laggingAfter is the replication lag at which progress reports change to the phase Lagging.
-	// Measuring the lag takes up to two report intervals.
+	// laggingAfter is the replication lag at which the replicator starts reporting the phase
+	// Lagging. The measurement can overstate the lag by up to two report intervals (reportEvery).
 	laggingAfter = 10 * time.Second
 	// maxSamples limits how many samples of the source's revision a lagMeter keeps while the
 	// standby has not reached them.
@@ -81,8 +81,9 @@ func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)
 		return
 	}
 	// Ignore the failed report, because another one follows soon. Stop only if the standby's status
-	// shows that another replicator has taken over. A rejected report alone does not prove that:
-	// the standby also rejects it if this replicator has itself started a new session.
+	// shows that another replicator has taken over. A rejected report alone does not prove a
+	// takeover. The standby also rejects a report if this replicator has just started a new
+	// replication session.
 	if now, err = c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && now.GetStandby().GetFeeder() != c.number {
 		stop(ErrTakenOver)
 	}

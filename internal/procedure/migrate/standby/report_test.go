@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLagIsMeasuredFromNewestSourceRevisionThatStandbyHas(t *testing.T) {
+func TestStandbyLagIsAgeOfNewestReplicatedRevision(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	m := &lagMeter{current: at(0)}
 	for second := range int64(2 * maxSamples) {

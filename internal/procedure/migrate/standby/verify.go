@@ -89,8 +89,8 @@ type Compared struct {
 
 const (
 	// besideTries is how many times leases, users and roles are compared before a mismatch is
-	// reported. Retries are needed because these have no revision to compare at, and their changes
-	// replicate with a delay.
+	// reported. Unlike keys, they cannot be read at a fixed revision, so replication lag can cause
+	// a temporary mismatch.
 	besideTries = 10
 	besidePause = 2 * time.Second
 	// staleTries limits the attempts to compare a key range if its revision is compacted during the
@@ -250,7 +250,8 @@ func compareBeside(ctx context.Context, from, standby *source.Source) error {
 	}
 }
 
-// besideOnce describes any difference in users and roles, and returns the leases that exist in only
+// besideOnce compares the leases, users and roles of the source and the standby once. It returns a
+// description of any difference in users and roles, and the IDs of the leases that exist in only
 // one cluster.
 func besideOnce(ctx context.Context, from, standby *source.Source) (difference string, odd map[int64]bool, err error) {
 	odd = map[int64]bool{}
