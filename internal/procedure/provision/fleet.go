@@ -31,7 +31,8 @@ type Fleet struct {
 	// Enter calls work with a connection to the named tenant. Requests on that connection have root
 	// permissions in the tenant.
 	Enter func(ctx context.Context, name string, work func(Conn) error) error
-	// Timeout limits one request to the host cluster, or all requests that one call of In makes.
+	// Timeout limits each request to the host cluster. It also limits the total duration of one
+	// call of [Fleet.In].
 	Timeout time.Duration
 }
 

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// RestoreBump is the amount by which a restore raises a tenant's revision, so that the restored
-	// tenant is ahead of the tenant that it replaces. It is assumed to exceed the number of
-	// revisions that the old tenant writes during the restore. If the old tenant's revision is
-	// unknown, RestoreBump is assumed to exceed that revision too.
+	// RestoreBump is the amount by which a restore raises a tenant's revision. It puts the restored
+	// tenant's revision above that of the tenant being replaced. This relies on two assumptions:
+	//   - The old tenant writes fewer than RestoreBump revisions during the restore.
+	//   - If the old tenant's revision is unknown, it is below RestoreBump.
 	RestoreBump = 1_000_000_000
 	// chunkBytes is the upload's chunk size, small enough for any member's message size limit.
 	chunkBytes = 256 << 10
