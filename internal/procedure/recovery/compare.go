@@ -30,15 +30,20 @@ type tenantState struct {
 	// restoredAt is the tenant's revision right after it was restored from the requested backup
 	// state, or 0 if it shows no sign of such a restore.
 	//
-	// The value is inferred from the tenant's compaction revision. A restore sets that to the
-	// backup's revision plus a multiple of provision.RestoreBump. The inference can be wrong for
-	// two reasons. `kvctl tenant restore` adds RestoreBump to the revision of the replaced tenant
-	// instead, and users can change without a new revision.
+	// The value is inferred from the tenant's compaction revision, which a rebuild sets to the
+	// backup's revision plus a multiple of provision.RestoreBump. A match does not prove that the
+	// tenant has the backup's data, for two reasons:
+	//   - `kvctl tenant restore` can produce the same revision from other data, because it adds
+	//     RestoreBump to the revision of the tenant that it replaces.
+	//   - Users can change without a new revision.
 	restoredAt int64
-	// compacted is set if the tenant may have been restored from the requested backup state, but a
-	// later compaction has erased the evidence. The field restoredAt is then 0. compacted is set
-	// only if the backup's last revision was requested. For an earlier revision, the tenant could
-	// equally have been restored from a later one that differs only by deleted keys.
+	// compacted is set if the tenant may have been restored from the requested backup state, but
+	// was compacted again later. The compaction revision then no longer shows the restore, so
+	// restoredAt is 0.
+	//
+	// compacted is set only if the backup's last revision was requested. If an earlier revision was
+	// requested, the tenant might instead have been restored from a later revision in which keys
+	// were only deleted.
 	compacted bool
 	// unused is set if the tenant was created empty, has never had keys, users or roles, and has no
 	// leases.
@@ -157,9 +162,9 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 		case !gone && goneBefore:
 			s.restoredAt = start
 		case gone && !p.named && p.wanted.Revision >= p.wanted.Catalog.Last() && s.revision-start < provision.RestoreBump/2:
-			// A restore makes the revision jump from the backup's revision to the one in the
-			// variable "start". If the tenant was restored from the requested state, no key has a
-			// mod revision in between. Check that.
+			// A restore would have raised the revision directly from the backup's revision to the
+			// value of "start". Check that no key was modified at a revision in that skipped range.
+			// Such a key would show that the tenant was not restored from the requested state.
 			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{
 				Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: p.wanted.Revision + 1, MaxModRevision: start, Limit: 1, KeysOnly: true,
 			})

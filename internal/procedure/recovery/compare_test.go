@@ -37,7 +37,7 @@ func TestRebuildWarnsIfHostClusterKeysWereNotRestored(t *testing.T) {
 	require.Contains(t, w.said[0], "Warning: the host cluster is at revision 1, but the backup has revision 2")
 }
 
-func TestSingleTenantRebuildDoesNotReapplyRolledBackSettings(t *testing.T) {
+func TestRebuildDoesNotReapplySettingsThatAnEarlierRestoreUndid(t *testing.T) {
 	f, w, c := &files{t: t}, newWorld(t), newCluster("a")
 	record := &kvdpb.ArchiveTenant{Name: "a", ClusterId: 2, Limits: tenantspec.DefaultLimits()}
 	f.add("", 0, 300, []string{"host"}, &kvdpb.ArchiveConfig{AtMs: at(200).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{record}})

@@ -73,10 +73,10 @@ func periodsAvoiding(c *archive.Catalog, corrupt map[string]bool) (periods []Per
 	for _, w := range usable.Windows() {
 		periods = append(periods, Period{w.From.Time, w.To.Time})
 	}
-	// Some log files have no revisions, and hold only changes such as those to users. If such a
-	// file is corrupt, the periods above show no gap, so exclude the affected times here. They
-	// extend from the previous log file to the next base snapshot. Nothing is excluded if a merged
-	// log file has the same content.
+	// Some log files have no revisions, and hold only other changes, such as those to users. Losing
+	// such a file leaves no gap in the revisions, so the periods computed so far still include its
+	// time. For each such corrupt file, exclude the time from the previous log file to the next
+	// base snapshot. Skip the file if a merged log file has the same content.
 	for _, l := range c.Logs {
 		if !corrupt[l.Name()] || !l.Empty() || l.Run == archive.MergedRun ||
 			slices.Contains(usable.With([]archive.Log{l}, nil).Covered(), l) {

@@ -45,8 +45,10 @@ type Rebuild struct {
 }
 
 // Run executes the rebuild. It returns nil only if the settings and tenants match the backup
-// afterward, or in a dry run, if they would. Unless Only is set, a tenant that clients have changed
-// since it was restored still counts as matching, and Run prints a warning for it.
+// afterward. A dry run returns nil only if they would match.
+//
+// There is one exception: clients may have written to a tenant since an earlier run restored it.
+// Run only prints a warning for such a tenant, unless the field Only is set.
 func (r *Rebuild) Run(ctx context.Context) error {
 	now, err := stateOf(ctx, r.Fleet, "")
 	if err != nil {
@@ -91,8 +93,8 @@ func (r *Rebuild) Run(ctx context.Context) error {
 type plan struct {
 	config  *kvdpb.ArchiveConfig
 	tenants []*tenantPlan
-	// retired lists the tenant ports, by position in the port range, that must not be assigned to
-	// new tenants because former tenants used them.
+	// retired lists the ports of former tenants, which must not be assigned to new tenants. Each
+	// entry is a position in the tenant port range, not a port number.
 	retired []uint32
 	// backup is the request that restarts the cluster's continuous backup, or nil if none is to be
 	// started.

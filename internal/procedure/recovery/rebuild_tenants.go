@@ -173,10 +173,9 @@ func storageFailed(err error) bool {
 	return errors.As(err, &readError{}) || errors.As(err, new(*os.PathError)) || damage.IsOutage(err)
 }
 
-// ownBackup returns the request that starts the tenant's own continuous backup, which is separate
-// from the host cluster's, or nil if none is needed. current is the existing tenant's
-// configuration, or nil if the tenant does not exist. A backup that is already running keeps its
-// settings.
+// ownBackup returns the request that starts the tenant's own continuous backup, or nil if none is
+// needed. That backup is separate from the host cluster's. If it is already running, it keeps its
+// settings. current is the existing tenant's configuration, or nil if the tenant does not exist.
 func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config *kvdpb.ArchiveConfig) (*kvdpb.BackupChangeRequest, error) {
 	switch running := current.GetSettings()[targetSetting] != ""; {
 	case r.NoBackup, running && p.bump == 0, !running && config.Settings[targetSetting] == "":
@@ -193,8 +192,9 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 	if r.At.IsZero() {
 		return r.resumed(config, newest, ""), nil
 	}
-	// If the tenant was restored again after the requested time, its successor continued the same
-	// backup and may have retired encryption keys. Use the successor's backup settings.
+	// A later restore may have replaced this tenant with a new tenant of the same name. The new
+	// tenant continued the same backup, and may have changed its encryption keys. Use the new
+	// tenant's backup settings, so that the old keys are not used again.
 	namesakes, err := r.from.Tenants(ctx, p.record.Name)
 	if err != nil {
 		return nil, err

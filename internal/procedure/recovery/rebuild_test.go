@@ -50,7 +50,7 @@ func TestRebuiltTenantResumesBackupWithNewestEncryptionKeys(t *testing.T) {
 	require.Subset(t, w.clusters["a"].settings, map[string]string{targetSetting: "file:///own", keysSetting: "new"})
 }
 
-func TestRebuildRequiresEncryptionKeysIfNewestConfigIsCorrupt(t *testing.T) {
+func TestRebuildAsksForEncryptionKeysIfLatestSettingsAreUnreadable(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	f.put(line.Prefix()+archive.Log{From: 3, To: 2, Time: at(310)}.Name(), corruptStateFile(t))
 	f.lostState = func(error) error { return nil }
@@ -119,7 +119,7 @@ var clientChanges = map[string]func(*fakeCluster){
 	"leases":         func(c *fakeCluster) { c.leases = []*pb.LeaseStatus{{ID: 1}} },
 }
 
-func TestRebuildRerunRestoresRateLimitsAndKeepsClientChanges(t *testing.T) {
+func TestRepeatedRebuildRestoresRateLimitsAndKeepsClientChanges(t *testing.T) {
 	f := newFiles(t)
 	for what, change := range clientChanges {
 		for _, r := range []Rebuild{{Only: []string{"idle"}}, {NoBackup: true}} {
@@ -170,7 +170,7 @@ func TestRebuildLeavesExistingTenantAloneIfItsDataDiffersFromBackup(t *testing.T
 
 // A restored tenant may be compacted before the rebuild is repeated. Kubernetes, for example,
 // compacts every five minutes.
-func TestRebuildRerunRestoresRateLimitsEvenIfTenantWasCompacted(t *testing.T) {
+func TestRepeatedRebuildRestoresRateLimitsOfCompactedTenant(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	require.NoError(t, w.rebuild(f, Rebuild{NoBackup: true}))
 	c := w.clusters["idle"]
@@ -250,7 +250,7 @@ func TestRebuildFromOldBackupReservesPortsOfFormerTenants(t *testing.T) {
 	require.Equal(t, []uint32{5}, w.retired)
 }
 
-func TestRebuildReservesOldTenantPortsOnceClusterLevelAllowsIt(t *testing.T) {
+func TestRebuildWaitsForCompatibilityLevelBeforeReservingPorts(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	w.level = 2
 	require.NoError(t, w.rebuild(f, Rebuild{}))

@@ -101,7 +101,7 @@ func TestRebuildFailsUnlessAllTenantsMatchTheBackup(t *testing.T) {
 	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "not a newly restored one")
 }
 
-func TestRebuildWarnsIfIdleTenantBackupEndsBeforeRequestedTime(t *testing.T) {
+func TestRebuildWarnsIfBackupOfIdleTenantEndsBeforeRequestedTime(t *testing.T) {
 	w := newWorld(t)
 	require.NoError(t, w.rebuild(newFiles(t), Rebuild{At: at(290)}))
 	w.requireTenant(t, "idle", 2)
@@ -149,7 +149,7 @@ func TestBackupVerifyReportsProblemsOfEveryTenant(t *testing.T) {
 	require.Regexp(t, `(?s)damaged.*tenant idle: revisions 4 to 9 are missing.*tenant gone in file`, err.Error())
 }
 
-func TestInterruptedBackupStartLeavesOldOrNewSettings(t *testing.T) {
+func TestInterruptedBackupStartNeverMixesOldAndNewSettings(t *testing.T) {
 	before := map[string]string{targetSetting: "file:///a", keysSetting: "", keepSetting: "30"}
 	after := map[string]string{targetSetting: "file:///b", keysSetting: "key", keepSetting: "1", tenantsSetting: "on"}
 	run := func(w *world) error {
@@ -184,7 +184,7 @@ func TestBackupStopFlushesEveryReachableTenant(t *testing.T) {
 	require.Empty(t, w.clusters[""].settings[targetSetting])
 }
 
-func TestTenantApplyContinuesAfterAnUnreachableTenant(t *testing.T) {
+func TestApplyingTenantDefinitionsContinuesIfOneTenantIsDown(t *testing.T) {
 	w := newWorld(t)
 	w.clusters["a"], w.clusters["b"], w.down = newCluster("a"), newCluster("b"), "a"
 	current, err := w.fleet().Read(t.Context(), func(string) bool { return true })

@@ -113,8 +113,9 @@ func awaitBackup(ctx context.Context, f provision.Fleet, name suggest.Cluster, w
 			return err
 		}
 		w := s.writer(false)
-		// The backup works once its writer reports when it last stored a file (StoredMs). Older
-		// releases do not report that. They are recognized by an empty timeline name (Line).
+		// The backup works once its writer reports the time of its last stored file (StoredMs).
+		// Older releases report neither that time nor a timeline name (Line), so do not require the
+		// time if the name is empty.
 		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && (w.StoredMs > 0 || w.Line == "")
 		switch late := time.Now().After(until); {
 		case stores && w.BaseRevision > 0:

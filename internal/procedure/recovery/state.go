@@ -71,9 +71,9 @@ type writer struct {
 	member string
 }
 
-// consider replaces w with the given member if that member is writing the backup, and lags less
-// than the member already in w. If included is true, it considers a tenant's part of the host
-// cluster's backup. Otherwise it considers the cluster's own backup.
+// consider sets w to the given member if that member is writing the backup and lags less than w's
+// current member. The parameter "included" selects the backup: true means a tenant's backup within
+// its host cluster's backup, and false means the cluster's own backup.
 func (w *writer) consider(member string, r *kvdpb.ArchiverReport, included bool) {
 	for ; r != nil; r = r.AlsoIncluded {
 		if r.Writing && r.Included == included && (w.ArchiverReport == nil || r.BehindSeconds < w.BehindSeconds) {

@@ -102,8 +102,8 @@ func flush(ctx context.Context, f provision.Fleet, tenant string) (revision int6
 		waiting, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		resp, failure := kvdpb.NewBackupAdminClient(conn).Flush(waiting, &kvdpb.BackupFlushRequest{Included: included})
-		// An older release has no Flush call, so poll until it has stored the current revision with
-		// its next regular backup file.
+		// A member of an older release has no Flush call. In that case, poll until the member's
+		// next regular backup file includes the current revision.
 		old := status.Code(failure) == codes.Unimplemented
 		for revision = resp.GetRevision(); failure != nil; {
 			s, err := ReadState(ctx, conn)

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	// idleGrace is how much earlier a healthy tenant's backup may end than its host cluster's
-	// backup. An idle tenant stores only one backup file per minute.
+	// idleGrace is how far a healthy tenant's backup may lag behind its host cluster's backup. Some
+	// lag is normal, because an idle tenant stores only one backup file per minute.
 	idleGrace  = 75 * time.Second
 	timeFormat = "2006-01-02 15:04:05 MST"
 )
 
-// Tenant is one tenant's part of its host cluster's backup. Restoring or renaming a tenant starts a
-// new part, so several Tenant values can have the same name.
+// Tenant is the backup of one tenant, stored within its host cluster's backup. Restoring or
+// renaming a tenant starts a new such backup, so several Tenant values can have the same name.
 type Tenant struct {
 	Backup
 	Name      string
@@ -115,8 +115,10 @@ func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted
 }
 
 // Named returns the backup of the tenant that had the given name at the given time. If the time is
-// zero, it uses the last tenant with that name. It returns nil if b does not appear to be a host
-// cluster's backup that includes tenants. b may then be a backup that the tenant wrote by itself.
+// zero, it uses the last tenant with that name.
+//
+// Named returns nil if b does not appear to include any tenants. In that case, b may be a tenant's
+// own backup instead of a host cluster's.
 func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant, error) {
 	all, err := b.Tenants(ctx, name)
 	if err != nil {
@@ -132,10 +134,10 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
 		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. List its tenants with: kvctl backup list", b.Where, name)
 	case record != nil && (!at.IsZero() || all[0].begin().UnixMilli() <= config.AtMs):
-		// Several tenants may have had this name. Use the one that the host cluster's recorded
-		// configuration lists. That is not always the one with the newest backup, because an older
-		// tenant may have been undeleted. If a tenant's backup began after the configuration was
-		// recorded, the code below this switch chooses instead.
+		// Several tenants may have had this name. Use the tenant that the host cluster's recorded
+		// configuration lists. It may not have the newest backup, because an older tenant may have
+		// been undeleted. The exception is a tenant whose backup began after the configuration was
+		// recorded: the search after this switch finds that tenant by time.
 		return findTenant(all, record), nil
 	}
 	i := slices.IndexFunc(all, func(t *Tenant) bool { return at.IsZero() || !t.begin().After(at) })
@@ -166,9 +168,9 @@ func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant
 	}
 }
 
-// Namesakes returns a hint for error messages if b is a tenant's part of a host cluster's backup.
-// The hint lists the backups of other tenants that had the same name. It is either empty or begins
-// with a newline.
+// Namesakes returns a hint for error messages, which lists the backups of other tenants that had
+// the same name as b's tenant. The hint begins with a newline. It is empty if there are no such
+// tenants, or if b is not a tenant's backup within a host cluster's backup.
 func (b *Backup) Namesakes(ctx context.Context) string {
 	name, id, ok := parseTenantDir(b.Where.Directory + b.Where.Prefix)
 	if !ok || !archive.IsTenantTarget(b.Where.String()) {

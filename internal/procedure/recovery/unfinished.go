@@ -91,10 +91,10 @@ func (r *Rebuild) completeConfig(ctx context.Context, p *tenantPlan, config *kvd
 var errUnclearRestore = errors.New("it lacks the last settings or rate limits of the tenant that it replaced, " +
 	"so its restore was either interrupted or went back to an earlier time")
 
-// ruleOutEarlierRestore returns an error if tenant t may lack some settings on purpose, and not
-// because its restore was interrupted. That is the case if t may have been restored from an earlier
-// time in the source backup, before those settings existed. The revision cannot distinguish the two
-// cases, because settings change without a new revision.
+// ruleOutEarlierRestore returns an error if it is unclear why tenant t lacks some settings. Either
+// its restore was interrupted, or the operator deliberately restored it to a time before those
+// settings existed. The tenant's revision cannot distinguish the two cases, because settings change
+// without a new revision.
 func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, config *kvdpb.ArchiveConfig) error {
 	for {
 		before := time.UnixMilli(config.AtMs - 1)
@@ -136,7 +136,8 @@ func (b *Backup) everHad(ctx context.Context, wanted *kvdpb.ArchiveConfig) (bool
 	return false, nil
 }
 
-// absentLimits returns the rate limits in wanted for which config has no limit with the same name.
+// absentLimits returns the rate limits of the wanted configuration whose names are missing from
+// config.
 func absentLimits(config, wanted *kvdpb.ArchiveConfig) []*kvdpb.Limit {
 	return slices.DeleteFunc(slices.Clone(wanted.Limits), func(l *kvdpb.Limit) bool {
 		return slices.ContainsFunc(config.Limits, func(have *kvdpb.Limit) bool { return have.Name == l.Name })
