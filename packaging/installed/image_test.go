@@ -11,9 +11,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestImage checks that the container image serves on a published port without any configuration,
-// and runs as a non-root user. A second container with the same volume must still have the data.
-func TestImage(t *testing.T) {
+// TestContainerImageServesAsNonRootAndKeepsData checks that the container image serves on a
+// published port without any configuration, and runs as a non-root user. A second container with
+// the same volume must still have the data.
+func TestContainerImageServesAsNonRootAndKeepsData(t *testing.T) {
 	e := newEngine(t)
 	image := e.load(made(t, "KVD_TEST_IMAGE"))
 	start := func() (port string) {
@@ -40,9 +41,9 @@ func TestImage(t *testing.T) {
 	require.Equal(t, "hello\nworld\n", outside(start(), "get", "hello"))
 }
 
-// TestCompose checks that the three members in the Compose file form a cluster and pass their
-// health checks.
-func TestCompose(t *testing.T) {
+// TestComposeFileStartsHealthyThreeMemberCluster checks that the three members in the Compose file
+// form a cluster and pass their health checks.
+func TestComposeFileStartsHealthyThreeMemberCluster(t *testing.T) {
 	e := newEngine(t)
 	e.environ = append(e.environ, "KVD_IMAGE="+e.load(made(t, "KVD_TEST_IMAGE")))
 	file := filepath.Join("..", "image", "compose.yaml")

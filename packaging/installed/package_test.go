@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestDebianPackage tests the lifecycle of the Debian package: installation and first put, restart
-// after a crash, upgrade, and removal.
-func TestDebianPackage(t *testing.T) {
+// TestDebianPackageCanBeInstalledUpgradedAndRemoved tests the lifecycle of the Debian package:
+// installation and first put, restart after a crash, upgrade, and removal.
+func TestDebianPackageCanBeInstalledUpgradedAndRemoved(t *testing.T) {
 	first, next := made(t, "KVD_TEST_DEB"), made(t, "KVD_TEST_NEXT_DEB")
 	m := boot(t, made(t, "KVD_TEST_CLEAN_ROOT"))
 	configuration, data := filepath.Join(m.root, "etc/kvd/kvd.yaml"), filepath.Join(m.root, "var/lib/kvd")

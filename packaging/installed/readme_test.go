@@ -13,9 +13,9 @@ import (
 // clone is the directory in the test container to which the repository is copied.
 const clone = "/root/kvd"
 
-// TestReadme runs the commands of the README and of the cluster and TLS guides on a clean machine
-// that has make and Go, and no C compiler.
-func TestReadme(t *testing.T) {
+// TestReadmeCommandsWorkOnCleanMachine runs the commands of the README and of the cluster and TLS
+// guides on a clean machine that has make and Go, and no C compiler.
+func TestReadmeCommandsWorkOnCleanMachine(t *testing.T) {
 	archive := made(t, "KVD_TEST_CLEAN_ROOT")
 	goes := strings.Fields(output(t, "go", "env", "GOROOT", "GOMODCACHE", "GOCACHE"))
 	m := boot(t, archive, "--bind-ro="+goes[0], "--bind-ro="+goes[1], "--bind="+goes[2])
