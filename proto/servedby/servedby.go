@@ -27,8 +27,9 @@ func Asked(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, question)) > 0
 }
 
-// Answer sends m, which says which member executed the call, in the call's gRPC trailer. If the
-// shard's boundary keys are too long, the trailer names only the member that received the call.
+// Answer sends m, which says which member executed the call, in the call's gRPC trailer. m also
+// holds the shard's start and end keys. If those are too long for a trailer, Answer sends only the
+// ID of the member that received the call.
 func Answer(ctx context.Context, m *kvdpb.ServedBy) {
 	if len(m.Start)+len(m.End) > maxBytes {
 		m = &kvdpb.ServedBy{GatewayMemberId: m.GatewayMemberId}
