@@ -23,8 +23,8 @@ type httpGuard struct {
 	hosts   nameSet
 	tenancy Tenancy
 	// ignoresCertificate reports whether the JSON gateway would ignore the user name (common name)
-	// in a client certificate. ServeHTTP then rejects gateway calls that present such a
-	// certificate.
+	// in a client certificate. If so, ServeHTTP rejects gateway calls whose certificate has a
+	// common name.
 	ignoresCertificate func() bool
 }
 

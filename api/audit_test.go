@@ -49,7 +49,7 @@ type receivingStream struct{ grpc.ServerStream }
 
 func (receivingStream) RecvMsg(any) error { return nil }
 
-func TestTenantConnectionRequiresRootForEachMessage(t *testing.T) {
+func TestTenantConnectRPCChecksRootRoleOnEveryMessage(t *testing.T) {
 	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple", BcryptCost: bcrypt.MinCost})
 	require.NoError(t, err)
 	defer users.Close()

@@ -22,8 +22,8 @@ type authServer struct {
 	checkDisable func() error
 }
 
-// head returns the header of a response, or nil if the call has failed and gRPC discards the
-// response. As in etcd, the header has this member's newest revision.
+// head returns the header for a response. As in etcd, the header has this member's newest revision.
+// If err is not nil, head returns nil, because gRPC discards the response of a failed call.
 func (s *authServer) head(err error) *pb.ResponseHeader {
 	if err != nil {
 		return nil
@@ -39,9 +39,8 @@ func (s *authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*
 
 // AuthDisable implements pb.AuthServer.
 func (s *authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
-	// If authentication must stay enabled, check the caller's permission before returning that
-	// error. The error names a tenant, so only a caller who may disable authentication should see
-	// it.
+	// checkDisable returns an error if authentication must stay enabled. That error names a tenant,
+	// so return it only to a caller who has the permission to disable authentication.
 	if s.checkDisable != nil && s.checkDisable() != nil {
 		if err := s.auth.Look(ctx, (*auth.Caller).ChangeAsRoot, func(*authstate.State) error { return s.checkDisable() }); err != nil {
 			return nil, err

@@ -35,9 +35,9 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	r := a.permissionOf(info.FullMethod)
 	switch m := req.(type) {
 	case *pb.LeaseGrantRequest:
-		// Go through a.call even if authentication seems to be disabled. The owner of the lease's
-		// shard may know of newer users and roles than this member. In that case, a.call repeats
-		// the permission check.
+		// Run the permission check (a.call) even if this member believes that authentication is
+		// disabled. The owner of the lease's shard may know of newer users and roles. In that case,
+		// a.call repeats the check.
 		return a.call(ctx, r, req, handler)
 	case *pb.LeaseRevokeRequest:
 		return a.call(ctx, &feature.Permission{Check: a.leaseCheck(ctx, m.ID)}, req, handler)
@@ -73,8 +73,8 @@ func (a *authorizer) call(ctx context.Context, p *feature.Permission, req any, h
 }
 
 // confirmedUser admits any authenticated user, after confirming with the sequencer that this
-// member's users and roles are current. It is the first check for lease queries, whose key
-// permissions can be checked only once the response is known.
+// member's users and roles are current. Lease queries use it as a preliminary check. Their key
+// permissions are checked later, once the response shows which keys are involved.
 var confirmedUser = &feature.Permission{Check: feature.AnyUser.Check, Confirm: true}
 
 // leaseCheck returns a permission check that passes if the caller may write all keys that are
@@ -116,7 +116,8 @@ func (a *authorizer) timeToLive(ctx context.Context, m *pb.LeaseTimeToLiveReques
 	return resp, nil
 }
 
-// leases lists leases only to a caller who may read the keys of all of them, as etcd does.
+// leases serves LeaseLeases. As in etcd, the caller must have read permission for the keys attached
+// to every lease.
 func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handler grpc.UnaryHandler) (resp any, err error) {
 	if a.Auth == nil {
 		return handler(ctx, m)
@@ -165,10 +166,10 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 		return handler(srv, ss)
 	}
 	ctx, user := ss.Context(), ""
-	// Allow the permission check without quorum if the method is served without quorum. Client
-	// streams are an exception, because their later messages could arrive after quorum is restored,
-	// and change data. They need quorum for the check, unless each message is checked again, as in
-	// TenantAdmin.Connect.
+	// If the method works without quorum, let its permission check run without quorum too. Client
+	// streams are an exception: their later messages could arrive after quorum is restored, and
+	// change data. TenantAdmin.Connect is a client stream but needs no quorum, because the
+	// permission is checked again for each of its messages.
 	entersTenant := info.FullMethod == kvdpb.TenantAdmin_Connect_FullMethodName
 	if a.policies.of(info.FullMethod).Availability != feature.WithQuorum && (!info.IsClientStream || entersTenant) {
 		ctx = noquorum.Allow(ctx)

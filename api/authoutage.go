@@ -30,18 +30,20 @@ const (
 	// outage, that this member's users and roles are current.
 	confirmRetry = 100 * time.Millisecond
 	// confirmTimeout is how long a response is delayed if its data may be newer than this member's
-	// copy of the users and roles. A healed partition would also make the sequencer reachable
-	// again. So if the sequencer stays unreachable for this long, the new data did not arrive
-	// through a healed partition, and it is safe to send.
+	// copy of the users and roles. The risk is that a partition has just healed, and new data has
+	// arrived ahead of a permission change. In that case, the sequencer becomes reachable too. So
+	// if the sequencer stays unreachable for this long, the partition has not healed, and the data
+	// is safe to send.
 	confirmTimeout = 3 * time.Second
 )
 
-// outage is a period in which this member cannot be sure that its users and roles are current. It
-// begins when the sequencer misses a periodic confirmation, and ends with the next successful one.
-// It begins seconds before quorum counts as lost, because a partition can heal sooner than that.
+// outage is a period in which this member cannot be sure that its users and roles are current. The
+// member periodically confirms them with the sequencer. An outage begins when a confirmation fails,
+// and ends when one succeeds. It deliberately begins seconds before quorum counts as lost, so that
+// it also covers short partitions.
 type outage struct {
-	// before and after are the versions of the users and roles at the start and the end of the
-	// outage. after is valid only once the channel over is closed.
+	// before and after are the version numbers of the users and roles at the start and at the end
+	// of the outage. The field after is valid only once the channel o.over is closed.
 	before, after uint64
 	// These channels mark the phases of the outage. The channel measured is closed once o.revision
 	// is set. The channel regained is closed when the sequencer responds again. The channel over is
@@ -133,8 +135,9 @@ func (g *outageGuard) follow(ctx context.Context, o *outage) {
 	close(o.over)
 }
 
-// checkRead returns nil if a serializable read may return data of the given revision. It returns
-// ownership.ErrOldAuth if the permission must be checked again.
+// checkRead decides whether a serializable read may return data of the given revision. It may block
+// while this member has no contact with the sequencer. It returns ownership.ErrOldAuth if users or
+// roles have changed since the read's permission check.
 func (g *outageGuard) checkRead(ctx context.Context, revision int64) error {
 	o := g.last.Load()
 	if o == nil || !noquorum.Allowed(ctx) || g.auth.Off() {
@@ -152,8 +155,8 @@ func (g *outageGuard) checkRead(ctx context.Context, revision int64) error {
 }
 
 // awaitRevision waits until clients may read data of the given revision, but for at most
-// confirmTimeout. It deliberately takes no context. A client with a shorter timeout may give up,
-// but the wait still completes and marks the revision as readable, so the client's retry succeeds.
+// confirmTimeout. It deliberately takes no context, so that the wait completes even if the client
+// gives up. The completed wait marks the revision as readable, so the client's retry succeeds.
 func (o *outage) awaitRevision(revision int64) error {
 	timer := time.NewTimer(confirmTimeout)
 	defer timer.Stop()
@@ -199,8 +202,9 @@ func (r outageRouter) Do(ctx context.Context, req proto.Message, raw []byte) (ro
 func (r outageRouter) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	first := true
 	return r.Router.RangeStream(ctx, req, func(m *pb.RangeResponse) error {
-		// Only the first response needs the check. A read that this member serves locally has only
-		// one response, and a longer stream has already contacted the sequencer.
+		// Check only the first response against outdated permissions. If this member serves the
+		// read locally, there is only one response. If there are more, the read has already
+		// contacted the sequencer.
 		if first && req.Serializable && m.Header != nil {
 			if err := r.guard.checkRead(ctx, m.Header.Revision); err != nil {
 				return err
@@ -219,8 +223,8 @@ type outageStream struct {
 	guard *outageGuard
 	// opened is the version of the users and roles when the stream was opened.
 	opened uint64
-	// checked is the last outage (loss of contact with the sequencer) that needs no further
-	// permission check on this stream. Either the stream was already checked after it, or it ended
+	// checked is the most recent outage (loss of contact with the sequencer) that this stream can
+	// ignore. Either the stream's permissions were checked after that outage, or the outage ended
 	// before the stream was opened.
 	checked *outage
 }
@@ -251,9 +255,10 @@ func (s *outageStream) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(m)
 }
 
-// snapshotStream checks the caller's permission again before it sends the first response, because
-// the snapshot's revision is fixed by then. The first check may have run without quorum, and quorum
-// may have returned since.
+// snapshotStream checks the caller's permission a second time, just before it sends the first
+// response. The first check may have run without quorum, against outdated users and roles, and
+// quorum may have returned since. The snapshot's revision is fixed by the first response, so no
+// later check is needed.
 type snapshotStream struct {
 	grpc.ServerStream
 	recheck func() error

@@ -121,7 +121,7 @@ func TestTenantClientsSaveOneSnapshotAtATime(t *testing.T) {
 	})
 }
 
-func TestExhaustedTrafficLimitStillAllowsStatusAndDeletes(t *testing.T) {
+func TestStatusAndDeletesSucceedWhenTrafficLimitIsExhausted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := limitedTenant(t.Context(), func() error { return rpctypes.ErrGRPCNoSpace })
 		call := func(method string) error {

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func TestMemberAddRemoveUpdatePromoteReturnNewMemberList(t *testing.T) {
+func TestMembershipChangesReturnTheNewMemberList(t *testing.T) {
 	ms := &fakeMembership{}
 	f := newFixture(t, func(c *Config) { c.Membership = ms })
 	ctx := context.Background()

@@ -154,8 +154,9 @@ func (s *concurrencyServer) Observe(req *v3electionpb.LeaderRequest, stream grpc
 	}
 	err := v3election.NewElectionServer(c).Observe(req, observeStream{ServerStreamingServer: stream, ctx: wait})
 	if err == nil {
-		// When the server stops, etcd's Observe returns nil if it notices the closed watch before
-		// the canceled context. Return the context's error in that case too.
+		// When the server stops, it both closes the watch and cancels the context. etcd's Observe
+		// returns nil if it notices the closed watch first. Return the context's error in that case
+		// too.
 		err = wait.Err()
 	}
 	return restoreStatus(wait, err)

@@ -64,7 +64,7 @@ func TestElectionObserveEndsWhenServerStops(t *testing.T) {
 }
 
 // After a lock or election call is canceled, its cleanup is limited to the grace period.
-func TestCleanupAfterCanceledLockCallEndsAfterGracePeriod(t *testing.T) {
+func TestCanceledLockCallHasLimitedTimeToCleanUp(t *testing.T) {
 	f := newFixture(t, nil)
 	s := &concurrencyServer{inner: f.server.inner, stopping: f.server.ctx, grace: time.Millisecond}
 	ctx, cancel := context.WithCancel(context.Background())

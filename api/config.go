@@ -73,7 +73,8 @@ type Cluster interface {
 	Term() uint64
 	// Learner reports whether this member is a learner.
 	Learner() bool
-	// Barrier waits until the other methods reflect all changes that completed before the call.
+	// Barrier waits until this member's view of the cluster includes all changes that completed
+	// before the call. The other methods of Cluster then reflect those changes.
 	Barrier(ctx context.Context) error
 	// MoveSequencer transfers leadership from this member to another, and waits for the transfer.
 	MoveSequencer(ctx context.Context, to uint64) error
@@ -144,8 +145,7 @@ type Port struct {
 
 // Config configures a Server.
 type Config struct {
-	// Member is the ID of this member. Member and the following fields through Storage are
-	// required.
+	// Member is the ID of this member. The fields from Member through Storage are required.
 	Member     uint64
 	Router     Router
 	Watcher    Watcher

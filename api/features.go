@@ -115,8 +115,8 @@ func checkPolicy(p *feature.Policy, streams bool) error {
 var etcdRouteCosts = map[string]feature.Cost{
 	// The JSON gateway calls gRPC methods, which apply the limits themselves.
 	"v3": feature.ByHandler, "v3beta": feature.ByHandler,
-	// A route with the cost Essential is rejected only while the tenant is far over its traffic
-	// limit (see limit.Bill.Overdrawn).
+	// Requests for /metrics are rejected only while the tenant is far over its traffic limit (see
+	// limit.Bill.Overdrawn). That is what feature.Essential means for an HTTP route.
 	"metrics": feature.Essential,
 	"health":  feature.Free, "livez": feature.Free, "readyz": feature.Free, "version": feature.Free, "debug": feature.Free,
 }

@@ -44,7 +44,7 @@ func example(policy feature.Policy, events chan<- string) feature.Feature {
 	}
 }
 
-func TestServerRunsFeatureMethodsRoutesMetricsAndWorkers(t *testing.T) {
+func TestRegisteredFeatureIsServedAndItsWorkersRun(t *testing.T) {
 	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple", BcryptCost: bcrypt.MinCost, RequestTimeout: time.Minute})
 	require.NoError(t, err)
 	defer users.Close()
@@ -89,7 +89,7 @@ func TestServerRunsFeatureMethodsRoutesMetricsAndWorkers(t *testing.T) {
 	require.Len(t, events, 1, "Stop waits for the worker")
 }
 
-func TestInvalidFeaturesAreRejected(t *testing.T) {
+func TestFeaturesWithInvalidPoliciesOrMethodsAreRejected(t *testing.T) {
 	valid := example(feature.Policy{Cost: feature.Free}, nil)
 	service := func(desc *grpc.ServiceDesc, names string) feature.Feature {
 		return feature.Feature{Methods: feature.Service(desc, nil, feature.Policies{names: {Cost: feature.Free}})}

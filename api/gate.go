@@ -37,13 +37,14 @@ var advised = feature.WithAdvice
 
 // gate keeps requests from waiting indefinitely for a leader.
 //
-//   - Calls that require a leader (clientv3.WithRequireLeader) are rejected while there is none.
-//   - After leaderlessTicks, so are all calls that need quorum. Those in progress are canceled:
-//     unary calls, streams that require a leader, and keep-alives.
-//   - Calls that need no other member are served. As in etcd, other watches and waiters for a lock
-//     or an election keep waiting, and continue when there is a leader again.
-//   - While the member is cut off from the owner of a shard, its watch streams fail with
-//     Unavailable, so that clients resume them on another member.
+//   - While there is no leader, calls made with clientv3.WithRequireLeader are rejected.
+//   - After leaderlessTicks election timeouts without a leader, all calls that need quorum are
+//     rejected. Unary calls, keep-alives and WithRequireLeader streams in progress are canceled.
+//   - Calls that need no other member are still served.
+//   - As in etcd, watches without WithRequireLeader, and calls that wait for a lock or an election,
+//     stay open. They continue when there is a leader again.
+//   - While the member cannot reach the owner of a shard, its watch streams fail with Unavailable,
+//     so that clients resume them on another member.
 //
 // KV requests that are in progress end at the router's own timeout.
 type gate struct {
@@ -101,9 +102,9 @@ func (g *gate) check(ctx context.Context, a feature.Availability) error {
 	return nil
 }
 
-// availability returns whether a request needs quorum, and whether learners serve it. The result is
-// the default of the request's method (ofMethod), unless the client asks for a non-linearizable
-// read.
+// availability returns whether a request needs quorum, and whether learners serve it. Serializable
+// ranges and non-linearizable member lists need no quorum. All other requests get ofMethod, the
+// default for their gRPC method.
 func availability(req any, ofMethod feature.Availability) feature.Availability {
 	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
 		return feature.OnLearners

@@ -236,7 +236,7 @@ func TestGatewayRefusesLargeRequestsEarly(t *testing.T) {
 }
 
 // The size limit applies to each message of a gateway stream, not to the stream as a whole.
-func TestGatewayStreamLimitIsPerMessage(t *testing.T) {
+func TestGatewaySizeLimitAppliesToEachMessageOfAStream(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Gateway, c.MaxRequestBytes = true, 1 })
 	f.openWatch()
 	create := `{"create_request":{"key":"` + strings.Repeat("QUJD", 100<<10) + `"}}`

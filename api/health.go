@@ -48,7 +48,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		reason = "RAFT NO LEADER"
 	}
 	// A serializable /health request is used as a liveness probe, so it must not depend on another
-	// member. Skip its read if this member has no replica of the key.
+	// member. Skip the test read if this member has no replica of the key that it reads.
 	if reason == "" && (!serializable || s.holdsFirstKey()) {
 		err := s.readCheck(serializable)(r.Context())
 		if err == nil && !serializable && s.cfg.ShardsServed != nil {
@@ -118,18 +118,19 @@ func (s *Server) readCheck(serializable bool) feature.Check {
 // that the cluster responds.
 const firstKeyTimeout = time.Second
 
-// readyCheck returns the read check of /readyz, which load balancers use. It is more lenient than
-// readCheck. If the shard of the lowest key has lost quorum, readCheck fails on all members, and a
-// load balancer would then make the healthy shards unreachable too. So if the read times out,
-// readyCheck passes as long as the cluster responds. For a linearizable check, the sequencer must
-// respond as well.
+// readyCheck returns the read check of /readyz, which load balancers use. It reads the lowest key,
+// like readCheck, but tolerates a timeout. Otherwise, if that key's shard lost quorum, all members
+// would fail the check, and a load balancer would make the healthy shards unreachable too. After a
+// timeout, the check passes as long as the cluster responds. For a linearizable check, the
+// sequencer must respond as well.
 func (s *Server) readyCheck(serializable bool) feature.Check {
 	read, responds := s.readCheck(serializable), s.cfg.Sequenced
 	if serializable || responds == nil {
 		responds = func(ctx context.Context) error { return s.cfg.Cluster.Barrier(ctx) }
 	}
 	return func(ctx context.Context) error {
-		// As in etcd, the serializable check covers this member's storage and needs no quorum.
+		// As in etcd, the serializable check tests only this member's storage and needs no quorum.
+		// If this member has no replica of the test key, use the local liveness check instead.
 		if local := s.features.Liveness["serializable_read"]; serializable && local != nil && !s.holdsFirstKey() {
 			return local(ctx)
 		}

@@ -72,7 +72,7 @@ func TestActiveAlarmsFailHealthChecksUnlessExcluded(t *testing.T) {
 	}
 }
 
-func TestLearnersAreNotReady(t *testing.T) {
+func TestReadyzFailsOnLearners(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Member = 6 })
 	defer http.DefaultClient.CloseIdleConnections()
 	code, body := f.ask(http.MethodGet, "/readyz?verbose", "")

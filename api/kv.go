@@ -38,8 +38,9 @@ type kvServer struct {
 	turn func(context.Context) (done func(), err error)
 }
 
-// kvDesc is pb.KV_ServiceDesc with handlers that keep the encoded request and can respond with
-// encoded bytes. They bypass the interceptors; serve does the same checks itself.
+// kvDesc returns a copy of pb.KV_ServiceDesc with hand-written handlers. These handlers keep the
+// encoded request, and can respond with already encoded bytes. They bypass the gRPC interceptors,
+// so kvServer.serve performs the interceptors' checks itself.
 func kvDesc() *grpc.ServiceDesc {
 	desc := pb.KV_ServiceDesc
 	desc.HandlerType = (*kvService)(nil)
@@ -103,9 +104,9 @@ func kvMethod[T any, M interface {
 	}
 }
 
-// serve admits and executes a KV request, and fills in reply. It tracks the request's memory and
-// concurrency slot in the admission.Request stored in ctx. If ctx has none, it uses the parameter
-// own.
+// serve admits and executes a KV request, and fills in reply. An admission.Request tracks the
+// request's memory and concurrency slot. serve uses the one stored in ctx, and falls back to the
+// one passed as the last argument.
 func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, own *admission.Request) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err

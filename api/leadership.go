@@ -28,9 +28,9 @@ func (s *maintenanceServer) MoveLeader(ctx context.Context, req *pb.MoveLeaderRe
 	return &pb.MoveLeaderResponse{Header: s.header(s.storage().Revision)}, nil
 }
 
-// Downgrade implements pb.MaintenanceServer. kvd's storage is versioned separately, so nothing has
-// to change for an older etcd API. The request is validated and recorded as in etcd, and Status
-// reports it.
+// Downgrade implements pb.MaintenanceServer. kvd's storage format does not depend on the etcd API
+// version, so a downgrade changes no data. The request is only validated and recorded, as in etcd,
+// and the Status RPC reports it.
 func (s *maintenanceServer) Downgrade(ctx context.Context, req *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
 	wait, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

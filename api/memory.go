@@ -29,9 +29,10 @@ const (
 	// listBytes is the memory reserved in advance for a response that contains a list of unknown
 	// size.
 	listBytes = 1 << 20
-	// chunkBytes is the estimated size of one chunk of a key stream, if the chunk ends with a value
-	// of the default maximum size. decodedChunks is how many decoded chunks a stream holds in
-	// addition to the encoded one: the chunk that is being sent, and the next.
+	// chunkBytes is the estimated size of one message (chunk) of a stream of keys. It allows for a
+	// last value of the default maximum size. decodedChunks is how many chunks a stream keeps in
+	// decoded form: the one being sent, and the next. The encoded copy of the chunk being sent is
+	// counted separately.
 	chunkBytes    = 2 << 20
 	decodedChunks = 2
 	// responseOverhead is the estimated memory that gRPC needs, in addition to the message, for a
@@ -221,8 +222,8 @@ func (c *unaryCall) decode(req any) error {
 }
 
 // respond counts a response against the tenant's memory budget until the response is written. It
-// skips large KV responses, which are already counted. Small responses are counted in batches:
-// their sizes are summed per connection, and the response that brings the sum to room.Step is
+// skips large KV responses, which are already counted. Small responses are counted in batches. Each
+// connection sums their sizes, and once the sum reaches room.Step bytes, the current response is
 // charged for the whole sum.
 func (c *unaryCall) respond(resp any) any {
 	reply, _ := resp.(*codec.Reply)

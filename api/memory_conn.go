@@ -15,8 +15,9 @@ import (
 // call, but most requests are far smaller. So backlog charges the tenant for the bytes that the
 // connection has received but not yet decoded, up to tenantWindow per waiting call.
 type backlog struct {
-	// unread estimates the bytes that were received but not yet decoded. The estimate is too high,
-	// because it includes headers and stream messages, so settleLocked caps it.
+	// unread estimates the bytes that the connection has received but gRPC has not yet decoded. It
+	// overestimates, because the bytes of headers and stream messages are never subtracted. So
+	// settleLocked caps it at what gRPC can have buffered.
 	unread atomic.Int64
 	// active is true while any call on this connection is waiting for memory.
 	active atomic.Bool
@@ -64,14 +65,15 @@ func (b *backlog) during(ctx context.Context, account *room.Account, wait func(c
 	return err
 }
 
-// settleLocked updates the tenant's charge for the connection's buffered bytes. While the charge
-// does not fit, it rejects the newest waiting call. A rejected call releases its own memory only
-// later, so settleLocked treats that memory as already free.
+// settleLocked charges the connection's buffered bytes to the tenant's memory budget. If they do
+// not fit, it rejects waiting calls, newest first, until they do. It counts the memory of a
+// rejected call as already free, although the call releases that memory only later.
 func (b *backlog) settleLocked() {
 	for freed := int64(0); ; freed += callBytes {
 		windows, unread := int64(b.waiting.Len())*tenantWindow, b.unread.Load()
-		// Cap the estimate at the most that gRPC can have buffered: one stream window per waiting
-		// call, plus connWindow for calls whose handlers have not started yet.
+		// Cap b.unread at the most that gRPC can have buffered. That is one HTTP/2 stream window
+		// per waiting call, plus the connection's window for calls whose handlers have not started
+		// yet.
 		b.unread.Add(min(max(unread, 0), windows+connWindow) - unread)
 		more := min(max(unread, 0), windows) - b.charged
 		if more <= freed {

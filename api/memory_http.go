@@ -158,8 +158,8 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) error {
 	return err
 }
 
-// keepTurn moves the concurrency slot of r to this HTTP call, which holds it until the JSON gateway
-// has finished parsing or encoding.
+// keepTurn transfers ownership of r's concurrency slot to this HTTP call. The call holds the slot
+// until the JSON gateway has finished parsing the request or encoding the response.
 func (c *httpCall) keepTurn(r *admission.Request) {
 	c.turn.Swap(r.Turn).Release()
 	if r.Turn = nil; c.ctx.Err() != nil {

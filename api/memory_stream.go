@@ -55,8 +55,9 @@ type chargedStream struct {
 	abort  func()
 	// request is the memory reservation for the most recently received message.
 	request *room.Hold
-	// held tracks the resources that the stream has acquired. On a stream of keys, held.Response
-	// reserves memory for the chunks in flight, once the first request has arrived.
+	// held tracks the memory and other resources that the stream has acquired. On a stream of keys,
+	// held.Response is the memory reservation for the response messages being built and sent. It is
+	// set when the first request arrives.
 	held admission.Request
 	// sender detects a client that has stopped reading. It is nil unless the stream sends events.
 	sender *room.Sender
@@ -79,8 +80,9 @@ func (s *chargedStream) RecvMsg(m any) error {
 			return err
 		}
 	}
-	// Reserve memory for chunks only once, and only for a stream in key order. A range with another
-	// sort order is built in one piece, and reserves its own memory.
+	// Reserve memory for the stream's response messages (chunks), unless that has already been
+	// done. Skip a range that is not sorted by key: its response is built in one piece, and
+	// reserves its own memory.
 	if r, _ := m.(*pb.RangeRequest); s.holds != feature.HoldsChunks || s.held.Response != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
 		return nil
 	}
@@ -110,8 +112,8 @@ func (s *chargedStream) SendMsg(m any) error {
 	return s.held.Await(ctx, admission.StreamRead, 1)
 }
 
-// send sends a message. If gRPC may have queued maxUnwritten bytes or more, send also waits until
-// the message is written.
+// send passes a message to gRPC. Once maxUnwritten bytes have accumulated since the last wait, send
+// also waits until gRPC has written the message. That bounds the data queued in gRPC.
 func (s *chargedStream) send(m any, size int) error {
 	if s.sender != nil {
 		s.sender.Begin()

@@ -42,8 +42,8 @@ func listsAlarms(req any) bool {
 }
 
 // selfChecking lists the services that the authorizer skips, because their handlers check
-// permissions themselves or because they are public. The Lock and Election services call the other
-// services on behalf of the client, and are checked there.
+// permissions themselves or because they are public. The Lock and Election services call other
+// services on behalf of the client, and those inner calls are checked instead.
 var selfChecking = map[string]bool{
 	"etcdserverpb.Auth": true, "etcdserverpb.KV": true, "etcdserverpb.Watch": true,
 	"v3lockpb.Lock": true, "v3electionpb.Election": true, "grpc.health.v1.Health": true,
@@ -59,7 +59,8 @@ var etcdPolicies = byFullName(map[string]feature.Policies{
 		"Compact":             {Cost: feature.Free},
 	},
 	"etcdserverpb.Watch": {"Watch": {Cost: feature.Paced, Memory: feature.HoldsEvents, Availability: feature.WithoutQuorum}},
-	// Except for LeaseGrant, the authorizer checks the keys that are attached to the lease.
+	// For all lease methods except LeaseGrant, the authorizer checks the caller's permission for
+	// the keys that are attached to the lease.
 	"etcdserverpb.Lease": {
 		"LeaseGrant":                  {Permission: grantPermission, Cost: feature.ByHandler, Storage: feature.StoresData},
 		"LeaseTimeToLive LeaseLeases": {Cost: feature.Metered, Memory: feature.HoldsList},
@@ -90,7 +91,8 @@ var etcdPolicies = byFullName(map[string]feature.Policies{
 
 		"AuthEnable AuthDisable UserDelete UserRevokeRole RoleDelete RoleRevokePermission": {Cost: feature.Essential, Audit: feature.AuditAll},
 	},
-	// Locks and elections call the services above, and count against rate limits there.
+	// The Lock and Election services call the KV, Watch and Lease services in process. Those inner
+	// calls count against the rate limits.
 	"v3lockpb.Lock": {
 		"Lock":   {Cost: feature.ByHandler, Memory: feature.HoldsWaiter, Storage: feature.StoresData, Waits: true},
 		"Unlock": {Cost: feature.ByHandler},
@@ -124,8 +126,8 @@ type policies map[string]*feature.Policy
 // unknownPolicy applies to calls of methods that do not exist.
 var unknownPolicy = &feature.Policy{Availability: feature.WithoutQuorum}
 
-// of returns the policy of a method, which is either one of etcd's methods or an entry of this map.
-// It returns unknownPolicy for any other name.
+// of returns the policy of a gRPC method. It looks in etcdPolicies first, and then in this map. It
+// returns unknownPolicy if the method is in neither.
 func (all policies) of(method string) *feature.Policy {
 	return cmp.Or(etcdPolicies[method], all[method], unknownPolicy)
 }

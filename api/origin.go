@@ -16,7 +16,7 @@ func ownPath(path string) bool {
 	return !etcd || gateway.Own(path)
 }
 
-// names reports whether the set lists the given name explicitly. Unlike the method has, it does not
+// names reports whether the set lists the given name explicitly. Unlike nameSet.has, it does not
 // treat "*" as a wildcard.
 func (s nameSet) names(name string) bool { return name != "*" && slices.Contains(s, name) }
 
@@ -33,10 +33,10 @@ func crossOrigin(r *http.Request, cors nameSet) bool {
 		return false
 	}
 	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get(console.PageHeader) != "" {
-		// Accept the console's own header as proof of the same origin, because a page of another
-		// origin cannot set it without CORS permission. The standard check below is unreliable
-		// here: without TLS, browsers omit Sec-Fetch-Site, and a reverse proxy may have replaced
-		// the Host header that Origin is compared with.
+		// Accept the web console's custom header as proof of the same origin. A page of another
+		// origin cannot set that header without CORS permission. http.CrossOriginProtection is
+		// unreliable in this case. Without TLS, browsers omit Sec-Fetch-Site, so it compares Origin
+		// with the Host header, which a reverse proxy may have replaced.
 		return false
 	}
 	asked := *r

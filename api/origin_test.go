@@ -14,7 +14,7 @@ import (
 
 // With the default --cors, any web page may call etcd's routes. kvd's own routes accept only the
 // same origin and origins that are listed explicitly.
-func TestKVDRoutesRejectUnlistedOriginsButEtcdRoutesDoNot(t *testing.T) {
+func TestCrossOriginRequestsAreRejectedOnlyOnKVDSpecificRoutes(t *testing.T) {
 	const evil, named = "https://evil.example", "https://ops.example"
 	for _, cors := range [][]string{{"*"}, nil, {"*", named}, {named}} {
 		f := newFixture(t, func(c *Config) { c.Gateway, c.Console, c.CORS = true, true, cors })

@@ -114,8 +114,8 @@ func (c *trackedConn) Close() error {
 
 func (c *trackedConn) abort() { _ = c.Close() }
 
-// LocalAddr implements net.Conn. The returned address contains a pointer to the connection, because
-// gRPC passes the address on to handlers. A stats handler could pass the connection too, but would
+// LocalAddr implements net.Conn. gRPC passes this address to handlers, so the address carries a
+// pointer to the connection, which connOf retrieves. The alternative, a gRPC stats handler, would
 // allocate in every call.
 func (c *trackedConn) LocalAddr() net.Addr { return trackedAddr{c.Conn.LocalAddr(), c} }
 

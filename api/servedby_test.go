@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/proto/servedby"
 )
 
-func TestServedByTrailerReportsShardOwnerOnRequest(t *testing.T) {
+func TestResponseTrailerNamesShardOwnerIfClientAsksForIt(t *testing.T) {
 	f := newFixture(t, nil)
 	kv := pb.NewKVClient(f.client.ActiveConnection())
 	put := func(asks bool) *kvdpb.ServedBy {
@@ -50,7 +50,7 @@ func TestServedByTrailerReportsShardOwnerOnRequest(t *testing.T) {
 	}
 }
 
-func TestKeyRangeIntersection(t *testing.T) {
+func TestIntersectReturnsOverlapOfTwoKeyRanges(t *testing.T) {
 	for _, c := range [][6]string{
 		{"", "", "", "", "", ""},
 		{"b", "m", "", "", "b", "m"},
@@ -64,7 +64,7 @@ func TestKeyRangeIntersection(t *testing.T) {
 	}
 }
 
-func TestFirstKeyIsFoundInEveryRequestType(t *testing.T) {
+func TestFirstKeyIsExtractedFromRangePutDeleteAndTxn(t *testing.T) {
 	key := []byte("k")
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key}}}
 	read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}

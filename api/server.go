@@ -197,7 +197,8 @@ func (s *Server) newHTTPServer(pages http.Handler) *http.Server {
 			MaxConcurrentStreams:      int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32)),
 			MaxReceiveBufferPerStream: int(s.streamWindow()),
 			SendPingTimeout:           s.cfg.KeepAliveInterval, PingTimeout: s.cfg.KeepAliveTimeout,
-			// --cipher-suites decides which suites are permitted.
+			// Turn off HTTP/2's own list of prohibited cipher suites, so that only --cipher-suites
+			// decides which ones are permitted.
 			PermitProhibitedCipherSuites: true,
 		},
 		Handler: pages, ReadHeaderTimeout: readHeaderTimeout, MaxHeaderBytes: maxHeaderBytes, ErrorLog: quiet, ConnContext: withTLSState,
@@ -286,8 +287,9 @@ func (s *Server) register() {
 		headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches,
 		admit: s.cfg.Tenancy.AdmitWatch, router: s.cfg.Router,
 	}
-	// Locks and elections use a copy of the watch server that does not end its streams when the
-	// server stops. Their watches end with the Lock or Election call.
+	// The Lock and Election services get their own copy of the watch server. Unlike the copy for
+	// clients, it does not end its streams when the server stops. Those streams end with the Lock
+	// or Election call instead.
 	inside := watches
 	watches.stopping = s.ctx
 	pb.RegisterWatchServer(outer, &watches)

@@ -200,7 +200,7 @@ func TestRequestsThatNeedLeaderFailAfterQuorumLoss(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestOnQuorumCallbackRunsOnQuorumLossAndRecovery(t *testing.T) {
+func TestCallbackRunsWhenQuorumIsLostAndRegained(t *testing.T) {
 	lost := make(chan bool, 2)
 	f := newFixture(t, func(c *Config) { c.Features = []feature.Feature{{OnQuorum: func(l bool) { lost <- l }}} })
 	f.cluster.setLeader(0)

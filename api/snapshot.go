@@ -89,12 +89,12 @@ func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backu
 }
 
 const (
-	// trickleEvery is how often the client gets a byte while the file is built, so that proxies do
-	// not close the connection as idle.
+	// trickleEvery is how often the client gets a keep-alive byte while the snapshot file is being
+	// built. Without these bytes, proxies could close the connection as idle.
 	trickleEvery = 2 * time.Second
 	// trickleShare slows down the keep-alive bytes that are sent while a snapshot is being built.
-	// The interval between two bytes grows to the elapsed time divided by trickleShare. At that
-	// rate, the file's first page has enough bytes for twelve hours.
+	// The interval between two bytes grows to the elapsed time divided by trickleShare. The bytes
+	// come from the file's first page, which lasts for twelve hours at that rate.
 	trickleShare = 1000
 )
 
@@ -138,8 +138,8 @@ type snapshotWriter struct {
 	left    int64
 	sum     hash.Hash
 	buf     []byte
-	// ahead is the number of bytes at the start of the file that trickle has already sent, and that
-	// flush must skip.
+	// ahead is the number of bytes at the start of the file that were already sent as keep-alives
+	// (see trickle). flush must not send them again.
 	ahead int
 }
 

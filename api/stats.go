@@ -32,8 +32,8 @@ var statNames = [numStats]string{"Range", "Put", "DeleteRange", "Txn", "Compact"
 // numCodes is how many gRPC codes there are; others count as Unknown.
 const numCodes = int(codes.Unauthenticated) + 1
 
-// methodStats counts the calls of one method. It exports the same metrics as go-grpc-middleware,
-// which etcd uses, but costs only a few additions.
+// methodStats counts the calls of one gRPC method. It exports the same metrics as
+// go-grpc-middleware, which etcd uses, but costs only a few atomic increments per call.
 type methodStats struct {
 	service, name, kind   string
 	begun, received, sent atomic.Uint64

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRequestStatisticsCountTotalAndFailedKVRequests(t *testing.T) {
+func TestKVRequestsAndTheirFailuresAreCounted(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	for range 3 {

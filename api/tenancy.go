@@ -27,8 +27,8 @@ type Tenancy struct {
 	// Deprecated: kvd sets Config.Features instead (package internal/feature/tenantadmin). Admin
 	// applies only if Config.Features is nil.
 	Admin kvdpb.TenantAdminServer
-	// Divert returns the tenant that should serve a connection which arrived at the host cluster's
-	// port for the given host name.
+	// Divert routes connections that arrive at the host cluster's port. It returns the tenant that
+	// should serve a connection, given the host name that the client requested.
 	Divert func(name string) clientport.Destination
 	// CheckAuthDisable returns an error if the host cluster must keep authentication enabled. It
 	// may be nil.
@@ -53,9 +53,9 @@ type Tenancy struct {
 	// tenant had when the server started.
 	Name  func() string
 	Audit *zap.Logger
-	// Turn, if not nil, is called before each KV request except deletions, and may block to queue
-	// the request. The returned function done is called after the request. kvd itself uses Bulk for
-	// queuing instead.
+	// Turn, if not nil, is an optional hook for queuing. It is called before each KV request except
+	// deletions, and may block. The function that it returns is called after the request. kvd
+	// itself queues requests with the field Bulk instead.
 	Turn func(context.Context) (done func(), err error)
 	// Room is the memory budget for large responses. Set it if several clusters in one process
 	// share that budget.
@@ -77,8 +77,8 @@ const (
 	OwnName
 	// ForeignName is the name of another tenant, or of a tenant that does not exist.
 	ForeignName
-	// UnservedName is a name in a tenant domain (--tenant-domain) that this member does not serve:
-	// other members are configured with that domain, or this member was in the past.
+	// UnservedName is a host name in a tenant domain (--tenant-domain) that this member is not
+	// configured with. Either other members use that domain, or this member used it in the past.
 	UnservedName
 )
 

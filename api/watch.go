@@ -135,8 +135,8 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 	}
 	if service := s.admission.Auth; service != nil {
 		// When users or roles change, the permissions of all watches are checked again. That check
-		// can miss a watch that is still being created. So if they change during this call, repeat
-		// the check at the end.
+		// can miss a watch that is still being created. So if users or roles change while this
+		// function runs, repeat the check before returning.
 		before := service.Rules().Version()
 		defer func() {
 			if rules := service.Rules(); rules.Version() != before {

@@ -90,7 +90,7 @@ func requireDenied(t *testing.T, stream pb.Watch_WatchClient, id int64) {
 	}
 }
 
-func TestRoleRevokedBeforeWatchStartsDeniesWatchButKeepsStream(t *testing.T) {
+func TestWatchIsDeniedButStreamStaysOpenIfRoleWasJustRevoked(t *testing.T) {
 	stream := watchAsAlice(t, 1, func(u *changingUsers) uint64 {
 		u.changed.Store(true)
 		return u.next.Version()
@@ -100,7 +100,7 @@ func TestRoleRevokedBeforeWatchStartsDeniesWatchButKeepsStream(t *testing.T) {
 
 // The role is revoked, and all watches are checked, while the sequencer's response to the second
 // watch is in transit.
-func TestRoleRevokedWhileWatchStartsCancelsWatch(t *testing.T) {
+func TestWatchIsCanceledIfRoleIsRevokedDuringItsCreation(t *testing.T) {
 	delayed, deliver := context.WithCancel(t.Context())
 	defer deliver()
 	watches := 0

@@ -217,7 +217,7 @@ func (s *Sampler) tick(now time.Time) {
 	}
 }
 
-// Busiest returns the n prefixes and clients with the most recent requests.
+// Busiest returns the n key prefixes and the n clients with the highest recent request rates.
 func (s *Sampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kvdpb.ClientTraffic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,7 +230,7 @@ func (s *Sampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kv
 	return prefixes, clients
 }
 
-// Users returns the n users with the most recent requests.
+// Users returns the n users with the highest recent request rates.
 func (s *Sampler) Users(n int) (users []*kvdpb.UserTraffic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -175,7 +175,7 @@ func TestIntervalSetMatchesLinearSearch(t *testing.T) {
 	})
 }
 
-func TestTxnIsReadOnlyOnlyIfAllOperationsAreRanges(t *testing.T) {
+func TestTxnWithPutOrNestedTxnIsNotReadOnly(t *testing.T) {
 	require.True(t, ReadOnly(&pb.TxnRequest{Success: ops(get("a")), Failure: ops(get("b"))}))
 	require.False(t, ReadOnly(&pb.TxnRequest{Failure: ops(put("b"))}))
 	require.False(t, ReadOnly(&pb.TxnRequest{Success: ops(nest(ops(get("a")), nil))}))

@@ -94,8 +94,9 @@ func (s *intervals) add(key, rangeEnd []byte) {
 	case len(rangeEnd) == 0:
 		iv.end = append(bytes.Clone(key), 0)
 	case bytes.Compare(rangeEnd, key) <= 0:
-		// Ignore an empty range. etcd treats the range end "\x00" (all remaining keys) the same way
-		// here, so deleting everything and then putting a key is not an overlap.
+		// Ignore a deletion whose range is empty. This also ignores the range end "\x00", which
+		// means all remaining keys. That matches etcd, where deleting everything and then putting a
+		// key is not an overlap.
 		return
 	}
 	s.push([]interval{iv})

@@ -30,8 +30,9 @@ func (m *Reply) marshalLong(r *pb.RangeResponse) mem.BufferSlice {
 	return out
 }
 
-// tracked returns the bytes of data in new buffers that report gRPC's progress. As gRPC frees the
-// buffers, they call progress, and the last one calls sent. tracked takes ownership of data.
+// tracked wraps an encoded message in new buffers that reveal how much of it gRPC has written. gRPC
+// frees each buffer after writing it. Freeing a buffer calls the callback progress, and freeing the
+// last one calls the callback sent. tracked takes ownership of data.
 func tracked(data mem.BufferSlice, progress, sent func()) mem.BufferSlice {
 	if sent == nil {
 		return data
@@ -52,8 +53,9 @@ func tracked(data mem.BufferSlice, progress, sent func()) mem.BufferSlice {
 					part = append(make([]byte, 0, markerBytes), part...)
 				}
 				last := new(part)
-				// Also call sent if the buffer is garbage collected. gRPC can drop a reply without
-				// freeing its buffers if the client cancels the call at that moment.
+				// Also call the callback sent if the buffer is garbage collected. If the client
+				// cancels the call while the reply is being sent, gRPC can drop the reply without
+				// freeing its buffers.
 				dropped := runtime.AddCleanup(last, func(sent func()) { sent() }, sent)
 				out = append(out, mem.NewBuffer(last, onFree(func() {
 					dropped.Stop()

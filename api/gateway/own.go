@@ -46,8 +46,9 @@ func Own(path string) bool {
 	return slices.ContainsFunc(ownServices(), func(s protoreflect.ServiceDescriptor) bool { return strings.HasPrefix(path, pathOf(s)) })
 }
 
-// registerOwn translates kvd's methods like etcd's: ShardAdmin.ChangeSetting is a POST to
-// /v3/shardadmin/changesetting. Client streams are available only over gRPC.
+// registerOwn adds a JSON route for each method of kvd's own gRPC services. The paths follow etcd's
+// pattern: ShardAdmin.ChangeSetting becomes a POST to /v3/shardadmin/changesetting.
+// Client-streaming methods get no route, and are available only over gRPC.
 func registerOwn(_ context.Context, mux *runtime.ServeMux, conn *grpc.ClientConn) error {
 	for _, service := range ownServices() {
 		for i := range service.Methods().Len() {

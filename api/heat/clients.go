@@ -18,8 +18,8 @@ const (
 // Client is the host and, with authentication, the user that sent a request.
 type Client struct{ Address, User string }
 
-// share counts the requests that one client sent for a key range. Slices of shares are never
-// modified.
+// share holds the number of reads and writes that one client sent for a key range. A []share is
+// never modified after it is built.
 type share struct {
 	client        unique.Handle[Client]
 	reads, writes float32
@@ -62,7 +62,8 @@ func mergeShares(a, b []share, limit int) []share {
 // tally sums the requests of each client over several time intervals.
 type tally map[unique.Handle[Client]]*kvdpb.Traffic
 
-// add adds the per-client request counts of a key range to the tally, scaled by the given fraction.
+// add adds each client's request counts for the key range s to that client's totals in t. The
+// counts are first multiplied by part, a fraction.
 func (t tally) add(s spot, part float64) {
 	for _, c := range s.clients {
 		sum := t[c.client]

@@ -22,8 +22,8 @@ func (r *Recorder) work() *kvdpb.Work {
 }
 
 // between returns the request counts of one time interval, as the difference between the running
-// totals at its start and end. It leaves Writes unset, because writes are estimated from the
-// sampled key ranges.
+// totals at its start and end. It leaves the result's field Writes unset, because the number of
+// writes is estimated separately, from sampled requests.
 func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	if after == nil {
 		return nil
@@ -54,7 +54,8 @@ type Pace struct {
 	byLimit map[int64]float64
 }
 
-// Add adds the request counts of one time interval, multiplied by the fraction part.
+// Add adds the request counts of one time interval to p. The parameter part is the fraction of the
+// interval to include, and scales all counts.
 func (p *Pace) Add(s *kvdpb.PaceStep, part float64) {
 	if s == nil || part <= 0 {
 		return

@@ -58,7 +58,7 @@ type Recorder struct {
 	}
 }
 
-// column holds the requests of one time interval (a step). It is one column of the heat map.
+// column holds the requests of one time interval, which is one column of the heat map.
 type column struct {
 	from, to time.Time
 	// spots holds the accessed key ranges, sorted by key.
@@ -95,8 +95,8 @@ func (r *Recorder) AddFrom(key []byte, write bool, weight float64, client Client
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// Drop the sample if the buffer is full, which happens only until the sampler has adapted to a
-	// higher rate.
+	// Drop the sample if the buffer is full. That happens only briefly after the request rate has
+	// risen, until the sampler has adapted.
 	if len(r.mu.fresh) < maxFresh {
 		r.mu.fresh = append(r.mu.fresh, one)
 	}
@@ -130,16 +130,16 @@ func roundDown(now time.Time, step time.Duration) time.Time {
 	return now.Add(-time.Duration(now.UnixNano()) % step)
 }
 
-// flush merges the buffered samples into the current time interval. It completes that interval if
-// its time is up, or if the recorder is stopping (last). Only Run's goroutine may call flush, which
-// modifies the intervals.
+// flush merges the buffered samples into the current time interval. It then completes that interval
+// if its time is up. The parameter last is true when the recorder is stopping, and also completes
+// the interval. Only Run's goroutine may call flush, because flush modifies the intervals.
 func (r *Recorder) flush(now time.Time, last bool) {
 	r.mu.Lock()
 	r.mu.moving, r.mu.fresh = r.mu.fresh, nil
 	present, since, past, before := slices.Concat(r.mu.present, r.mu.moving), r.mu.since, r.mu.past, r.mu.before
 	r.mu.Unlock()
-	// Also complete the interval once its full length has elapsed, so that it ends even if the
-	// system clock was set back.
+	// The interval normally ends when the wall clock reaches a multiple of its length. Also check
+	// the elapsed time, so that the interval ends even if the system clock was set back.
 	if last || roundDown(now, tiers[0].step).After(since) || now.Sub(since) >= tiers[0].step {
 		after := r.work()
 		ended := column{from: since, to: now, spots: condensed(present), pace: between(before, after, now.Sub(since))}
@@ -204,8 +204,8 @@ func join(all []column) column {
 	return one
 }
 
-// condensed reduces the key ranges of a completed time interval to maxSpots, and the clients of
-// each range to pastClients.
+// condensed shrinks the data of a completed time interval. It keeps at most maxSpots key ranges,
+// and at most pastClients clients for each range.
 func condensed(spots []spot) []spot {
 	spots = condense(spots, maxSpots)
 	for i := range spots {
@@ -214,10 +214,10 @@ func condensed(spots []spot) []spot {
 	return spots
 }
 
-// borders returns the n+1 times that divide a report into n columns. The columns start at multiples
-// of step, so that a traffic peak keeps its height and position from one report to the next. The
-// newest column runs up to end. If it would be shorter than a sixth of step, it also includes the
-// preceding step.
+// borders returns the n+1 times that divide a heat map into n time intervals of length step. The
+// intervals start at multiples of step, so that a traffic peak looks the same in successive
+// reports. The last interval stops at the given end time. If that would make it shorter than
+// step/6, it is merged with the preceding interval.
 func borders(end time.Time, step time.Duration, n int) []time.Time {
 	all := make([]time.Time, n+1)
 	all[0], all[n] = end.Add(-step), end

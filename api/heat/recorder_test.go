@@ -84,7 +84,7 @@ func TestOldHistoryIsDownsampled(t *testing.T) {
 }
 
 // A report names the busiest clients for a key range and a past time interval.
-func TestReportNamesBusiestClientsOfKeyRange(t *testing.T) {
+func TestHeatReportListsBusiestClientsOfAKeyRange(t *testing.T) {
 	begin := time.Now()
 	r, now := New(begin), begin
 	random := rand.New(rand.NewPCG(1, 1))

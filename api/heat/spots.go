@@ -7,7 +7,7 @@ import (
 	"github.com/kvd-io/kvd/internal/hotkeys"
 )
 
-// spot is a range of keys, both ends inclusive, and the requests for them.
+// spot holds the request counts for the keys from first to last, inclusive.
 type spot struct {
 	first, last   string
 	reads, writes float64
@@ -39,8 +39,8 @@ func condense(spots []spot, limit int) []spot {
 	return kept
 }
 
-// hotFraction means that up to 1/hotFraction of a time interval's key ranges are reserved for
-// single hot keys.
+// hotFraction limits the entries for single hot keys. They may take up to 1/hotFraction of the key
+// ranges that are kept for a time interval.
 const hotFraction = 8
 
 func byKey(a, b spot) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last)) }
@@ -71,8 +71,9 @@ func mergeNeighbors(spots []spot, limit int) []spot {
 	for _, s := range spots {
 		sum += s.weight()
 	}
-	// Merge adjacent ranges while their combined request count is at most share. Any two adjacent
-	// ranges in the result then exceed share together, so no more than about limit ranges remain.
+	// Merge adjacent ranges as long as their combined request count stays within a threshold (the
+	// variable share). In the result, any two adjacent ranges together exceed the threshold. That
+	// leaves at most about limit ranges.
 	share := 2 * sum / float64(limit)
 	kept := make([]spot, 0, limit)
 	for _, s := range spots {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMergingRangesKeepsHotKeyWithOnePercentOfTraffic(t *testing.T) {
+func TestKeyWithOnePercentOfTrafficIsNotMergedIntoAKeyRange(t *testing.T) {
 	for _, at := range []int{0, 5000, 9999} {
 		spots := make([]spot, 10000)
 		for i := range spots {

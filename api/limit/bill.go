@@ -73,8 +73,8 @@ func (b Bill) Plus(other Bill) Bill {
 	return b
 }
 
-// Or combines the bills of two alternatives, of which a request executes only one. The result has
-// the maximum of each amount.
+// Or combines the costs of two alternatives, such as the two branches of a transaction. Only one
+// alternative runs, so the result has the higher cost for each limit instead of the sum.
 func (b Bill) Or(other Bill) Bill {
 	for _, one := range other {
 		b = b.add(one.limit, Amount{})

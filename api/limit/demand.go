@@ -19,19 +19,19 @@ const (
 	negligible = 0.001
 )
 
-// measurement is the most recent usage measurement of one rate of a limit (a lane).
+// measurement holds the most recently measured usage of one token bucket (lane) of a rate limit.
 type measurement struct {
-	// used and refused are the running totals of admitted usage and rejected requests at the time
-	// of the measurement.
+	// used and refused are the values of the lane's counters when the measurement was taken: the
+	// total tokens used, and the total requests rejected.
 	used, refused uint64
 	// usedRate and refusedRate are moving averages per second. need is the demand per second that
 	// was reported to the sequencer.
 	usedRate, refusedRate, need float64
 }
 
-// measure returns the clients' demand per second for this rate. past is the time since the previous
-// measurement. rests is true if the rate has been unused for so long that measuring can pause until
-// the next request.
+// measure returns how many tokens per second this member's clients need from this bucket. The
+// parameter past is the time since the previous measurement. The result rests is true if the bucket
+// has been unused for so long that measuring can pause until the next request.
 func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -44,8 +44,8 @@ func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests b
 		need = growth*used + n.queued
 	}
 	need += max(0, -n.bucket.balance)
-	// The reported demand falls by at most half per measurement, so that a briefly idle member
-	// keeps part of its share of the limit.
+	// Let the demand that is reported to the sequencer fall by at most half per measurement.
+	// Otherwise a briefly idle member would lose its whole share of the cluster-wide rate limit.
 	p.need = roundToZero(min(max(need, p.need/2), n.allowed), need, n.allowed)
 	p.usedRate = roundToZero(p.usedRate+smooth*(used-p.usedRate), used, n.allowed)
 	p.refusedRate = roundToZero(p.refusedRate+smooth*(refused-p.refusedRate), refused, n.allowed)

@@ -50,7 +50,7 @@ func TestDivideMatchesNaiveMaxMinFairness(t *testing.T) {
 	}
 }
 
-func TestMemberLosesLimitShareWhenItStopsReportingDemand(t *testing.T) {
+func TestMemberThatStopsReportingLosesItsPartOfARateLimit(t *testing.T) {
 	var d Division
 	now := time.Unix(1000, 0)
 	l := &kvdpb.Limit{Name: "a", Writes: 90}

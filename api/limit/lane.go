@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// maxPlaces is the number of queue slots on a member, and maxLanePlaces the number for one rate
-	// of one limit. A queued request takes one slot, plus one for every placeBytes of its size.
+	// maxPlaces limits the requests that are queued for rate limits on a member, and maxLanePlaces
+	// those that are queued for one token bucket. Both are measured in queue slots. A request takes
+	// one slot, plus one for every placeBytes of its size.
 	maxPlaces     = 8192
 	maxLanePlaces = 1024
 	placeBytes    = 16 << 10
@@ -19,8 +20,8 @@ const (
 // lane enforces one rate of a limit (requests, writes or bytes) on this member. It is a token
 // bucket with a FIFO queue.
 type lane struct {
-	// turn is a semaphore that the request at the head of the queue holds. Go wakes the other
-	// waiting requests in order of arrival.
+	// turn is a semaphore that forms the FIFO queue. The request at the head of the queue holds it.
+	// The other requests block on the channel, and Go wakes them in order of arrival.
 	turn   chan struct{}
 	places atomic.Int64
 
@@ -31,16 +32,16 @@ type lane struct {
 	// queued is the total number of tokens that the waiting requests need.
 	queued                float64
 	used, waited, refused uint64
-	// returned is the number of tokens that were refunded. Those tokens are already included in the
-	// usage counter n.used, so they are not counted when they are taken again. That way, the
-	// counter never has to decrease.
+	// returned is the number of refunded tokens that have not been taken again yet. A refund does
+	// not decrease the usage counter n.used. Instead, the next tokens taken, up to this number, are
+	// not added to that counter.
 	returned    float64
 	measurement measurement
 }
 
 // newLane returns the token bucket and queue for one rate of a limit. The parameter allowed is the
-// rate for the whole cluster. This member enforces the rate given by share until the sequencer
-// assigns it a new share.
+// rate for the whole cluster. The parameter share is the part of it that this member may use, until
+// the sequencer assigns a new share.
 func newLane(allowed, share float64, now time.Time) *lane {
 	return &lane{turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
 }
@@ -99,8 +100,9 @@ func (n *lane) refund(amount float64) {
 // errTimeout is the context cause when a request has been queued for too long.
 var errTimeout = errors.New("waited for long enough")
 
-// wait queues until it can take amount tokens, and takes them. It returns false if ctx is canceled
-// or the queue is full.
+// wait queues a request until the given amount of tokens is available, and then takes the tokens.
+// It returns false if ctx is canceled or the queue is full. places is the number of queue slots
+// that the request occupies, and everywhere counts the slots in use on the whole member.
 func (n *lane) wait(ctx context.Context, amount float64, places int64, everywhere *atomic.Int64) (served bool) {
 	here, all := n.places.Add(places), everywhere.Add(places)
 	n.join(amount)

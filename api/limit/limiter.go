@@ -34,10 +34,11 @@ func allowed(l *kvdpb.Limit) Amount {
 type Limiter struct {
 	// table finds the limits that apply to a request. It is nil while there are no limits.
 	table atomic.Pointer[table]
-	// places counts the queue slots in use across all limits (see maxPlaces).
+	// places is the total size of the requests that are queued for any rate limit, in queue slots.
+	// It may not exceed maxPlaces.
 	places atomic.Int64
-	// The first request after an idle period sets l.busy and signals the channel l.begun, so that
-	// the measuring of demand resumes.
+	// busy is false while the limiter is idle. The first request after that sets busy and signals
+	// the channel begun, which tells the caller of Measure to resume measuring demand.
 	busy  atomic.Bool
 	begun chan struct{}
 
@@ -149,13 +150,14 @@ func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Dura
 // Begun returns a channel that is signaled when a request uses a rate limit after an idle period.
 func (l *Limiter) Begun() <-chan struct{} { return l.begun }
 
-// Measure returns this member's demand for each rate limit. The result rests is true if all limits
-// are idle. After the channel returned by Begun is signaled, call Measure periodically (see
-// [Every]) until all limits are idle.
+// Measure returns this member's demand for each rate limit. Its second result is true if all limits
+// are idle. Once the channel from Begun is signaled, call Measure at the interval [Every] until all
+// limits are idle.
 func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Clear l.busy, so that the next request signals the channel l.begun again.
+	// Mark the limiter as idle. The next request then signals the channel l.begun again, which
+	// keeps the measuring going.
 	l.busy.Store(false)
 	past := min(max(now.Sub(l.mu.last), Every/2), 4*Every)
 	l.mu.last, rests = now, true
@@ -171,7 +173,8 @@ func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool
 		if one.told || need != (Amount{}) {
 			needs = append(needs, need.Message(one.spec.Name))
 		}
-		// When the demand drops to zero, report that once and then stop reporting this limit.
+		// Remember whether the reported demand was nonzero. A demand that drops to zero is then
+		// reported once, and the limit is left out of later reports.
 		one.told = need != (Amount{})
 	}
 	return needs, rests

@@ -244,7 +244,7 @@ func TestRateLimitIsEnforcedAcrossAllMembers(t *testing.T) {
 	}
 }
 
-func TestMembersKeepRateLimitSharesWhileSequencerIsDown(t *testing.T) {
+func TestMembersKeepTheirPartOfARateLimitWhileSequencerIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster(t, 2, &kvdpb.Limit{Name: "a", Writes: 500})
 		clients(t, c.all[0], 20, "x", time.Millisecond, 5*time.Second)

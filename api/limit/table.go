@@ -9,7 +9,8 @@ import (
 
 // table finds the limits that apply to a request. It is immutable.
 type table struct {
-	// everybody holds the limits that apply to all users, and users the limits of each user.
+	// everybody holds the rate limits that apply to all users. The map users holds the limits of
+	// individual users, by user name.
 	everybody prefixes
 	users     map[string]prefixes
 }
@@ -49,8 +50,9 @@ func newPrefixes(limits []*limit) prefixes {
 	return p
 }
 
-// around returns the index of the first limit whose prefix matches key, starting at index i and
-// moving to ever shorter enclosing prefixes. It returns -1 if none matches.
+// around returns the index of a limit whose prefix matches key, or -1 if there is none. It tries
+// the limit at index i first, and then the limits whose prefixes enclose that limit's prefix,
+// longest first.
 func (p *prefixes) around(key []byte, i int) int {
 	for i >= 0 && !bytes.HasPrefix(key, p.limits[i].spec.Prefix) {
 		i = p.outer[i]

@@ -6,8 +6,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A byte limit is overdrawn when its token bucket is negative by more than overdraftBytes, and also
-// by more than the cluster-wide rate allows in overdraftTime.
+// These constants define when a limit on bytes per second counts as overdrawn. The debt of its
+// token bucket must exceed both overdraftBytes and the bytes that the cluster-wide rate allows in
+// overdraftTime.
 const (
 	overdraftBytes = 4 << 20
 	overdraftTime  = 10 * time.Second

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// slowKept is how many slow requests are kept. They are kept for the current and the previous
-	// period of length slowSpan.
+	// slowKept is how many slow requests the recorder keeps. Time is divided into periods of length
+	// slowSpan, and only the requests of the current and the previous period are kept.
 	slowKept = 256
 	slowSpan = 5 * time.Minute
 )
@@ -33,7 +33,8 @@ type Config struct {
 
 // Recorder records the requests of one member's clients.
 type Recorder struct {
-	// Busy samples all requests, and Slow keeps the slowest.
+	// Busy samples requests to find the busiest prefixes, clients and users. Slow keeps the slowest
+	// recent requests.
 	Busy busy.Sampler
 	Slow *slowest.List[*kvdpb.SlowRequest]
 
@@ -102,7 +103,7 @@ func (r *Recorder) Activity(limit int) *kvdpb.ActivityResponse {
 	return a
 }
 
-// Busiest returns the n key prefixes and the n clients with the most recent requests.
+// Busiest returns the n key prefixes and the n clients with the highest recent request rates.
 func (r *Recorder) Busiest(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) {
 	return r.Busy.Busiest(n)
 }
