@@ -26,8 +26,8 @@ type advice struct {
 	mu sync.Mutex
 	// words maps the text of an error to the explanation that the member attached to it.
 	words map[string]string
-	// prompt, if not nil, is where each explanation is printed as soon as it arrives. Otherwise
-	// explain prints it when the command ends.
+	// prompt, if not nil, is the writer to which each error explanation is printed as soon as it
+	// arrives. If it is nil, the method explain prints the explanation when the command ends.
 	prompt io.Writer
 }
 
@@ -108,8 +108,9 @@ func (p listeningPicker) Pick(info balancer.PickInfo) (balancer.PickResult, erro
 // statusTrailer is the trailer in which gRPC sends an error that has details.
 const statusTrailer = "grpc-status-details-bin"
 
-// detailedError returns a call's error if it has details, and otherwise nil. It reads the trailer,
-// because end.Err is nil if the member rejected the call before the request was written.
+// detailedError returns a call's error if that error has gRPC status details, and otherwise nil. It
+// reads the error from the trailer instead of from end.Err. end.Err is nil if the member rejected
+// the call before the client had written the request.
 func detailedError(end balancer.DoneInfo) error {
 	var s statuspb.Status
 	if sent := end.Trailer.Get(statusTrailer); len(sent) == 0 || proto.Unmarshal([]byte(sent[0]), &s) != nil {

@@ -65,7 +65,8 @@ prefixes. Other users and roles stay unchanged. The file looks like this:
 	}
 }
 
-// readUsers reads a file of users and their password files, whose paths are relative to it.
+// readUsers reads a YAML file that lists users, and also reads each user's password file. The paths
+// of the password files are relative to the YAML file.
 func readUsers(path string) (users []grants.User, passwords map[string]string, err error) {
 	if path == "" {
 		return nil, nil, errors.New("no file was specified: use -f FILE")

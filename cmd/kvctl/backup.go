@@ -64,15 +64,15 @@ type backupStatus struct {
 	// cluster identifies the queried cluster (the host cluster or a tenant) in the commands that
 	// the output suggests.
 	cluster suggest.Cluster
-	// Included is true if this status describes a tenant that is backed up as part of the host
-	// cluster's backup. If the tenant also has a backup of its own, this status describes that one,
-	// and AlsoIncluded describes the tenant's part of the host cluster's backup.
+	// Included is true if this status describes a tenant's part of the host cluster's backup. A
+	// tenant can also have its own backup in addition. In that case, this status describes the
+	// tenant's own backup, and AlsoIncluded describes its part of the host cluster's backup.
 	Included     bool          `json:"included,omitempty"`
 	AlsoIncluded *backupStatus `json:"alsoIncluded,omitempty"`
 	// TenantProblems maps the name of a tenant to the problem with that tenant's backup.
 	TenantProblems map[string]string `json:"tenantProblems,omitempty"`
-	// own is true if the cluster has its own backup, as opposed to being only part of the host
-	// cluster's.
+	// own is true if the cluster has its own backup. It is false for a tenant that is only included
+	// in the host cluster's backup.
 	own bool
 }
 

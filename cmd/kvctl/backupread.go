@@ -51,8 +51,9 @@ func askPassphrase(path string) ([]byte, error) {
 	return []byte(answer), err
 }
 
-// allowLostState adds the flag --allow-lost-state. It lets a restore continue if a backup file is
-// corrupt or missing that holds only changes to users, roles, leases or settings.
+// allowLostState adds the flag --allow-lost-state. The flag lets a restore skip a corrupt or
+// missing backup file, provided that the file holds only changes to users, roles, leases or
+// settings.
 func (f *backupFlags) allowLostState(cmd *cobra.Command) {
 	allowed := cmd.Flags().Bool("allow-lost-state", false,
 		"continue if changes to users, roles, leases or settings are in a corrupt or missing file; keys are never left out")
@@ -92,9 +93,9 @@ func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection
 	return b, err
 }
 
-// openFor opens the backup of the named tenant, or of the cluster itself if name is empty. If the
-// URL points to the host cluster's backup, openFor returns the part that belongs to the tenant
-// which had that name at the given time.
+// openFor opens the backup of the named tenant, or of the cluster itself if name is empty. The URL
+// may point to the host cluster's backup, which includes its tenants. In that case, openFor selects
+// the tenant that had this name at the given time.
 func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*recovery.Backup, *recovery.Tenant, error) {
 	b, err := f.open(ctx, url, recovery.Selection{}, notes)
 	if err != nil || name == "" || archive.IsTenantTarget(url) {
@@ -133,8 +134,9 @@ func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.P
 	return b, wanted, err
 }
 
-// selectedTenant returns the tenant from --tenant or its environment variable. Unlike clusterOf, it
-// also works in a command that connects to no cluster.
+// selectedTenant returns the tenant from --tenant or its environment variable. It reads the
+// variable itself, so that it also works in a command that connects to no cluster, unlike
+// clusterOf.
 func selectedTenant(cmd *cobra.Command) string {
 	return cmp.Or(string(clusterOf(cmd)), os.Getenv(flags.FlagToEnv(etcdctlPrefix, tenantFlag)))
 }

@@ -119,10 +119,11 @@ func connectionFlags(d *pki.Directory, user string) string {
 	return fmt.Sprintf("--endpoints %s --cacert %s --cert %s --key %s", strings.Join(d.Endpoints(), ","), ca, cert, key)
 }
 
-// followMembers is called after a member was added to or removed from the directory. It warns about
-// members whose "join" setting is outdated. It also updates the endpoints of each kvctl context
-// that uses this directory's root certificate and listed exactly the previous members. The
-// directory has already changed, so a failure is only a warning.
+// followMembers is called after a member was added to or removed from a certificate directory. It
+// warns about members whose "join" setting is outdated. It also updates the endpoints in saved
+// kvctl contexts. A context is updated only if it uses the root user's certificate from this
+// directory, and lists exactly the previous endpoints. The directory has already changed, so a
+// failure is only a warning.
 func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
 	for _, warning := range d.JoinWarnings() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
@@ -235,8 +236,9 @@ as root, and creates the user and a role with the same name. Repeat it to grant 
 	})
 }
 
-// grantAsRoot creates the user and grants its key prefixes. It connects to the directory's cluster
-// with root's certificate, ignoring the connection flags and the kvctl context.
+// grantAsRoot creates the user and grants it access to its key prefixes. It connects to the cluster
+// that the certificate directory d describes, with the root user's certificate. It ignores the
+// connection flags and the kvctl context.
 func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.User) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)

@@ -171,7 +171,7 @@ func TestContextListReportsAnUnknownCurrentContext(t *testing.T) {
 	require.Contains(t, errs, `has no context "Prod"`)
 }
 
-func TestConAbbreviationStillMeansConsole(t *testing.T) {
+func TestPrefixConSelectsConsoleCommandInsteadOfContext(t *testing.T) {
 	cmd, _, err := newRoot().Find([]string{"con"})
 	require.NoError(t, err)
 	require.Equal(t, "console", cmd.Name())
@@ -188,7 +188,7 @@ func TestMistypedCertAndContextCommandsFail(t *testing.T) {
 	}
 }
 
-func TestCertWarnsIfAMemberCouldNotRejoin(t *testing.T) {
+func TestCertCommandWarnsIfJoinSettingOfAMemberIsOutdated(t *testing.T) {
 	ownContexts(t)
 	warnings := func(line string) string {
 		_, errs, code := kvctl(strings.Fields(line)...)

@@ -100,8 +100,8 @@ func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err er
 }
 
 // applyContext fills in the global flags that the user did not set, using the selected kvctl
-// context (saved connection settings). Only the first call has an effect, because --tenant later
-// rewrites those flags.
+// context (saved connection settings). Only the first call has an effect. A later call would
+// overwrite the flags that --tenant has redirected to the tenant.
 func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 	root := cmd.Root()
 	if _, done := root.Annotations[appliedContext]; done {
@@ -169,8 +169,8 @@ func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
 var suggesting = []string{"backup", "migrate", "status", "undo"}
 
 // warnAboutSuggestions prints a note if --context or --endpoints selects a cluster other than the
-// current context. The commands that kvctl suggests in its output lack those flags, so they would
-// run against the current context. used is the name of the context that this command uses.
+// current kvctl context. The commands that kvctl suggests in its output lack those flags, so they
+// would run against the wrong cluster. The parameter used names the context of this command.
 func warnAboutSuggestions(cmd *cobra.Command, used string) {
 	typed := cmd.Root().PersistentFlags().Changed
 	if !slices.Contains(suggesting, strings.Fields(cmd.CommandPath())[1]) || !typed(contextFlag) && !typed("endpoints") {

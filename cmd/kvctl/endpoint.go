@@ -100,8 +100,8 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 	return config, unpinned(cluster.Value).Set("false") // the members are now listed as endpoints
 }
 
-// unpinned removes the pinnedValue wrappers that pinFlags has put around a flag's value, so that
-// the value can be set again.
+// unpinned returns a flag's original value, so that the flag can be set again. It removes the
+// pinnedValue wrappers with which pinFlags makes a flag ignore Set.
 func unpinned(value pflag.Value) pflag.Value {
 	for {
 		kept, ok := value.(pinnedValue)

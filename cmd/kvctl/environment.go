@@ -15,8 +15,8 @@ import (
 
 const etcdctlPrefix = "ETCDCTL"
 
-// adoptEnvironment copies each variable KVCTL_X to ETCDCTL_X, which the commands read, unless the
-// corresponding flag was given.
+// adoptEnvironment copies each environment variable KVCTL_X to ETCDCTL_X, because the commands read
+// only the ETCDCTL_ form. It skips a variable if the corresponding flag was given.
 func adoptEnvironment(cmd *cobra.Command) error {
 	const ours = "KVCTL_"
 	for _, entry := range os.Environ() {

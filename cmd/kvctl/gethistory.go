@@ -52,7 +52,8 @@ reaches (see kvctl status). The time and revision that were read are printed to 
 	return get
 }
 
-// getPast runs get against the historical state that --at or --rev selects.
+// getPast runs etcdctl's get command (the function get) against the earlier revision that --at or
+// --rev selects.
 func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get func()) error {
 	rev := cmd.Flag("rev")
 	if at != "" && rev.Changed {
@@ -126,7 +127,8 @@ func throughSocket(cmd *cobra.Command, global *command.GlobalFlags, kv *pastKV, 
 	if err != nil {
 		return fmt.Errorf("open a socket: %w", err)
 	}
-	// etcdctl may exit without running deferred calls, so remove the socket once it has connected.
+	// Remove the socket file as soon as etcdctl's command has connected, because that command may
+	// exit the process without running deferred calls.
 	kv.connected = func() { _ = os.RemoveAll(dir) }
 	server := grpc.NewServer()
 	pb.RegisterKVServer(server, kv)

@@ -194,9 +194,9 @@ func (t *target) speaksTLS(ctx context.Context) bool {
 	return err == nil || remote(err)
 }
 
-// refusal returns the TLS alert with which the server rejects the client certificate, or nil. It
-// uses a new connection and writes nothing, because the alert arrives after the client has finished
-// its handshake, and can be read only if the client sends no more data.
+// refusal returns the TLS alert with which the server rejects the client certificate, or nil. The
+// server sends that alert after the client has finished its handshake, and the client can read it
+// only if it sends no more data. So refusal opens a new connection and writes nothing.
 func (t *target) refusal(ctx context.Context) error {
 	connection, err := t.dial(ctx, t.secure)
 	if err == nil {

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// heatRows and heatColumns make the map and its keys fit a terminal of 80 columns and 24 lines.
+	// heatRows and heatColumns are the size of the heat map. Together with its key labels, the map
+	// fits a terminal of 80 columns and 24 lines.
 	heatRows, heatColumns = 18, 50
 	// heatKeyWidth is the number of characters shown of each key.
 	heatKeyWidth = 26

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestHeatMapOutputShowsRatesClientsAndMissingMembers(t *testing.T) {
+func TestHeatMapShowsRatesAndClientsAndNamesMissingMembers(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, showHeat(&out, &kvdpb.HeatResponse{
 		Rows: []*kvdpb.HeatRow{{End: []byte("b\x1b")}, {Start: []byte("b\x1b"), Border: true}},

@@ -40,9 +40,9 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 	return note
 }
 
-// heldBy counts the shard replicas and tenants on a member, and returns zero for a member that is
-// down. A busy member can fail to report on its tenants. So if the caller knows that the member is
-// up (running is true), the tenants are counted even without such a report.
+// heldBy counts the shard replicas and tenants on a member. It returns zero for a member that is
+// down. A busy member can look down because it fails to report on its tenants. Set running if the
+// member is known to be up, so that its tenants are counted even without a report.
 func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64, running bool) (replicas, tenants int, err error) {
 	shards, err := kvdpb.NewShardAdminClient(conn).List(ctx, &kvdpb.ShardListRequest{})
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 const (
 	keysPerSecond  = 20_000
 	bytesPerSecond = 20 << 20
-	// growth is the disk space that the copy needs in the destination, as a multiple of the
-	// source's database size in use. It includes logs and tables that have not been deleted yet.
+	// growth estimates the disk space that the copy needs in the destination, as a multiple of the
+	// bytes in use in the source's database. It allows for log files and tables that have not been
+	// deleted yet.
 	growth = 3
 )
 
@@ -99,7 +100,8 @@ const renewalWarning = "the source keeps renewing leases after the cutover, so a
 // the size of the source's data.
 const quotaWarning = 0.8
 
-// judgeLimits compares the source with the destination's quota and limits.
+// judgeLimits compares the source with the destination's quota and limits. It calls the function
+// against for each problem that blocks the migration, and the function differs for each warning.
 func (p *movePlan) judgeLimits(against, differs func(format string, args ...any)) {
 	s, b := &p.Source, &p.Standby
 	raise := "raise --quota-backend-bytes"

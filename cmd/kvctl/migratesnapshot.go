@@ -17,8 +17,8 @@ import (
 const standbyCheckTimeout = time.Second
 
 // incompleteCopyNote returns a warning if the cluster is a standby that has not finished its
-// initial copy, and otherwise "". Such a standby serves snapshots whenever its data matches an
-// earlier revision of its source, so the snapshot may lack later writes.
+// initial copy, and otherwise "". A snapshot of such a standby matches an earlier revision of the
+// source cluster, so it may lack the source's later writes.
 func incompleteCopyNote(ctx context.Context, client *clientv3.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, standbyCheckTimeout)
 	defer cancel()

@@ -48,9 +48,9 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 			err = replicator.Run(cmd.Context())
 			reporter.end()
 			if errors.Is(err, standby.ErrTakenOver) {
-				// Another process has taken over replication. Exit with success, because a
-				// supervisor would otherwise restart this process, which would take replication
-				// over again.
+				// Another process has taken over replication. Exit with success. Otherwise a
+				// supervisor would restart this process, and it would take replication back from
+				// the other one.
 				if now, asked := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(cmd.Context(),
 					&kvdpb.StandbyStatusRequest{}); asked == nil && now.Standby == nil {
 					reporter.say("The cluster has taken the source's place after revision %d.", now.GetOrigin().GetRevision())
@@ -88,7 +88,7 @@ type moveReporter struct {
 	bar   *pb.ProgressBar
 	phase standby.Phase
 	told  time.Time
-	// troubled is when an error was last printed.
+	// troubled is the time at which the reporter last printed an error.
 	troubled time.Time
 }
 

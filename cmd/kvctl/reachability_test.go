@@ -80,7 +80,7 @@ func TestConnectionErrorsNameTheirCause(t *testing.T) {
 
 // A TLS error for the source cluster of a migration tells the user to set --from-cacert, not
 // --cacert.
-func TestSourceClusterTLSErrorSuggestsFromCacertFlag(t *testing.T) {
+func TestTLSErrorForMigrationSourceNamesTheFlagForItsCA(t *testing.T) {
 	secure, _ := serveTLS(t, "127.0.0.1", tls.NoClientCert)
 	cmd := &cobra.Command{}
 	cmd.SetContext(t.Context())

@@ -85,7 +85,7 @@ func TestChooseEndpointPrefersHealthyFollower(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-func TestSnapshotSaveWithKeepDeletesOnlyOlderSnapshots(t *testing.T) {
+func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 	directory := filepath.Join(t.TempDir(), "made", "backups")
 	member := &savingMember{}
 	endpoint := "--endpoints=" + member.serve(t)

@@ -24,8 +24,9 @@ type saveTarget struct {
 	keep int
 }
 
-// newSaveTarget checks the target path before the download. If the path does not exist and ends
-// with a separator, or if --keep is set (limited), it creates the path as a directory.
+// newSaveTarget checks the target path before the download. The parameter limited is true if --keep
+// is set. A path that does not exist is created as a directory if --keep is set or if the path ends
+// with a separator.
 func newSaveTarget(path string, keep int, limited bool) (saveTarget, error) {
 	if limited && keep < 1 {
 		return saveTarget{}, fmt.Errorf("--keep is %d: it must be at least 1", keep)
@@ -119,7 +120,8 @@ func newestIn(path string) (string, error) {
 	return saved[0], nil
 }
 
-// isSavedSnapshot reports whether a file has a generated name that matches its trailing checksum.
+// isSavedSnapshot reports whether a file is a snapshot that kvctl saved under a generated name.
+// Such a name contains the start of the checksum that is stored at the end of the file.
 func isSavedSnapshot(path string) bool {
 	found := savedName.FindStringSubmatch(filepath.Base(path))
 	if found == nil {

@@ -21,8 +21,8 @@ import (
 // reported that it has no quorum. That member may merely be partitioned from the others.
 const otherMembersTimeout = time.Second
 
-// statusQuery asks each endpoint separately for the cluster's status, so that one that is down,
-// partitioned, frozen or outdated does not determine the result.
+// statusQuery asks each endpoint separately for the cluster's status. That way, the result does not
+// depend on a single member, which may be down, partitioned, frozen or outdated.
 type statusQuery struct {
 	config clientv3.Config
 	limit  time.Duration
@@ -50,9 +50,9 @@ type endpointResult[T any] struct {
 }
 
 // status returns the cluster status from the first member that has quorum, or else from the member
-// that reaches the most voters. A response from an older release (one without Groups) is used only
-// if no other member responds soon, because older releases report a cluster as healthy even if it
-// tolerates no failure.
+// that reaches the most voters. Older releases report a cluster as healthy even if it tolerates no
+// failure. So their responses, which lack the field Groups, are used only if no other member
+// responds soon.
 func (a *statusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
 	apart := make(chan error, 1)
 	go func() { apart <- a.oneCluster(ctx) }()

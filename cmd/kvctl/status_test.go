@@ -212,7 +212,7 @@ west   78       nothing
 `)
 }
 
-func TestStatusAddsTenantToCommandsSuggestedByOlderRelease(t *testing.T) {
+func TestStatusAddsMissingTenantToCommandsThatOldMembersSuggest(t *testing.T) {
 	shown := func(s *kvdpb.StatusResponse) string {
 		var out strings.Builder
 		require.NoError(t, forOlderMembers("a", showCondition)(&out, s))

@@ -42,8 +42,8 @@ func forOlderMembers(tenant suggest.Cluster, show func(io.Writer, *kvdpb.StatusR
 }
 
 // undeleteFlags returns the flags that `kvctl tenant undelete` needs for a tenant that was replaced
-// by a restore. The restored tenant has taken over the name and the client CA, and two tenants can
-// share neither.
+// by a restore. The restored tenant now has the old tenant's name and client CA. Both must be
+// unique, so the old tenant needs new ones.
 func undeleteFlags(replaced *kvdpb.Tenant) string {
 	if len(replaced.GetClientCa()) == 0 {
 		return " --as OTHER"

@@ -19,9 +19,9 @@ type snapshotFlags struct {
 	skipHashCheck bool
 }
 
-// bumpAbove returns the number to add to the snapshot's revision during a restore. The restored
-// revision is then provision.RestoreBump higher than both the snapshot's revision and the tenant's
-// current revision.
+// bumpAbove returns the number to add to the snapshot's revision during a restore. It takes the
+// higher of the snapshot's revision and the tenant's current revision. The restored revision will
+// exceed that by provision.RestoreBump.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {

@@ -94,9 +94,9 @@ func (r *relay) listen(label string) (endpoint string, err error) {
 	return endpoint, nil
 }
 
-// directlyReachable reports whether kvctl can connect to each member of a tenant directly, that is,
-// whether each has its own URL that needs no credentials. kvctl's credentials are valid only for
-// the host cluster.
+// directlyReachable reports whether kvctl can connect directly to each member of a tenant. Each
+// member must have its own URL that needs no credentials, because kvctl's credentials are valid
+// only for the host cluster.
 func directlyReachable(ctx context.Context, client *clientv3.Client, members []*etcdserverpb.Member) bool {
 	seen := map[string]bool{}
 	for _, m := range members {
@@ -186,9 +186,10 @@ func (r *relay) connect(ctx context.Context, client *clientv3.Client) (tenantStr
 	return stream, err
 }
 
-// try checks that the tenant is reachable through the host cluster. inside is true if the endpoints
-// already belong to that tenant, so that no forwarding is needed. That lets the tenant's own users
-// run suggested commands that contain --tenant.
+// try checks that the tenant is reachable through the host cluster. The result inside is true if
+// the endpoints already belong to that tenant, so that no forwarding is needed. kvctl suggests
+// commands that contain --tenant, and this lets them work for users who connect directly to the
+// tenant.
 //
 // try closes its client, because etcdctl's commands set gRPC's logger later, and gRPC must not be
 // in use at that time.

@@ -96,8 +96,9 @@ func readAgo(text string) (ago time.Duration, ok bool) {
 	}
 }
 
-// readZoned reads a time as showTime prints it. Abbreviations of zones are ambiguous, so only UTC
-// and those of this machine's zone are accepted.
+// readZoned parses a date and time with a time zone, in the format that showTime prints. Zone
+// abbreviations are ambiguous, so it accepts only UTC, this machine's own abbreviations, and
+// numeric offsets.
 func readZoned(now time.Time, clock, zone string) ([]time.Time, error) {
 	if len(clock) == len("2006-01-02 15:04") {
 		clock += ":00"
@@ -158,8 +159,8 @@ func local(now, clock time.Time) ([]time.Time, error) {
 var errAmbiguousTime = errors.New("that time is ambiguous")
 
 // findMoment returns the revision that was current at the time given in text. If the time is
-// ambiguous, the error lists the candidate revisions, each with the flag byRevision (such as --rev)
-// that selects it.
+// ambiguous, the error lists the candidate revisions. byRevision is the flag, such as --rev, that
+// the error suggests for selecting one of them.
 func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevision string, now time.Time) (*kvdpb.HistoryMoment, error) {
 	times, err := readTime(text, now)
 	if err != nil {
@@ -182,8 +183,8 @@ func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevisi
 		}
 	}
 	if len(moments) == 1 {
-		// Report the requested time, which is more useful than the time when the revision was
-		// written.
+		// Return the time that the user requested. It is more useful to display than the time at
+		// which the revision was written.
 		return &kvdpb.HistoryMoment{Revision: moments[0].Revision, UnixMillis: times[0].UnixMilli()}, nil
 	}
 	var lines strings.Builder

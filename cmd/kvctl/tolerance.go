@@ -32,8 +32,8 @@ func showTolerance(w io.Writer, s *kvdpb.StatusResponse) {
 }
 
 // lostTolerance returns a warning if the destination of a migration survives fewer member failures
-// than etcd would, with either the source's or the destination's number of members. Otherwise it
-// returns "".
+// than etcd would, and "" otherwise. It compares with two etcd clusters: one of the source's size,
+// and one of the destination's size.
 func (p *movePlan) lostTolerance() string {
 	t := p.Standby.Tolerance
 	if t == nil {

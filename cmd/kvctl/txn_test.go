@@ -162,7 +162,7 @@ func (s *storingKV) Txn(_ context.Context, r *etcdserverpb.TxnRequest) (*etcdser
 	return response, nil
 }
 
-func TestTxnAndPutSendExactValues(t *testing.T) {
+func TestTxnAndPutSendValuesFromStdinUnaltered(t *testing.T) {
 	kv := &storingKV{}
 	endpoint := "--endpoints=" + serveAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, kv) })
 	for _, flags := range [][]string{{"txn"}, {"txn", "-i"}} {

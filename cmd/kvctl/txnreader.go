@@ -124,7 +124,8 @@ func (t *txnReader) read() (string, error) {
 		}
 		t.waiting = []string{text}
 		if err != nil && t.line == 0 {
-			// The input has no line feed, so its lines may end with carriage returns.
+			// The whole input contains no line feed. Split it at carriage returns, in case it uses
+			// those as line endings.
 			t.waiting = strings.Split(strings.TrimSuffix(text, "\r"), "\r")
 		}
 	}
@@ -150,7 +151,7 @@ func (t *txnReader) rest() error {
 		t.line, txnParts)
 }
 
-// errNotUTF8 rejects a double-quoted string in an unknown encoding.
+// errNotUTF8 is returned for a comparison or a double-quoted string that is not valid UTF-8.
 var errNotUTF8 = errors.New(`the input is not valid UTF-8: save the input as UTF-8, and write other bytes as "\xNN"`)
 
 // compare reads a comparison such as mod("key") > "0".

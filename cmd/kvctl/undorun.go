@@ -102,9 +102,9 @@ func (u *undoRun) run(ctx context.Context) error {
 		if err := u.ask(ctx, plan); err != nil {
 			return err
 		}
-		// The auth token may have expired while the user was reading the plan. The write is a
-		// stream, and streams are not retried, so make a unary call first, which logs in again if
-		// needed. If that login fails, the write reports the error.
+		// The auth token may have expired while the user was reading the plan. The client logs in
+		// again and retries only for unary calls, but the write is a stream. So make a unary call
+		// first to refresh the token. If the login fails, the write reports the error.
 		_, _ = u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
 	}
 	return u.write(ctx)
@@ -157,8 +157,8 @@ func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 	if _, err := fmt.Fprintf(u.messages, "\nWrite %s%s? (yes/no) ", many(undoKeys(plan.Total), "key"), u.inContext); err != nil {
 		return err
 	}
-	// Read the answer in a goroutine. With --from, Ctrl-C only cancels ctx instead of ending the
-	// process, and a blocked read cannot be interrupted.
+	// Read the answer in a goroutine, so that the wait can end when ctx is canceled. With --from,
+	// Ctrl-C cancels ctx instead of ending the process, and would not interrupt a blocked read.
 	answered := make(chan string, 1)
 	go func() {
 		answer, _ := bufio.NewReader(u.in).ReadString('\n') // a read error counts as "no"

@@ -102,7 +102,7 @@ func showDirectories(out *strings.Builder, plan *kvdpb.UndoPlan) {
 	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(columns, "BACK\tCHANGED\tDELETED\t")
 	line := func(c *kvdpb.UndoCount, name string) {
-		// tabwriter does not align the text after the last tab.
+		// The name comes after the last tab, so tabwriter does not right-align it like the numbers.
 		fmt.Fprintf(columns, "%d\t%d\t%d\t  %s\n", c.Back, c.Changed, c.Deleted, name)
 	}
 	for _, c := range plan.Directories {
@@ -159,8 +159,10 @@ func firstDifference(a, b []byte) int {
 	return from
 }
 
-// showValue formats an excerpt of a value on one line. The parameter known holds the first bytes of
-// the value, and size is the value's full length. Binary data is described instead of shown.
+// showValue formats an excerpt of a value on one line, starting at the byte offset from. The
+// parameter known holds the first bytes of the value, and size is the value's full length. Binary
+// data is described instead of shown. A non-empty object is a description to show in place of the
+// excerpt.
 func showValue(object string, known []byte, size int64, from int) string {
 	if object != "" {
 		return fmt.Sprintf("%s (%s)", oneLine(object), showSize(size))
@@ -248,7 +250,8 @@ func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.Und
 	}, "")
 }
 
-// undoLine returns the `kvctl undo` command line that performs req. further holds additional flags.
+// undoLine returns the `kvctl undo` command line that performs req. The parameter further holds
+// additional flags for that command line.
 func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
 	if req.DeletedOnly {

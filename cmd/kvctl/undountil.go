@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// presentKeys is the number of keys per Range request when the current keys are read from the
-	// cluster. mergedBytes is the approximate size of each page of keys that is sent to the
-	// cluster.
+	// presentKeys is the number of keys per Range request when the undo reads the current keys from
+	// the cluster. mergedBytes is the approximate size of each page of keys to restore that kvctl
+	// sends to the cluster.
 	presentKeys = 200
 	mergedBytes = 128 << 10
 )
 
-// pager returns keys in order, page by page, like archive.Past.
+// pager returns keys in sorted order, one page per call. Page(true) starts again at the first key.
+// archive.Past is an example.
 type pager interface {
 	Page(first bool) ([]*kvdpb.HistoryKey, error)
 }
@@ -54,8 +55,9 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	case until.Revision < to.Revision:
 		return nil, &codedError{cobrautl.ExitBadArgs, errors.New("--until is before --to")}
 	}
-	// The cluster no longer has the --until revision, so pass it the current revision as the end of
-	// the undo instead. Fix that revision now, so that all steps of the undo use the same one.
+	// The cluster's history no longer has the --until revision, so the request uses the cluster's
+	// current revision as the end of the undo instead. Record that revision now, so that all steps
+	// of the undo use the same one.
 	until.Prefix, u.until, u.req.Until, u.untilStored = to.Prefix, "", reach.Newest.GetRevision(), until.Revision
 	return &until, nil
 }
@@ -87,10 +89,11 @@ func (p *presentPages) Page(first bool) (keys []*kvdpb.HistoryKey, _ error) {
 	return keys, err
 }
 
-// keptSince computes the state to restore if --until is older than the cluster's history. Each key
-// gets its value at --to, unless it has changed since --until.
+// keptSince computes the state that an undo restores if --until is older than the cluster's
+// history. A key that has changed since --until keeps its current value. Every other key gets the
+// value that it had at --to.
 type keptSince struct {
-	// states holds the key states at --to, at --until and now.
+	// states holds three cursors over the keys: as of --to, as of --until, and as they are now.
 	states [3]cursor
 	// kept counts the keys that are left alone because they have changed since --until.
 	kept int

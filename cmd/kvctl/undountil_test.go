@@ -20,7 +20,7 @@ func (p *singlePages) Page(first bool) (page []*kvdpb.HistoryKey, _ error) {
 	return page, nil
 }
 
-func TestUndoFromBackupKeepsKeysChangedAfterUntilFlag(t *testing.T) {
+func TestUndoFromBackupDoesNotRevertKeysChangedAfterItsEndTime(t *testing.T) {
 	// state builds a key space from two-character strings such as "a1": a one-letter key followed
 	// by its revision.
 	state := func(pairs ...string) cursor {

@@ -44,8 +44,8 @@ func asksForCheck(args []string) bool {
 	if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(strings.TrimLeft(arg, "-"), dryRunFlag) }) {
 		return false
 	}
-	// "--dry-run" may be another flag's value, so parse the flags. The later parse reports any
-	// error.
+	// An argument that looks like --dry-run may be another flag's value, so parse the flags to find
+	// out. Ignore errors here: the flags are parsed again later, and errors are reported then.
 	var c checkOptions
 	_, _ = config.Inspect(args, nil, c.flags)
 	return c.dryRun
@@ -113,7 +113,7 @@ type checkReport struct {
 	Settings []checkSetting `json:"settings"`
 }
 
-// checkTopic is one line of checkReport.Meaning.
+// checkTopic is one line of the human-readable summary of a configuration (checkReport.Meaning).
 type checkTopic struct {
 	Topic string `json:"topic"`
 	Text  string `json:"text"`
@@ -131,8 +131,9 @@ type checkFinding struct {
 type checkSetting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// From is default, flag, environment, file or derived. Source names the flag, the variable, the
-	// position in the file, or what the value was derived from.
+	// From is the origin of the value: "default", "flag", "environment", "file" or "derived".
+	// Source gives the details: the flag, the variable, the position in the file, or what the value
+	// was derived from.
 	From   string `json:"from"`
 	Source string `json:"source,omitempty"`
 	// Without, if not empty, explains why the setting has no effect.

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-func TestCheckWarnsIfPeerPortTrustsClientCertificates(t *testing.T) {
+func TestConfigCheckWarnsIfPeerPortTrustsTheClientCA(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ca := testcert.NewCA(t, "ca", "localhost")
 	for name, content := range map[string][]byte{"ca.crt": ca.PEM, "ca.key": ca.KeyPEM, "other.crt": testcert.NewCA(t, "other").PEM} {

@@ -78,7 +78,7 @@ func TestCheckReportsWhereEachSettingComesFrom(t *testing.T) {
 		"variables are ignored when a configuration file is used"})
 }
 
-func TestCheckFindsStartupErrors(t *testing.T) {
+func TestConfigCheckFindsErrorsThatWouldPreventStartup(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ports := strings.Split(freePorts, ",")
 	taken, err := net.Listen("tcp", "127.0.0.1:0")

@@ -214,11 +214,12 @@ func (d *demo) signal(s syscall.Signal) {
 	}
 }
 
-// greet prints the demo's members and some commands to try. The commands have no trailing comments,
-// because some shells would treat those as arguments.
+// greet prints the demo's members and some commands to try. The printed commands have no trailing
+// "# ..." comments, because some shells would treat a pasted comment as arguments.
 func (d *demo) greet() {
 	var endpoints, table strings.Builder
-	// Suggest killing the last running member, and link to the console of another one.
+	// The instructions suggest killing a member to try failover. Use the last running member for
+	// that, and link to the web console of the first.
 	victim, page, tenant := d.members[0], "", ""
 	for _, m := range d.members {
 		if endpoints.Len() > 0 {
@@ -270,9 +271,9 @@ Ctrl-C ends the demo.
 `, shellQuote(d.layout.dir), kept, &table, path, &endpoints, tenant, page, d.absence, victim.pid)
 }
 
-// tenantAdvice returns the demo's instructions for creating a tenant. port is a member's first
-// tenant port, which the first tenant gets. The instructions set the endpoint with an environment
-// variable, because etcdctl rejects --endpoints if that variable is already exported.
+// tenantAdvice returns the demo's instructions for creating a tenant. port is the port that the
+// first tenant will get on a member. The instructions set the endpoint with ETCDCTL_ENDPOINTS,
+// because etcdctl rejects --endpoints if that variable is already exported.
 func tenantAdvice(port int) string {
 	if port == 0 {
 		return ""

@@ -145,9 +145,9 @@ func newDemoLayout(dir string) (*demoLayout, error) {
 	return l, nil
 }
 
-// freePortRange finds n consecutive free ports that are not in taken. It starts at a random port,
-// because the ports stay unbound until there are tenants, so two demos would otherwise pick the
-// same ones.
+// freePortRange finds n consecutive free ports that are not in the list taken, and returns the
+// first. These ports stay unbound until tenants are created, so they would still look free to a
+// second demo. The search therefore starts at a random port, which makes a collision unlikely.
 func freePortRange(n int, taken []int) (int, error) {
 	for range 100 {
 		row, err := freeport.Find(0)

@@ -116,8 +116,8 @@ func withoutSettings(environ []string) []string {
 	return rest
 }
 
-// logTail returns the fatal error at the end of a member's log or, as after a panic, its last 8
-// KiB.
+// logTail returns the fatal error at the end of a member's log. If there is none, for example after
+// a panic, it returns the last 8 KiB of the log.
 func logTail(path string) string {
 	f, err := os.Open(path)
 	if err != nil {

@@ -14,17 +14,18 @@ const (
 	gcPercent = 200
 	// defaultGCPercent is Go's default GOGC.
 	defaultGCPercent = 100
-	// minGCPercent is the lowest GOGC. GOGC is set below Go's default only if the heap would
-	// otherwise grow by more than largeGrowth bytes between collections. A heap that large mostly
-	// belongs to idle tenants.
+	// minGCPercent is the lowest GOGC. kvd lowers GOGC below Go's default of 100 only to keep the
+	// heap from growing by more than largeGrowth bytes between collections. That affects only large
+	// heaps, which mostly hold the memory of idle tenants.
 	minGCPercent = 35
 	largeGrowth  = 192 << 20
 	// minStorePercent is the lowest GOGC for a heap that consists mostly of Pebble's block cache
 	// and memtables. Such a heap still needs some room to grow, because reads evict cached blocks,
 	// which become garbage.
 	minStorePercent = 10
-	// heapGrowth is the target growth of the heap between two collections, in bytes, while GOGC is
-	// between defaultGCPercent and gcPercent. More growth would use memory and save little CPU.
+	// heapGrowth is how many bytes the heap should grow between two garbage collections. More
+	// growth would use memory and save little CPU. This target applies only while the resulting
+	// GOGC is between defaultGCPercent and gcPercent.
 	heapGrowth = 48 << 20
 )
 
@@ -70,9 +71,9 @@ func (t *gcTuner) adjust() {
 	debug.SetGCPercent(percent)
 }
 
-// percentWithStore is like percentFor, for a live heap of which store bytes are Pebble's memtables
-// and cached blocks. Those contain no pointers and are almost free for the garbage collector, so
-// they do not increase the allowed heap growth.
+// percentWithStore is like percentFor, but for a heap that includes Pebble's memtables and cached
+// blocks. The parameter store is their size in bytes. They contain no pointers and cost the garbage
+// collector almost nothing, so they do not increase the allowed heap growth.
 func percentWithStore(live, store, growth uint64) int {
 	if live == 0 || store == 0 {
 		return percentFor(live, growth)
@@ -82,9 +83,9 @@ func percentWithStore(live, store, growth uint64) int {
 	return max(int(allowed*100/live), minStorePercent)
 }
 
-// percentFor returns the GOGC that lets a heap of live bytes grow by about growth bytes before the
-// next collection. The result is at most gcPercent. It is below Go's default only as described at
-// minGCPercent.
+// percentFor returns the GOGC at which the heap grows by about growth bytes before the next
+// collection. The parameter live is the size of the live heap in bytes. The result is between
+// minGCPercent and gcPercent. It is below Go's default only if the live heap exceeds largeGrowth.
 func percentFor(live, growth uint64) int {
 	if live == 0 {
 		return gcPercent

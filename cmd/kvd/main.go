@@ -35,7 +35,7 @@ const stopTimeout = 20 * time.Second
 // brokenStopTimeout limits the shutdown after a fatal error, when parts of the member may hang.
 const brokenStopTimeout = 3 * time.Second
 
-// member is the interface to a running member of package server.
+// member is a running cluster member, as started by package server.
 type member interface {
 	// Retire is called before Close. If the member will not be restarted, Retire makes it leave its
 	// cluster. It blocks until the member's data has been moved or ctx is canceled.
@@ -101,7 +101,8 @@ func run(p *process) int {
 	return serve(p, cfg)
 }
 
-// exitWith returns code, or a failure if the output could not be written.
+// exitWith returns the given exit code, or exitFailed if err is not nil. err is the error from
+// writing the program's output.
 func exitWith(code int, err error) int {
 	if err != nil {
 		return exitFailed

@@ -57,9 +57,9 @@ const (
 	maxTrimInterval = time.Minute
 )
 
-// trimMalloc periodically returns malloc's free pages to the operating system, and never returns.
-// By default, glibc releases memory only from the end of an arena. A single cached block can then
-// keep the process from releasing all the blocks that a compaction or a shard split has evicted.
+// trimMalloc runs forever, and periodically releases malloc's free pages to the operating system.
+// By default, glibc releases memory only from the end of an arena. So a single cached block near
+// the end can pin all the blocks that a compaction or a shard split has evicted from the cache.
 func trimMalloc() {
 	for timer := time.NewTimer(minTrimInterval); ; {
 		<-timer.C

@@ -41,9 +41,10 @@ func setSlack(slack time.Duration) error {
 	return unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0)
 }
 
-// calmMonitor re-executes the program with more timer slack. It returns if that has already
-// happened, if the slack is not the default, or on failure. Call it before anything that cannot be
-// repeated, such as reading from a pipe.
+// calmMonitor re-executes the program with a larger Linux timer slack, so that the Go runtime's
+// monitor thread wakes up less often. It returns without effect if the slack is not the default, as
+// after the re-execution, or if a step fails. Call it before anything that cannot be repeated, such
+// as reading from a pipe.
 func calmMonitor() {
 	if timerSlack() != defaultSlack {
 		return

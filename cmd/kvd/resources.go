@@ -13,8 +13,8 @@ import (
 )
 
 // minMemoryLimit is the lowest Go memory limit that kvd sets, because the garbage collector would
-// run constantly with less. On a machine with less than twice this memory, the minimum is half of
-// the memory instead.
+// run constantly with a lower limit. On a very small machine, the minimum is half of the machine's
+// memory instead, if that is less.
 const minMemoryLimit = 256 << 20
 
 // prepareProcess tunes malloc, the garbage collector and the store for the available memory.
@@ -50,14 +50,15 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 
 const (
 	// storeShare limits the default sizes of the block cache and the memtables. Together they use
-	// at most 1/storeShare of the memory, and two thirds of that go to the cache.
+	// at most the available memory divided by storeShare. The block cache gets two thirds of that
+	// amount.
 	storeShare = 4
 	// minStoreBytes is the smallest size to which the block cache or the memtables are reduced.
 	minStoreBytes = 8 << 20
 )
 
-// fitStore makes the cache and the memtables smaller than their defaults where the machine, or the
-// control group, has little memory.
+// fitStore reduces the default sizes of Pebble's block cache and memtables if the machine or the
+// cgroup has little memory. total is the available memory in bytes.
 func fitStore(total int64, cfg *config.Config) {
 	share := total / storeShare
 	fits := map[string]struct {

@@ -21,8 +21,8 @@ import (
 // Root is the administrator's user name.
 const Root = "root"
 
-// The names of files and subdirectories in a cluster directory. A name that ends in Pair is the
-// base name of a .crt file and a .key file.
+// The names of files and subdirectories in a cluster directory. A constant with the suffix Pair is
+// the shared base name of a certificate (.crt) and its key (.key).
 const (
 	settingsFile = "cluster.yaml"
 	membersDir   = "members"
@@ -278,8 +278,8 @@ func (d *Directory) memberLeaves(m Member) []leaf {
 		}
 	}
 	return []leaf{
-		// The server certificate is not valid as a client certificate, so a member's name is never
-		// a user name.
+		// The server certificate lacks client authentication usage, so it cannot be used to log in
+		// as a user with the member's name.
 		{serverPair, clientCAFile, d.clientCA, m.Name, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
 		{peerPair, peerCAFile, d.peerCA, m.Name, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
 	}

@@ -146,9 +146,10 @@ func (m *Member) joinList(all []Member) (urls types.URLs) {
 	return urls
 }
 
-// configFile returns the configuration file of m, which is one of the members in all. A non-empty
-// cluster token means that the cluster is new and that all lists its initial members. Initial
-// members get a "join" setting too, so that a member's replacement can start with the same file.
+// configFile returns the configuration file of the member m. The slice all holds every member,
+// including m. If the cluster token is not empty, the cluster is new, and these are its initial
+// members. Initial members get a "join" setting too, so that a member's replacement can start with
+// the same file.
 func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, error) {
 	files := func(base, ca string) portFiles {
 		return portFiles{path.Join(s.ConfigDir, base+".crt"), path.Join(s.ConfigDir, base+".key"), path.Join(s.ConfigDir, ca), true}
