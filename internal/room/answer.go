@@ -14,16 +14,17 @@ type Answer struct {
 
 	share  *Share
 	copies int64
-	// counted is set once the response has tried to reserve memory. Most responses are too small
-	// for that, and so never take the Room's lock.
+	// counted is set once the response has tried to reserve memory. Most responses are too small to
+	// need a reservation, and this flag lets them skip the Room's lock.
 	counted atomic.Bool
 	// progressed is the time at which a part of the response was last written to the client, as a
 	// time.Duration since the package variable epoch.
 	progressed atomic.Int64
 
-	// The room's lock guards the remaining fields. taken is the memory that the response needs.
-	// exempt is the part of it that is exempt from waiting, and held is the part reserved from the
-	// room. wanted is the amount to wait for after a failed reservation.
+	// Room.mu guards the remaining fields. The field taken is the total memory that the response
+	// needs. It is split into exempt, which the response may use without waiting, and held, which
+	// is reserved from the memory budget. The field wanted is the amount to wait for after a failed
+	// reservation.
 	taken, exempt, held, wanted int64
 	overdraft                   int64
 	released                    bool
@@ -108,9 +109,9 @@ func (a *Answer) rankLocked() uint64 {
 	return a.arrival
 }
 
-// Lacked reports whether cause, the error of this attempt, means that no memory was free. That is
-// the only failure after which a write may be retried, because it happens before the write has any
-// effect.
+// Lacked reports whether this attempt failed because no memory was free. cause is the attempt's
+// error. A write may be retried only after this kind of failure, because it happens before the
+// write has any effect.
 func (a *Answer) Lacked(cause error) bool {
 	if !isFull(cause) {
 		return false
@@ -155,10 +156,10 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 	return nil, ctx.Err()
 }
 
-// Complete reserves the final amount of memory for a finished response whose encoding has size
-// bytes. It reports whether the response holds a reservation. If the memory does not fit, Complete
-// fails like Take. The exception is a request that has had effects and so cannot be retried: its
-// response may exceed the budget.
+// Complete reserves the final amount of memory for a finished response. size is the length of the
+// encoded response. Complete reports whether the response holds a reservation. If the memory does
+// not fit, Complete returns an error, like Take. But if hadEffects is true, the request cannot be
+// retried, so its response may exceed the budget instead.
 func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	if size < Step && !a.counted.Load() {
 		return false, nil
@@ -178,8 +179,9 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	return true, nil
 }
 
-// Resize sets the reservation to exactly the given bytes, even if that exceeds the budget. Like
-// Idle, it also marks the response as not being sent.
+// Resize sets the reservation to exactly the given bytes, even if that exceeds the budget. It also
+// marks the response as not being sent (see Idle), so that it is not aborted because of a slow
+// client.
 func (a *Answer) Resize(bytes int64) {
 	r := a.share.room
 	r.mu.Lock()
@@ -191,8 +193,9 @@ func (a *Answer) Resize(bytes int64) {
 	}
 }
 
-// settleLocked sets the reservation to exactly the memory that the response needs. If fits is
-// false, it records any increase as exceeding the budget (overdraft).
+// settleLocked sets the reservation to exactly the memory that the response needs. The parameter
+// fits says whether that amount is within the budget. If it is not, any increase is recorded as an
+// overdraft.
 func (a *Answer) settleLocked(fits bool) {
 	a.exemptLocked(min(a.exempt, a.taken))
 	if more := a.taken - a.exempt - a.held; !fits && more > 0 {
@@ -203,8 +206,9 @@ func (a *Answer) settleLocked(fits bool) {
 	a.share.room.grantLocked()
 }
 
-// Sending records that the response is handed to its connection. abort, if not nil, closes that
-// connection. Release must be called once the response is written or dropped.
+// Sending records that the response has been passed to the client's connection. The function abort,
+// if not nil, closes that connection if the client stalls. The caller must call Release once the
+// response is written or dropped.
 func (a *Answer) Sending(abort func()) {
 	r := a.share.room
 	r.mu.Lock()

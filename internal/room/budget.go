@@ -14,9 +14,10 @@ const (
 	requestsOfHeap = 8
 	sessionsOfHeap = 2
 	eventsOfHeap   = 8
-	// These divisors limit one tenant's use of a memory pool: the tenant may hold the pool's free
-	// memory divided by the divisor. So a single tenant can get a quarter of the sessions pool, and
-	// many tenants together can get nearly all of it.
+	// These divisors limit one tenant's use of a shared memory pool. A tenant may hold at most the
+	// pool's remaining free memory, divided by the divisor. For example, a lone tenant can get a
+	// quarter of the sessions pool, which is a third of the three quarters left free. Many tenants
+	// together can get nearly the whole pool.
 	sessionsOfFree = 3
 	eventsOfFree   = 1
 	// minAccount is the number of bytes that a tenant may always use in a memory pool, even if the
@@ -67,7 +68,7 @@ type Budget struct {
 	senders senders
 }
 
-// Open returns the budget of a tenant, which must be closed.
+// Open returns the memory budget for a new tenant. The caller must close the budget.
 func (p *Pools) Open() *Budget {
 	return &Budget{Requests: p.requests.Share(), Sessions: Account{pool: &p.sessions}, Events: Account{pool: &p.events}}
 }
@@ -81,9 +82,10 @@ func (b *Budget) Bytes() int64 {
 	return b.Requests.Stats().Bytes + b.Sessions.Bytes() + b.Events.Bytes()
 }
 
-// Use says what memory is requested for. Its value is how full a tenant's Account may get, in
-// eighths, before such requests are rejected. Leases and watches have lower values than connections
-// and calls, so a tenant with too many of them can still connect and remove them.
+// Use is the purpose of a memory request. Its value is a threshold in eighths: with a value of 6,
+// requests are rejected once the tenant's Account is 6/8 full. Leases and watches have lower
+// thresholds than connections and calls. So a tenant with too many leases or watches can still
+// connect and remove them.
 type Use int64
 
 // The kinds of memory use, in the order in which they are rejected as a tenant's Account fills up.
@@ -138,8 +140,8 @@ func (a *Account) limit(use Use) int64 {
 	return max((a.pool.bytes-a.pool.used.Load())/a.pool.ofFree, minAccount) / int64(ForCall) * int64(use)
 }
 
-// Used returns how full the account or its pool is, whichever is fuller, as a fraction. 1 means
-// that the account starts to reject requests for memory, or that the pool is full.
+// Used returns the utilization of the account or of its shared pool, whichever is higher, as a
+// fraction. At 1, the account starts to reject requests for memory, or the pool is full.
 func (a *Account) Used() float64 {
 	return max(float64(a.usedFor(ForState))/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes))
 }

@@ -33,7 +33,7 @@ func TestEachTenantGetsAFractionOfFreeMemoryAndAtLeastAMinimum(t *testing.T) {
 	require.EqualValues(t, 2, first.Rejected())
 }
 
-func TestBurstOfCallsLeavesMemoryForLongLivedState(t *testing.T) {
+func TestLongLivedStateGetsMemoryEvenIfCallsFillTheBudget(t *testing.T) {
 	a := &NewPools(256 << 20).Open().Sessions
 	a.MarkCalls(fillUp(a, ForCall))
 	require.Less(t, a.Used(), 0.5)
@@ -110,7 +110,7 @@ func TestOnlyClientsThatStopReadingEventsAreDisconnected(t *testing.T) {
 	})
 }
 
-func TestOverBudgetResponseBlocksReservationsUntilReleased(t *testing.T) {
+func TestMemoryReservationsWaitWhileAResponseExceedsTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(16 << 20).Share()
 		a := s.Answer()

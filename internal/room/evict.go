@@ -14,7 +14,8 @@ const (
 	evictInterval = 250 * time.Millisecond
 )
 
-// evict aborts responses whose slow clients hold memory that other requests are waiting for.
+// evict frees memory for waiting requests, by aborting responses that their clients read too
+// slowly.
 func (r *Room) evict() {
 	var aborts []func()
 	r.mu.Lock()

@@ -13,9 +13,9 @@ const (
 	gcDelay = 5 * time.Second
 )
 
-// tidyLocked records the given bytes as released, and schedules a garbage collection once the total
-// reaches gcThreshold. Without that, the runtime would not collect this memory until the heap has
-// grown again.
+// tidyLocked adds to the count of released response memory. Once the count reaches gcThreshold, it
+// schedules a forced garbage collection. Otherwise the runtime would not collect this memory until
+// the heap has grown again.
 func (r *Room) tidyLocked(given int64) {
 	before := r.mu.untidy
 	r.mu.untidy += given

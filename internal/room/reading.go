@@ -12,8 +12,8 @@ type Reading struct {
 	asked, new Size
 }
 
-// Read returns a Reading for a response or a part of one. It reserves memory from the Taker stored
-// in ctx.
+// Read returns a Reading, which reserves memory for the keys and values of a response, or of a part
+// of one. The memory comes from the Taker stored in ctx.
 func Read(ctx context.Context) Reading { return Reading{taker: Of(ctx)} }
 
 // Add counts a key and a value of the given lengths toward a range response. If it returns an
@@ -49,8 +49,9 @@ func (r *Reading) report() error {
 	return r.taker.Take(more)
 }
 
-// AddCopied is like Add, for responses other than range responses. Their encoding copies large
-// values too, so such values count twice.
+// AddCopied is like Add, for responses other than range responses. A range response references
+// large values when it is encoded, but other responses copy them. So AddCopied counts the memory of
+// a large value twice.
 func (r *Reading) AddCopied(key, value int) error {
 	if value >= Shared {
 		r.new.Kept += int64(key + value)
@@ -58,7 +59,7 @@ func (r *Reading) AddCopied(key, value int) error {
 	return r.Add(key, value)
 }
 
-// GiveUp returns the reserved memory after the caller has discarded the data that it read.
+// GiveUp releases the reserved memory. Call it after discarding the data that was read.
 func (r *Reading) GiveUp() {
 	if r.asked != (Size{}) {
 		// Ignore the error: a negative size only releases memory.

@@ -17,9 +17,9 @@ import (
 const (
 	// exemptBytes is how many bytes of each response are exempt from waiting for memory.
 	exemptBytes = 1 << 20
-	// The first bytes of each response are exempt from waiting for memory. One cluster's exempt
-	// bytes may total 1/exemptPerShare of the Room's size. The limit for all clusters together is
-	// exemptShares times as much.
+	// Each response may use exemptBytes of memory without waiting. These constants cap the total of
+	// such memory. One cluster may use the response memory budget divided by exemptPerShare. All
+	// clusters together may use exemptShares times that amount.
 	exemptPerShare = 16
 	exemptShares   = 4
 	// Responses may use 1/shareOfHeap of the heap limit.
@@ -44,8 +44,8 @@ type Room struct {
 	mu          struct {
 		sync.Mutex
 		used, exempt int64
-		// shares is the number of clusters (open Shares) that use the Room. queued is the set of
-		// those that have requests waiting for memory.
+		// shares is the number of clusters that use this memory budget, each through a Share.
+		// queued is the set of clusters that have requests waiting for memory.
 		shares int
 		queued map[*Share]struct{}
 		// sending holds the responses that are complete and not yet written.
@@ -64,7 +64,7 @@ type Share struct {
 	// overdraft is the number of bytes reserved beyond the budget, for responses that could not be
 	// rejected.
 	overdraft atomic.Int64
-	// The rest is guarded by the room's lock.
+	// The remaining fields are guarded by s.room.mu.
 	used, exempt int64
 	aborted      uint64
 	closed       bool
@@ -72,8 +72,8 @@ type Share struct {
 	// it as an estimate of its own size. Without the estimate, many requests would each get only
 	// part of the memory that they need, and none could finish.
 	lastLarge int64
-	// waiting is the queue of requests (*waiter) that wait for memory, sorted by waiter.rank.
-	// arrivals is the highest rank assigned so far.
+	// waiting is the queue of requests (*waiter) that wait for memory, sorted by their position
+	// number (waiter.rank). arrivals is the highest position number assigned so far.
 	waiting  list.List
 	arrivals uint64
 }
@@ -104,7 +104,7 @@ func New(bytes int64) *Room {
 }
 
 func heapLimit() int64 {
-	// A negative limit only reads the current one.
+	// With a negative argument, SetMemoryLimit returns the current limit without changing it.
 	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
 		return limit
 	}
@@ -126,8 +126,8 @@ func (r *Room) Share() *Share {
 	return &Share{room: r}
 }
 
-// Close removes the cluster from those among which the Room's memory is divided. Responses in
-// progress are not affected.
+// Close unregisters the cluster, so that it no longer counts when the response memory is divided
+// among clusters. Responses in progress are not affected.
 func (s *Share) Close() {
 	r := s.room
 	r.mu.Lock()
@@ -146,8 +146,8 @@ func (s *Share) Answer() *Answer { return s.Copies(1) }
 // memory.
 func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
 
-// Reserve takes a fixed amount of memory. If none is free, it returns a function that queues for it
-// instead. flow may be nil.
+// Reserve reserves a fixed number of bytes. If they are not free, it returns a nil Answer and a
+// function that waits for them. flow identifies the request's connection, and may be nil.
 func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, wait func(context.Context) (*Answer, error)) {
 	a, want := &Answer{share: s, copies: 1, flow: flow}, min(bytes, s.room.bytes)
 	if a.Take(Size{Kept: want}) == nil {

@@ -138,7 +138,7 @@ func TestWaitingRequestsGetMemoryInArrivalOrder(t *testing.T) {
 
 // A request that went to the back of the queue whenever it had to grow would be evaluated again for
 // each doubling of its size.
-func TestEarlierRequestGetsMoreMemoryAheadOfLaterRequests(t *testing.T) {
+func TestRequestKeepsItsQueuePositionWhenItNeedsMoreMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(16 * mega).Share()
 		blocker, older := stall(t, s, 5), s.Answer()
@@ -175,7 +175,7 @@ func TestRetriedRequestReservesSizeOfLastLargeResponse(t *testing.T) {
 	a.Release()
 }
 
-func TestStalledTenantLeavesMemoryToOthers(t *testing.T) {
+func TestTenantWithUnreadResponsesLeavesMemoryForOtherTenants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(128 * mega)
 		loud, quiet := r.Share(), r.Share()

@@ -18,10 +18,11 @@ type Size struct {
 }
 
 const (
-	// perValue is the memory that a value takes besides its bytes.
+	// perValue is the memory overhead of each key-value pair, in addition to its key and value
+	// bytes.
 	perValue = 192
-	// Shared is the minimum length of a value that an encoded range response references instead of
-	// copying.
+	// Shared is a threshold in bytes for the values in a range response. The encoded response
+	// references values of at least this length, and copies shorter ones.
 	Shared = 1 << 10
 )
 
@@ -35,7 +36,8 @@ func (s *Size) Add(key, value int) {
 	}
 }
 
-// Less returns s with Sent and Kept negated. Passing the result to Take releases the memory of s.
+// Less returns the negation of s, not a comparison: the fields Sent and Kept change sign. Passing
+// the result to Taker.Take releases the memory that s had reserved.
 func (s Size) Less() Size { return Size{Sent: -s.Sent, Kept: -s.Kept} }
 
 // Taker reserves memory for the data that is read to build a response. A negative size releases the
@@ -62,7 +64,8 @@ func Of(ctx context.Context) Taker {
 type Limit struct {
 	Bytes int64
 	Err   error
-	// Next, if not nil, receives every call of Take that stays within the limit.
+	// Next, if not nil, is the next Taker in the chain. Take forwards each call to it, unless the
+	// call exceeds the limit.
 	Next Taker
 	sent atomic.Int64
 }
@@ -86,12 +89,14 @@ func (l *Limit) Take(s Size) error {
 // request's size in bytes.
 type Admitter func(req proto.Message, size int) Admitted
 
-// Admitted is the admission state of a request that another member has forwarded. Its Take method
-// returns an error if the request must stop, wait and then run again.
+// Admitted is the admission state of a request that another member has forwarded. If its Take
+// method returns an error, the current attempt must stop. Done then says whether to wait and retry.
 type Admitted interface {
 	Taker
-	// Done ends an attempt. If it returns true, the caller must call Await, run the request again
-	// if that succeeds, and call Done again in either case.
+	// Done ends an attempt to run the request. If it returns true, the caller must:
+	//  1. call Await;
+	//  2. run the request again, if Await succeeded;
+	//  3. call Done again, whether or not Await succeeded.
 	Done(err error) (again bool)
 	Await(ctx context.Context) error
 }
