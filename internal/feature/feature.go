@@ -10,9 +10,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Feature is what one feature adds to a member of a cluster. All fields are optional.
+// Feature lists the gRPC methods, HTTP routes, health checks, metrics and background work that one
+// feature adds to a member. All fields are optional.
 type Feature struct {
-	// Methods are served on the client port. The JSON gateway translates those of package kvdpb.
+	// Methods are gRPC methods that are served on the client port. Those of kvd's own services
+	// (package kvdpb) are also available through the JSON gateway.
 	Methods []Method
 	Routes  []Route
 	// Liveness and Readiness are the checks of /livez and /readyz, by name.

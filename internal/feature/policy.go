@@ -17,8 +17,8 @@ type Policy struct {
 	// is not reported as a slow request.
 	Waits bool
 	Audit Audit
-	// Describe may adjust the audit line of a request. For a stream, req is the first message, or
-	// nil if none was received.
+	// Describe, if set, adjusts the audit log entry of a request. For a stream, req is the first
+	// message, or nil if none was received.
 	Describe func(req any, line *AuditLine)
 }
 
@@ -68,9 +68,9 @@ const (
 	// for it. A client needs such methods to log in, to diagnose an exhausted limit, or to free
 	// space.
 	Essential
-	// Free marks a method that is not charged. Such methods keep leases and connections alive, with
-	// messages of a small, fixed size. The host cluster's own methods are free too, because no
-	// tenant serves them.
+	// Free marks a method that does not count against the tenant's traffic limit. It is for methods
+	// that keep leases and connections alive with small, fixed-size messages. It is also for
+	// methods that only the host cluster serves.
 	Free
 )
 
@@ -80,19 +80,22 @@ const (
 type Memory uint8
 
 const (
-	// HoldsKeys marks a method with large requests, which wait until the memory budget allows them.
-	// Memory for the response is reserved while the keys are read.
+	// HoldsKeys marks a method, such as Range or Put, whose requests and responses can be large. A
+	// large request waits until it fits into the memory budget. Memory for the response is reserved
+	// while the keys are read.
 	HoldsKeys Memory = iota + 1
 	// HoldsList marks a method that builds a response of unknown size. It first waits for a fixed
 	// amount of memory to be reserved.
 	HoldsList
-	// HoldsChunks marks a method that streams keys. It reserves memory for the chunks in flight.
+	// HoldsChunks marks a method that streams keys in chunks, such as RangeStream. Each call
+	// reserves memory for the chunks that it is building and sending.
 	HoldsChunks
 	// HoldsEvents marks a method that creates watches and queues their events. Package watch counts
 	// their memory against the tenant's budget.
 	HoldsEvents
-	// HoldsWaiter marks a method that can wait for other clients indefinitely, and uses an internal
-	// client of its own while it waits.
+	// HoldsWaiter marks a method, such as Lock or Campaign, that can wait for other clients
+	// indefinitely. Each call is also charged for the memory of the in-process etcd client that it
+	// uses.
 	HoldsWaiter
 )
 
@@ -102,8 +105,9 @@ const (
 type Storage uint8
 
 const (
-	// StoresData marks a method whose data counts toward the storage quota, which the handler
-	// checks. For shard splits, the tenant's limit on the number of shards applies.
+	// StoresData marks a method whose data counts toward the storage quota. The method's handler
+	// must check the quota. A shard split is limited by the tenant's maximum number of shards
+	// instead.
 	StoresData Storage = iota + 1
 	// StoresAuth marks a method that adds users, roles or permissions. Their total size is limited
 	// in a tenant.
@@ -133,6 +137,6 @@ type AuditLine struct {
 	// Tenant is the name of the tenant that the call acts on. It defaults to the tenant that serves
 	// the call.
 	Tenant string
-	// Omit suppresses the line, for a request that changes nothing.
+	// Omit keeps the request out of the audit log. Set it for a request that changes nothing.
 	Omit bool
 }

@@ -88,14 +88,14 @@ func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.
 	})
 }
 
-// errStreamOutdated ends a stream of keys after users or roles have changed. auth.IsOld does not
-// match its message, so RunKV does not retry the stream.
+// errStreamOutdated ends a stream of keys after users or roles have changed. Its text differs from
+// the errors that auth.IsOld recognizes as retryable, so that RunKV does not restart the stream.
 var errStreamOutdated = status.Error(codes.Unavailable, "kvd: users or roles changed while the keys were being streamed: repeat the request")
 
-// StreamError returns the error that a stream of keys should return to RunKV. sent says whether the
-// client has already received keys. RunKV retries a request after users or roles have changed,
-// which would send those keys twice. So if sent is true, StreamError replaces that error with one
-// that is not retried.
+// StreamError keeps RunKV from retrying a stream that has already sent keys to the client (sent is
+// true). RunKV retries a request whose error says that users or roles have changed, and the client
+// would then get those keys twice. StreamError replaces such an error with errStreamOutdated, and
+// returns any other error unchanged.
 func StreamError(err error, sent bool) error {
 	if sent && auth.IsOld(err) {
 		return errStreamOutdated

@@ -43,8 +43,8 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 			return err
 		}
 	}
-	// Drop the response of an earlier Execute. The caller executes a request again if
-	// authentication was enabled in the meantime.
+	// Release the response memory of an earlier call of Execute, if there was one. The caller runs
+	// a request a second time if authentication was enabled during the first run.
 	r.Response.Release()
 	r.Response = nil
 	if r.Tenant != nil {
@@ -112,8 +112,9 @@ func (r *Request) attempt(ctx context.Context, m proto.Message, size int, run fu
 	}
 	responseSize, err := run(ctx)
 	if err == nil && r.Tenant != nil && responseSize >= largeRead {
-		// The response is large. Count its size now, because a single value, or a response from
-		// another member, is not counted while it is being read.
+		// The response is large, so a read needs a concurrency slot. Count the response's size now,
+		// because some data is not counted while it is read: a single value, or a response from
+		// another member.
 		if r.flight.large(); !mayWrite(m) {
 			if read == nil {
 				read = r.newReading(m, size)
@@ -177,24 +178,25 @@ type reading struct {
 	flight *flight
 	// memory is the memory reservation of the response. It may be nil, as for a forwarded request.
 	memory *room.Answer
-	// If the request turns out to be large, it needs a concurrency slot in the queue given by
-	// stage. cost is how much it counts toward that queue's limit.
+	// stage is the queue from which the request gets a concurrency slot if it turns out to be
+	// large. cost is how much the request counts toward that queue's limit.
 	stage Stage
 	cost  int64
 
 	mu sync.Mutex
-	// work is the number of bytes that the request has read. paced counts only those bytes that
-	// decide whether the request needs a concurrency slot (Turn) on this member.
+	// work is the number of bytes that the request has read. paced is the part of those bytes that
+	// counts toward the threshold (largeRead) at which the request needs a concurrency slot on this
+	// member.
 	work, paced int64
-	// hasTurn is set if the request has a concurrency slot: either from before this attempt, or
-	// acquired during the attempt and stored in the field turn.
+	// hasTurn is set if the request holds a concurrency slot. If the slot was acquired during this
+	// attempt and not earlier, the field turn stores it.
 	hasTurn, ended bool
 	turn           *Turn
 }
 
 // Take implements room.Taker.
 func (g *reading) Take(s room.Size) error {
-	if g.memory == nil { // on a shard's owner: the gateway takes turns for the keys that it receives
+	if g.memory == nil { // forwarded request: the forwarding member accounts for the keys in the response
 		return g.count(max(s.Kept, 0)+s.Skipped, s.Skipped)
 	}
 	work := max(s.Kept, 0) + s.Skipped

@@ -9,12 +9,13 @@ import (
 	"github.com/kvd-io/kvd/internal/room"
 )
 
-// Owner returns the function that admits the tenant's requests which other members forward to a
+// Owner returns the admission function for requests of this tenant that other members forward to a
 // shard's owner on this host. It returns nil if t is nil.
 //
-// A gateway cannot see the keys that the owner reads only to filter or compare them. So the owner
-// acquires a concurrency slot (Turn) for that work itself. The owner's host also protects small
-// forwarded requests from busy tenants.
+// The forwarding member cannot account for keys that the owner reads only to filter or compare
+// them, because those keys are not in the response. So the owner acquires a concurrency slot (Turn)
+// for that work itself. The owner's host also throttles busy tenants in favor of small forwarded
+// requests.
 func (t *Tenant) Owner() room.Admitter {
 	if t == nil {
 		return nil

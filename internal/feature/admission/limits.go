@@ -31,10 +31,10 @@ func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Dur
 	}
 	bill := charge(c.Limiter.Payer(func() string { return c.User(ctx) }), req)
 	if RateLimit.Exempt(ctx, req) {
-		// Deletions are exempt from rate limits, but their responses count toward the tenant's
-		// traffic limit. A transaction that both deletes and reads does wait if the tenant is far
-		// over that limit. Otherwise a client could bypass the limit by adding a deletion to its
-		// reads.
+		// Deletions do not wait for rate limits, but their responses count toward the tenant's
+		// traffic limit. There is one exception: a transaction that both deletes and reads waits if
+		// the tenant is far over that limit. Otherwise a client could bypass the limit by adding a
+		// deletion to its reads.
 		txn, _ := req.(*pb.TxnRequest)
 		if bill = c.Traffic(0); !bill.Overdrawn() || !contains(txn, (*pb.RequestOp).GetRequestRange) {
 			return bill, nil
@@ -118,7 +118,7 @@ func chargeTxn(p limit.Payer, r *pb.TxnRequest) limit.Bill {
 	case freesSpace(r):
 		return nil
 	}
-	// Only one of the branches is executed.
+	// Only one branch of the transaction runs, so charge the higher of the two branches' costs.
 	return chargeOps(p, r.Success).Or(chargeOps(p, r.Failure))
 }
 
@@ -136,8 +136,8 @@ func chargeOps(p limit.Payer, ops []*pb.RequestOp) (bill limit.Bill) {
 	return bill
 }
 
-// contains reports whether a branch of a transaction, at any depth, has the kind of operation that
-// get returns.
+// contains reports whether a transaction has an operation of a certain kind, in either branch and
+// at any depth. The getter selects the kind, for example (*pb.RequestOp).GetRequestRange.
 func contains[Op any](r *pb.TxnRequest, get func(*pb.RequestOp) *Op) bool {
 	for _, ops := range [2][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
 		for _, op := range ops {

@@ -10,35 +10,36 @@ const (
 	// A small request counts as slow if its latency exceeds 2 × the tenant's lowest recent latency
 	// + slowMargin.
 	slowMargin = 10 * time.Millisecond
-	// fastestDecay is roughly the number of requests after which the estimate of a tenant's lowest
-	// latency forgets an old minimum.
+	// fastestDecay controls how quickly the estimate of a tenant's lowest latency can rise. An old
+	// minimum fades out after roughly this many requests.
 	fastestDecay = 256
 	// protectFor is how long a tenant's small requests are protected after one of them was slow.
 	// Protection means that other tenants get lower concurrency limits.
 	protectFor = 10 * time.Second
-	// maxGap is the longest pause between two requests of a tenant during which the tenant stays
-	// protected from busy tenants.
+	// maxGap applies while busy tenants are throttled in favor of another tenant. The throttling
+	// continues between that tenant's requests if they are at most maxGap apart.
 	maxGap = 25 * time.Millisecond
 	// A tenant with more than maxQueued requests waiting for concurrency slots counts as busy
 	// itself, so other tenants are not throttled in its favor.
 	maxQueued = 2
 )
 
-// neighbor holds the state that decides whether a tenant is protected, that is, whether other
-// tenants are throttled in its favor. Its times are values of Host.now.
+// neighbor holds the per-tenant state that decides whether other tenants are throttled in this
+// tenant's favor. Such a tenant is called protected. All times in neighbor come from Host.now.
 type neighbor struct {
 	// inFlight counts the tenant's KV requests in progress, including those that wait for a
 	// concurrency slot.
 	inFlight atomic.Int64
-	// fastest estimates the latency of a small read, and of a small write, on an idle host.
+	// fastest holds the tenant's lowest recent latency for small reads (index 0) and small writes
+	// (index 1). It estimates the latency on an idle host.
 	fastest [2]atomic.Int64
-	// slowUntil is the time until which the tenant's small requests are protected from busy
-	// tenants: the end of its last slow request plus protectFor. lastEnd is the time at which its
-	// last small request ended.
+	// Until the time slowUntil, busy tenants are throttled in favor of this tenant's small
+	// requests. It is set to protectFor after the end of each slow small request. lastEnd is the
+	// time at which this tenant's last small request ended.
 	slowUntil, lastEnd atomic.Int64
 
-	// guarded counts the tenant's requests in flight that are protected from busy tenants. After
-	// they have ended, the tenant stays protected until the time bridgedUntil.
+	// guarded counts this tenant's running requests in whose favor busy tenants are throttled.
+	// After those requests have ended, the throttling continues until the time bridgedUntil.
 	guarded      int
 	bridgedUntil time.Duration
 }
@@ -47,10 +48,11 @@ type neighbor struct {
 type flight struct {
 	tenant *Tenant
 	began  time.Duration
-	// crowded is set if the tenant had so many requests in flight that even a small request needs a
-	// concurrency slot.
+	// crowded is set if the tenant already had many requests in progress when this request began.
+	// The request then needs a concurrency slot even if it is small.
 	crowded bool
-	// frequent is set if the request began within maxGap of the previous one.
+	// frequent is set if the request began less than maxGap after the tenant's previous small
+	// request ended.
 	frequent bool
 	// small is true until the request turns out to be large. guarded is true while other tenants
 	// are throttled in favor of this request.
@@ -75,7 +77,7 @@ func (f *flight) begin(t *Tenant, small bool) {
 	}
 }
 
-// large records that the request is not small after all.
+// large marks the request as large. Other tenants are then no longer throttled in its favor.
 func (f *flight) large() {
 	f.small.Store(false)
 	f.unguard(0)
@@ -94,7 +96,8 @@ func (f *flight) end(write, succeeded bool) {
 		fastest = &t.fastest[1]
 	}
 	if succeeded && !f.crowded {
-		// Concurrent requests may lose an update, which does no harm to an estimate.
+		// Update the estimate of the lowest latency. The load and the store are not atomic
+		// together, so concurrent requests may lose an update. That does no harm to an estimate.
 		took, usual := int64(now-f.began), fastest.Load()
 		fastest.Store(min(took, usual+(took-usual)/fastestDecay))
 		if took > 2*usual+int64(slowMargin) {
@@ -117,9 +120,9 @@ func (f *flight) unguard(bridgedUntil time.Duration) {
 	}
 }
 
-// protectedLocked reports whether any tenant is protected, which lowers the concurrency limits of
-// all other tenants. If exactly one tenant is protected, it also returns that tenant, whose own
-// limits are not lowered.
+// protectedLocked reports whether any tenant is protected, meaning that all other tenants get lower
+// concurrency limits in its favor. If exactly one tenant is protected, it also returns that tenant,
+// which keeps the normal limits.
 func (h *Host) protectedLocked(now time.Duration) (protected bool, only *Tenant) {
 	h.protected = slices.DeleteFunc(h.protected, func(t *Tenant) bool { return t.guarded == 0 && t.bridgedUntil <= now })
 	h.protecting.Store(len(h.protected) > 0)

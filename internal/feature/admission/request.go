@@ -19,12 +19,12 @@ type Request struct {
 	// sets the field to nil.
 	Body, Response *room.Answer
 	Turn           *Turn
-	// Throttled is how long the request has waited for rate limits and for the limit on its
-	// tenant's concurrent small requests.
+	// Throttled is how long the request has been delayed by rate limits, or because its tenant had
+	// too many small requests in progress.
 	Throttled time.Duration
 
-	// Short is set for unary calls. Their memory is short-lived, so it can cause the rejection only
-	// of other calls, and not of connections, watches or leases.
+	// Short is set for unary calls, whose memory is short-lived. That memory is ignored when the
+	// tenant's budget admits a connection, watch or lease. It counts only against other calls.
 	Short bool
 	// Flow identifies the call's connection, so that the queue for request memory can serve
 	// connections round-robin. It may be nil.
@@ -64,8 +64,8 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	return nil
 }
 
-// Holder wraps a request's wait for memory. It calls the function wait, and charges the tenant for
-// the buffers that the request occupies while it is waiting.
+// Holder is a hook around a request's wait for memory. It must call the given function wait. While
+// that call blocks, it charges the tenant for the buffers that the request occupies.
 type Holder func(ctx context.Context, wait func(context.Context) error) error
 
 // ReserveBody waits until the given bytes can be reserved for the request message (stage
@@ -82,9 +82,10 @@ func (r *Request) ReserveResponse(ctx context.Context, bytes int64) (err error) 
 	return err
 }
 
-// AwaitUnread delays a call while the cluster's unread responses exceed their memory budget (stage
-// UnreadResponses). It does so by waiting for a dummy reservation, because clients that do not read
-// their responses are disconnected only while some request waits for memory.
+// AwaitUnread delays a call while the responses that clients have not read yet exceed the cluster's
+// memory budget (stage UnreadResponses). It waits by queuing for a dummy memory reservation. That
+// is deliberate: clients that do not read are disconnected only while some request is queued for
+// memory.
 func (r *Request) AwaitUnread(ctx context.Context) error {
 	const probeBytes = 2 << 20
 	if !r.Responses.Overdrawn() || UnreadResponses.Exempt(ctx, nil) {

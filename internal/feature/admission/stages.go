@@ -31,8 +31,9 @@ const (
 	// yet exceed the memory budget. That can happen because some responses, such as those of
 	// completed writes, cannot be rejected.
 	UnreadResponses
-	// RateLimit applies the rate limits to requests for keys and leases, and Traffic applies a
-	// tenant's traffic limit to other calls.
+	// RateLimit is the admission stage at which key and lease requests wait for the rate limits.
+	// Traffic is the stage at which all other calls wait for their tenant's limit on bytes per
+	// second.
 	RateLimit
 	Traffic
 	// ResponseMemory is the stage at which a request waits for the memory to build and send its
@@ -47,10 +48,10 @@ const (
 	Concurrency
 	LargeWrite
 	LargeRead
-	// ForwardedRead and ForwardedWrite limit the forwarded requests that read a lot of data on a
-	// shard's owner. They are separate from LargeRead and LargeWrite, because the forwarding member
-	// may hold a slot of those stages while it waits for the owner. With shared stages, two hosts
-	// could deadlock.
+	// ForwardedRead and ForwardedWrite limit concurrency on a shard's owner, for forwarded requests
+	// that read a lot of data. They have separate queues from LargeRead and LargeWrite, because the
+	// forwarding member may hold a LargeRead or LargeWrite slot while it waits for the owner. With
+	// shared queues, two hosts could each wait for the other's slots and deadlock.
 	ForwardedRead
 	ForwardedWrite
 	// StreamMessage is the stage that limits the concurrent sending of large messages on watch,
@@ -61,17 +62,17 @@ const (
 	StreamRead
 	// Scan is the stage that limits concurrent calls which read or rewrite all of a tenant's data.
 	Scan
-	// Snapshot and AdminSnapshot allow one snapshot at a time for a tenant's clients, and one for
-	// administrators, on each member. The reason is that a snapshot file is as large as the
-	// tenant's data.
+	// Snapshot limits a tenant's clients to saving one snapshot at a time on each member, because a
+	// snapshot file is as large as the tenant's data. AdminSnapshot is a separate limit of one
+	// snapshot for administrators.
 	Snapshot
 	AdminSnapshot
 
 	stageCount
 )
 
-// maxWait is how long a request waits at a stage that has a timeout. Clients that hold memory
-// without reading are disconnected earlier.
+// maxWait is how long a request may be queued at an admission Stage that has a timeout. A client
+// that holds memory by not reading its responses is disconnected sooner than this.
 const maxWait = 40 * time.Second
 
 const (
@@ -81,14 +82,15 @@ const (
 
 // stages describes each Stage.
 var stages = [stageCount]struct {
-	// reason is the name under which operators see the stage's waits and rejections.
+	// reason is the label of this admission stage in the statistics of waits and rejections that
+	// operators see.
 	reason string
-	// advice is the explanation attached to the error of a request that times out after maxWait. If
-	// advice is empty, the stage has no such timeout.
+	// advice is the explanation that a client gets if its request times out (maxWait) at this
+	// admission stage. If advice is empty, that timeout does not apply.
 	advice string
-	// exemptsAdministrators lets the host cluster's administrators skip a stage that could keep
-	// them from repairing or backing up a tenant. exemptsDeletions lets deletions skip the stage,
-	// because they free space.
+	// exemptsAdministrators lets the host cluster's administrators skip this admission stage, so
+	// that they can still repair or back up a tenant. exemptsDeletions lets deletions skip the
+	// stage, because they free space.
 	exemptsAdministrators, exemptsDeletions bool
 }{
 	ClientMemory:    {reason: "client-memory", exemptsAdministrators: true},
@@ -109,16 +111,19 @@ var stages = [stageCount]struct {
 	AdminSnapshot:   {reason: "snapshot"},
 }
 
-// Exempt reports whether a request skips the stage. req may be nil.
+// Exempt reports whether a request skips this step of admission control. Some steps exempt
+// administrators, and some exempt deletions. req may be nil.
 func (s Stage) Exempt(ctx context.Context, req any) bool {
 	return (stages[s].exemptsAdministrators && remote.IsAdministrator(ctx)) || (stages[s].exemptsDeletions && freesSpace(req))
 }
 
-// counters count what has happened to a tenant's requests at one stage.
+// counters holds a tenant's statistics for one admission Stage: the number of waits, their total
+// duration, and the number of rejected requests.
 type counters struct{ waits, nanoseconds, rejections atomic.Uint64 }
 
-// wait calls the blocking function block, with the timeout of stage s. It records the wait in the
-// tenant's statistics, and converts a failure to the error for the client. t may be nil.
+// wait runs the blocking function block, and applies the timeout of the admission stage s to it. It
+// records the wait in the tenant's statistics. If block fails, wait returns the error to send to
+// the client. t may be nil.
 func (t *Tenant) wait(ctx context.Context, s Stage, block func(context.Context) error) error {
 	waiting := ctx
 	if stages[s].advice != "" {
@@ -147,7 +152,8 @@ func (t *Tenant) Rejected(s Stage) {
 	}
 }
 
-// clientError converts the result of a stage to the error for the client, and counts rejections.
+// clientError converts the error of the admission stage s to the error for the client. If the
+// request hit a rate limit or timed out in a queue, clientError also counts it as rejected.
 func (t *Tenant) clientError(ctx context.Context, s Stage, err error) error {
 	if err == nil {
 		return nil
@@ -169,8 +175,8 @@ func (t *Tenant) clientError(ctx context.Context, s Stage, err error) error {
 // Report adds the tenant's waits and rejections to a report.
 func (t *Tenant) Report(r *kvdpb.SeatReport) {
 	memory := t.Control.Memory
-	// Take the memory rejections and the disconnected clients from the counters of package room,
-	// because other packages cause them too.
+	// Read the numbers of memory rejections and of disconnected clients from the tenant's memory
+	// budget. The tenant's own counters would miss those that other packages cause.
 	Count(r, stages[ClientMemory].reason, 0, 0, memory.Sessions.Rejected())
 	for s := range stageCount {
 		n := &t.counts[s]

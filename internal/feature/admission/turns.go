@@ -11,20 +11,22 @@ import (
 )
 
 const (
-	// These constants set the concurrency limits of large writes and stream messages, which are
-	// measured in bytes in flight instead of in requests.
+	// Large writes and stream messages are limited by their bytes in flight, not by their number.
+	// narrowBytes is the limit per CPU while busy tenants are throttled. wideWriteBytes is the
+	// minimum of the normal limit for writes.
 	narrowBytes    = 1 << 20
 	wideWriteBytes = 8 << 20
 	// requestsPerCPU is how many small requests a tenant may have in flight per CPU before further
 	// ones need a concurrency slot (Turn).
 	requestsPerCPU = 16
 	// turnExpiry is how long a granted concurrency slot (Turn) counts toward the host-wide limit.
-	// The slot of a stream message expires sooner (streamExpiry), because the stream may only be
-	// waiting for its client.
+	// streamExpiry is the same for the slot of a stream message. It is shorter, because such a
+	// stream may be doing no work and merely waiting for its client.
 	turnExpiry   = 100 * time.Millisecond
 	streamExpiry = 10 * time.Millisecond
-	// pollInterval is how often the queues are checked again while requests are waiting. A request
-	// may become runnable when another request's slot or another tenant's protection expires.
+	// pollInterval is how often the queues are checked again while requests are waiting. Polling is
+	// needed because time alone can unblock a request: another request's concurrency slot can
+	// expire, or the throttling of its tenant can end.
 	pollInterval = 5 * time.Millisecond
 )
 
@@ -32,14 +34,15 @@ const (
 // goroutine, and runs a timer only while requests are waiting.
 type Host struct {
 	origin time.Time
-	// protecting is true while the list h.protected is not empty. It can be read without the lock.
+	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
+	// be throttled in favor of other tenants. It can be read without the lock.
 	protecting atomic.Bool
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
 	mu     sync.Mutex
 	queues [stageCount]queue
-	// protected lists the tenants in whose favor the other tenants are throttled. An entry whose
-	// protection has ended stays until the next call of protectedLocked.
+	// protected lists the tenants in whose favor the other tenants are throttled. Expired entries
+	// are removed lazily, by protectedLocked.
 	protected []*Tenant
 	polling   bool
 }
@@ -48,12 +51,14 @@ type Host struct {
 // admitted whenever the current total is below the limit, so even a request that costs more than
 // the limit can run.
 type queue struct {
-	// wide is the normal limit on the total cost, or 0 for no limit. narrow is the lower limit that
-	// applies while another tenant is being protected from delays.
+	// wide is the normal limit on the total cost of running requests, or 0 for no limit. narrow is
+	// the lower limit that applies while tenants are throttled in favor of another tenant's small
+	// requests.
 	narrow, wide int64
 	expiry       time.Duration
-	// perTenant also applies the limit to each tenant's own total. That total includes the
-	// long-running requests that no longer count toward the host-wide total.
+	// perTenant makes the limit apply to each tenant separately, as well as to the whole host. A
+	// long-running request stops counting toward the host's total, but still counts toward its
+	// tenant's total.
 	perTenant bool
 
 	// running lists the granted concurrency slots (*Turn) that still count toward the limit, oldest
@@ -71,8 +76,9 @@ func NewHost(cpus int) *Host {
 		cpus = runtime.GOMAXPROCS(0)
 	}
 	h, all := &Host{origin: time.Now()}, int64(cpus)
-	// The normal limit (wide) is two reads per CPU, so that the CPUs stay busy while some reads
-	// wait for a disk or a peer.
+	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
+	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
+	// CPUs free.
 	most := max(all-max(all/4, 1), 1)
 	for _, s := range []Stage{LargeRead, ForwardedRead, ForwardedWrite, Scan} {
 		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
@@ -119,8 +125,8 @@ type Turn struct {
 	cost   int64
 	// ready is closed when the slot is granted to the waiting request.
 	ready chan struct{}
-	// place is this Turn's list element: in Tenant.waiting while the request waits, and then in
-	// queue.running until the Turn expires.
+	// place is this slot's element in the list that currently holds it. That list is Tenant.waiting
+	// while the request is queued, and then queue.running until the slot expires.
 	place             *list.Element
 	expires           time.Duration
 	granted, released bool

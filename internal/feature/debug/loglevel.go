@@ -65,7 +65,8 @@ func (c Config) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 	requested := zap.NewAtomicLevelAt(before)
 	requested.ServeHTTP(w, r)
 	if after := requested.Level(); after != before {
-		// Log the change at the more verbose of the two levels.
+		// Temporarily use the more verbose of the old and the new level, so that a quieter level
+		// does not suppress the log entries about this change.
 		c.Level.SetLevel(min(before, after))
 		entry.Target = after.String()
 		audit.Log(ctx, c.Logger, entry)

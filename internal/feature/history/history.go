@@ -24,8 +24,9 @@ const (
 
 // Store reads the history of the cluster. Its errors are returned to clients.
 type Store interface {
-	// PastRange and Versions are like the methods of router.Router, except that versions include
-	// their time.
+	// PastRange reads keys at an earlier revision, and Versions lists the versions of a key. Both
+	// work like the methods of router.Router, except that each version includes the time of its
+	// write.
 	PastRange(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error
 	Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
 	Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error)

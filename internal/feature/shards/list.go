@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// List implements kvdpb.ShardAdminServer. If the list is sorted by key, it queries only the owners
-// of the requested page.
+// List implements kvdpb.ShardAdminServer. If the list is sorted by key, List selects the requested
+// page first, and then queries only the owners of the shards on that page.
 func (s *server) List(ctx context.Context, req *kvdpb.ShardListRequest) (*kvdpb.ShardListResponse, error) {
 	order := orders[req.Order]
 	if order == nil && req.Order != kvdpb.ShardListRequest_KEY {

@@ -13,16 +13,17 @@ import (
 
 // Operations changes the placement of shards and the cluster settings. Errors are gRPC statuses.
 type Operations interface {
-	// Transfer makes a member the owner of a shard, and returns once the member serves it. Member 0
-	// removes the preference for an owner.
+	// Transfer makes a member the preferred owner of a shard, and returns once the member serves
+	// the shard. If member is 0, Transfer clears the shard's preferred owner instead.
 	Transfer(ctx context.Context, shard, member uint64) error
 	// Move replaces the replica on one member with a replica on another member.
 	Move(ctx context.Context, shard, from, to uint64, wait bool) (replica uint64, err error)
-	// Merge merges a shard's right neighbor into the shard, and returns the neighbor's ID. It fails
-	// if right is neither 0 nor that ID.
+	// Merge merges a shard's right neighbor into the shard, and returns the neighbor's ID. If the
+	// parameter right is not 0, it is the expected ID of the neighbor, and Merge fails on a
+	// mismatch.
 	Merge(ctx context.Context, shard, right uint64, wait bool) (absorbed uint64, err error)
-	// Rebuild recreates the replica on a member from the other replicas. Member 0 selects the
-	// replica that has diverged. The new replica is returned only if wait is set.
+	// Rebuild recreates a member's replica of a shard from the other replicas. If member is 0, it
+	// rebuilds the replica that has diverged. The new replica's ID is returned only if wait is set.
 	Rebuild(ctx context.Context, shard, member uint64, wait bool) (rebuilt, replica uint64, err error)
 	// Cancel cancels the operation in progress on a shard, and returns its description.
 	Cancel(ctx context.Context, shard uint64) (what string, err error)

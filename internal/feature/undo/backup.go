@@ -59,7 +59,8 @@ func (s *server) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackup
 type backupCall struct {
 	stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
 	prefix []byte
-	// sending is held during Send, because pages are requested while progress is reported.
+	// sending serializes calls of stream.Send, because requests for pages of keys and progress
+	// reports can be sent concurrently.
 	sending sync.Mutex
 }
 

@@ -56,7 +56,8 @@ var policies = feature.Policies{
 	},
 }
 
-// describe fills in the audit line of an undo from a backup. It omits the steps that only read.
+// describe fills in the audit log entry for an undo from a backup. Only the step that writes keys
+// is logged; the read-only steps are omitted.
 func describe(req any, line *feature.AuditLine) {
 	if r, ok := req.(*kvdpb.UndoFromBackupRequest); ok {
 		line.Target, line.Omit = string(r.Request.GetPrefix()), r.Step != kvdpb.UndoFromBackupRequest_WRITE
