@@ -13,10 +13,10 @@ import (
 //
 // A shard that takes over a neighbor's keys receives their history in the form that Versions
 // produces: every version from some revision on, plus the version of each key that was current at
-// that revision. The history is staged in many batches while the store keeps serving, and is then
-// absorbed by one small batch. Absorbing moves no data: staged rows are written to their final
-// place, which is outside the span that callers read. Until then, the staged history can be
-// discarded, and staged again.
+// that revision. Many batches stage the history (write it without exposing it) while the store
+// keeps serving. One small batch then absorbs the history, which makes it part of the store.
+// Absorbing moves no data: staged rows are written to their final place, which is outside the span
+// that callers read. Until it is absorbed, the staged history can be discarded, and staged again.
 //
 //   - Staged revisions interleave with the store's own. Staging therefore ignores the revision
 //     order that Put enforces, and inserts entries into the middle of the revision index.
@@ -26,12 +26,12 @@ import (
 //     lock.
 //   - Garbage collection may already have passed some of the absorbed revisions. It restarts at the
 //     first staged revision, which is safe because collection is idempotent.
-//   - The store may have held the span earlier and dropped it. Staging cancels the sweep of that
-//     span's index entries, because the neighbor has inherited the same history. A leftover entry
-//     at or above the neighbor's compaction revision is valid again, and garbage collection removes
-//     the older ones. The same applies to a span that is staged a second time.
-//   - The key counters treat the span as empty while it is staged, and no bucket crosses its bounds
-//     (the fence in counters). The first count after absorbing scans the span.
+//   - The store may have held the span earlier and removed it. Staging cancels the pending cleanup
+//     of that span's revision index entries, because the neighbor has inherited the same history. A
+//     leftover entry at or above the neighbor's compaction revision is valid again, and garbage
+//     collection removes the older ones. The same applies to a span that is staged a second time.
+//   - The key counters treat the span as empty while it is staged, and no counted key range crosses
+//     its bounds. The first count after absorbing scans the span.
 
 // staged describes the history that a store has received from a neighboring shard for a merge, but
 // has not absorbed yet: the versions of span from revision begin on. newest is the largest revision
@@ -99,11 +99,11 @@ func (b *Batch) Stage(span keyspace.Span, begin int64) {
 }
 
 // StageVersion copies one version of a neighboring shard's key into this store, for a merge that
-// [Batch.Stage] has begun. The version's bytes are copied. Pass true for newest if no later version
-// of the key exists so far. detach is the lease that the version detaches the key from, or 0.
+// [Batch.Stage] has begun. The version's bytes are copied. Set the argument newest if v is the
+// key's latest version so far. detach is the lease that the key leaves with this version, or 0.
 //
-// A version may be passed a second time, provided that all newer versions of its key are passed
-// again after it. If one revision changes a key several times, pass the last change last.
+// A version may be passed a second time. All newer versions of its key must then be passed again
+// after it. If one revision changes a key several times, pass the final change after the others.
 func (b *Batch) StageVersion(v *Version, newest bool, detach int64) {
 	if b.err != nil {
 		return
@@ -195,8 +195,9 @@ func (b *Batch) Absorb(span keyspace.Span, compact, last int64) {
 	b.meta.drops++
 }
 
-// continueStaging assigns the given step of a shard merge to this batch. It fails unless an earlier
-// batch has begun the merge with [Batch.Stage]. The string argument names the caller in errors.
+// continueStaging sets which step of an ongoing shard merge this batch performs. It fails unless an
+// earlier batch has begun the merge with [Batch.Stage]. The argument named what is the caller's
+// name, for error messages.
 func (b *Batch) continueStaging(step stageStep, what string) error {
 	if err := b.checkFirstChange(what); err != nil {
 		return err
@@ -226,9 +227,11 @@ func (b *Batch) deleteRows(span keyspace.Span) error {
 	return errors.Join(b.dropHeaders(span), b.dropLeased(span))
 }
 
-// stage adds the records that track a shard merge's progress to b, just before b is committed.
-// Unless s.step is stageContinues, the caller holds the lock generation.collecting, and the result
-// is the new list of pending revision index cleanups.
+// stage writes the progress of a shard merge into the batch b, just before b is committed.
+//
+// If b begins, discards or completes the merge, the caller must hold the lock
+// generation.collecting. In that case stage returns the new list of pending revision index
+// cleanups.
 func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	g := b.g
 	switch s.step {

@@ -63,9 +63,9 @@ func (k *background) run() {
 	}
 }
 
-// work runs one maintenance step for a store. It runs further steps until garbage collection has
-// processed the group of keys that it holds in memory. more reports whether work remains, and ok is
-// false on shutdown.
+// work runs a step of background maintenance for a store, and then sleeps. Garbage collection loads
+// its keys into memory in groups, and work repeats until the current group is finished. more
+// reports whether work remains. ok is false on shutdown.
 func (k *background) work(s *Store) (more, ok bool) {
 	for again := true; again && s.needsWork(); again = s.hasGCGroup() {
 		began := time.Now()
@@ -164,8 +164,8 @@ func (e *Engine) flushLargest() {
 		bytes int64
 	}
 	var all []filled
-	// Sum the per-store counters instead of using e.unflushed. A starting flush updates the store's
-	// counter first, so the two can briefly disagree.
+	// Add up the stores' own counts of unflushed bytes instead of using the total, e.unflushed. A
+	// flush updates the store's count before the total, so the total can briefly be out of date.
 	var left int64
 	for _, s := range e.stores() {
 		if g := s.current.Load(); g != nil {

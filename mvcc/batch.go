@@ -36,8 +36,9 @@ type Batch struct {
 	staging *staging
 }
 
-// keepBuffer lets the next batch reuse the buffer of a batch with large values. Pebble would drop a
-// buffer of 1 MiB or more, and each batch would have to grow a new one.
+// keepBuffer is a Pebble option that lets the next batch reuse a batch's buffer, even if large
+// values have made it grow. By default, Pebble discards a buffer of 1 MiB or more, so each such
+// batch would have to grow a new one.
 var keepBuffer = pebble.WithMaxRetainedSizeBytes(memtableBytes / 2)
 
 // NewBatch begins a batch.

@@ -7,10 +7,12 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Put writes the effect of revision rev on one key, and its revision index entry. rev must be above
-// the store's last revision, and calls must be in revision order. sub numbers the effects within a
-// revision in ascending order. repeated_changes.go describes which effects one revision may have on
-// the same key. The caller must not modify the effect's bytes until Commit.
+// Put writes one key's change (effect) at revision rev, and adds it to the revision index. rev must
+// be above the store's last revision, and calls must be in revision order. sub numbers the changes
+// within a revision in ascending order. The caller must not modify the effect's bytes until Commit.
+//
+// One revision may change a key up to three times, in the order delete, put, delete (see
+// repeated_changes.go).
 func (b *Batch) Put(rev, sub int64, e *Effect) {
 	b.PutRevision(rev, []Effect{*e}, []int64{sub})
 }
@@ -18,8 +20,9 @@ func (b *Batch) Put(rev, sub int64, e *Effect) {
 // PutRevision is like Put, but writes all effects of one revision. subs holds their sub-revisions.
 // If subs is nil, the effects are numbered from 0.
 //
-// It writes one kind of row at a time, in the order in which the store sorts the kinds. The rows of
-// a range delete are then already sorted, and Pebble adds sorted rows much faster.
+// It writes all header records first, then all versions, then the revision index, and then the
+// lease index. That is the order in which the store sorts them. The rows of a range delete
+// therefore reach Pebble already sorted, which makes inserting them much faster.
 func (b *Batch) PutRevision(rev int64, effects []Effect, subs []int64) {
 	sub := func(i int) int64 {
 		if subs != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// BulkDelete makes an Effect stand for the deletion of many keys: all live keys from Effect.Key up
-// to End. It keeps the key names of a large delete out of the raft log. Each replica turns it into
-// one tombstone per key with Snapshot.Expand, so the keys must not change between planning and
-// applying. It requires cluster compatibility level 5.
+// BulkDelete turns an Effect into the deletion of all live keys in [Effect.Key, End). A large
+// delete then need not list its keys in the Raft log. Instead, each replica looks up the keys and
+// writes one tombstone per key (Snapshot.Expand). The keys must therefore not change between the
+// planning of the delete and its application. BulkDelete requires cluster compatibility level 5.
 type BulkDelete struct {
 	// End is exclusive.
 	End []byte

@@ -53,7 +53,7 @@ func TestBulkDeleteExpandsToOneTombstonePerLiveKey(t *testing.T) {
 	}
 }
 
-func TestDeletesCondensedIntoBulkDeletesExpandToSameKeys(t *testing.T) {
+func TestDeletesRoundTripThroughBulkDeletes(t *testing.T) {
 	sn := leasedStore(t)
 	for name, c := range map[string]struct {
 		deletes func(i int64) bool

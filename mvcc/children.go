@@ -100,9 +100,9 @@ func (l *childLister) full() bool {
 // or at a prefix that has too many keys to read completely. It returns the key at which to resume.
 func (l *childLister) walk(ctx context.Context, from []byte) (next []byte, err error) {
 	next = l.q.Span.End
-	// The variable open points to the directory-like entry (a key prefix) that is being read, or is
-	// nil. The three counters are the rows and the bytes read for that entry so far, and its row
-	// limit.
+	// The variable open is the listing entry for the key prefix that is being read, or nil. rows
+	// and size are the rows and bytes read under that prefix so far. The variable enough is the
+	// limit on those rows.
 	var open *Child
 	rows, size, enough := 0, 0, 0
 	settle := func() {
@@ -211,9 +211,9 @@ func (l *childLister) count(ctx context.Context, span keyspace.Span) (n int64, e
 	return n, exact, err
 }
 
-// estimateBytes estimates the total size of a span's n keys and their values. The float64 argument
-// is the average size of the span's first keys. Those keys may not be typical, so the function also
-// takes samples across the span. The last argument is the number of samples.
+// estimateBytes estimates the total size of the n keys in span and their values. The argument each
+// is the average size of the span's first keys. Those keys may not be typical, so estimateBytes
+// also takes samples across the span. The argument places is the number of samples.
 func (l *childLister) estimateBytes(ctx context.Context, span keyspace.Span, n int64, each float64, places int) (int64, error) {
 	keys, size := 1.0, each
 	for _, p := range l.sn.g.counters.surveyParts(span, max(places, 1)) {
@@ -236,7 +236,7 @@ func (l *childLister) estimateBytes(ctx context.Context, span keyspace.Span, n i
 			return 0, err
 		}
 		if live > 0 {
-			weight := float64(max(p.n, 1)) // p.n is 0 if the part has not been counted
+			weight := float64(max(p.n, 1)) // p.n is 0 if the keys of this subrange have not been counted
 			keys += weight
 			size += weight * float64(found) / float64(live)
 		}

@@ -9,8 +9,8 @@ import (
 
 // CollectLimits bounds one step of Collect.
 type CollectLimits struct {
-	// Rows limits the number of keys whose history is collected. Deletes limits the number of
-	// deleted rows, and may be exceeded by one. 0 means the default.
+	// Rows limits the number of keys whose old versions one step removes. Deletes limits the number
+	// of Pebble rows that it deletes, and may be exceeded by one. For both, 0 means the default.
 	Rows, Deletes int
 }
 
@@ -78,15 +78,16 @@ func (c *collector) delete(row []byte) error {
 	return c.batch.Delete(row, nil)
 }
 
-// collectHistory runs one step of garbage collection. It processes the revision index from
-// generation.collected (the revision up to which collection is complete) to the compaction
-// revision. Every key that changed in that interval has an index entry, so no other key needs a
-// visit.
+// collectHistory runs one step of garbage collection. It reads the revision index from the revision
+// up to which collection is complete (generation.collected) to the compaction revision. Only keys
+// that changed in that interval can have garbage, and the index lists all of them.
 //
-// Invariant: below the collected revision C, only the newest version of each key remains.
-// Tombstones and index entries at C itself also remain, because a watch from C needs them. History
-// between C and generation.touched may be partly collected, because keys are processed in key order
-// (collect_keys.go). Processing that history again is harmless.
+// Invariant: let C be generation.collected. Below C, only the newest version of each key remains.
+// Tombstones and index entries at C itself also remain, because a watch that starts at C needs
+// them.
+//
+// Keys are collected in key order, not in revision order. The history between C and
+// generation.touched may therefore be partly collected. Processing that history again is harmless.
 func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done bool, err error) {
 	g, target := sn.g, sn.meta.compact
 	h := &g.gcGroup

@@ -49,7 +49,7 @@ func (l *layeredDB) flush() {
 
 // A level 0 compaction is delayed until there are many sublevels, many reads or no more flushes,
 // unless it is small. Compactions then continue until none is left.
-func TestL0CompactionIsDelayedUntilSublevelsOrReadsPileUpOrFlushesStop(t *testing.T) {
+func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 	const large = 70 << 20
 	for name, tt := range map[string]struct {
 		bytes  int64

@@ -44,8 +44,8 @@ func Split(row []byte) int {
 }
 
 func compareRows(a, b []byte) int {
-	// Fast path: all but the last suffixLen bytes certainly belong to the prefix, and almost always
-	// decide the order.
+	// Fast path: the revision can only be in the last suffixLen bytes of a row key. The bytes
+	// before those almost always decide the order, so compare them without parsing the row keys.
 	if n := min(len(a), len(b)) - suffixLen; n > 0 {
 		if c := bytes.Compare(a[:n], b[:n]); c != 0 {
 			return c
@@ -95,7 +95,8 @@ func keyOf(row []byte) (key []byte, ok bool) {
 	return row[:n-1], true
 }
 
-// separator appends a short row k with a <= k < b, given a < b.
+// separator implements pebble.Separator. Given row keys a < b, it appends to dst a short row key k
+// with a <= k < b.
 func separator(dst, a, b []byte) []byte {
 	aKey, aOK := keyOf(a)
 	bKey, bOK := keyOf(b)
@@ -112,7 +113,7 @@ func separator(dst, a, b []byte) []byte {
 	return append(dst, terminator)
 }
 
-// successor appends a short row k with a <= k.
+// successor implements pebble.Successor. It appends to dst a short row key k with a <= k.
 func successor(dst, a []byte) []byte {
 	key, ok := keyOf(a)
 	if !ok || len(key) == 0 {

@@ -23,8 +23,9 @@ const (
 	// compressAllRate is the member's write rate of large values, in bytes per second, up to which
 	// all values are compressed. Compression at this rate takes 2% of a core.
 	compressAllRate = 4 << 20
-	// burstAllowance is how large a burst of writes may be before the write rate counts as high. It
-	// is the size of writeRate's leaky bucket, expressed as a duration at compressAllRate.
+	// burstAllowance is the largest burst of writes that does not yet count as a high write rate.
+	// It is given as a duration: the burst is the number of bytes written in that time at
+	// compressAllRate. This is the capacity of the leaky bucket in writeRate.
 	burstAllowance = 2 * time.Second
 
 	// To estimate how well values compress, the store compresses a sample: one block made of the
@@ -81,7 +82,8 @@ type valueCompression struct {
 	left float64
 }
 
-// put counts a large value, and samples it if the write rate is high.
+// put records that a large value was written. At a high write rate, it also samples some of the
+// values, to estimate how well they compress.
 func (p *valueCompression) put(value []byte) {
 	p.bytes += len(value)
 	if !p.highRate {
@@ -103,7 +105,9 @@ func (p *valueCompression) put(value []byte) {
 	p.left, p.sample, p.skip = left, nil, sampleGap
 }
 
-// commit updates the compression decision at the end of a batch.
+// commit is called at the end of a batch, and decides whether flushes compress large values.
+// Compression is turned off while the write rate is high and sampled values do not shrink to half
+// their size.
 func (p *valueCompression) commit(r *writeRate, now time.Time) {
 	if p.bytes == 0 && !p.highRate {
 		return

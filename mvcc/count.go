@@ -60,9 +60,9 @@ func (sn *Snapshot) countSpan(ctx context.Context, span keyspace.Span, at int64)
 	return n, nil
 }
 
-// newest normalizes a read revision. It returns 0, which means "read the newest state", if rev is
-// at or above the snapshot's last revision. Otherwise it returns rev. In an idle store, the last
-// revision may be below the compaction revision, so a read at that revision would fail where a read
+// newest returns 0, which means "read the newest state", if rev is at or above the snapshot's last
+// revision. Otherwise it returns rev. This matters for an idle store, whose last revision may be
+// below the compaction revision. A read at that last revision would fail as compacted, but a read
 // at 0 works.
 func (sn *Snapshot) newest(rev int64) int64 {
 	if rev >= sn.meta.last {
@@ -149,8 +149,8 @@ func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) b
 }
 
 // readCuts scans span and divides it into consecutive subranges ([cut]) of up to bucketKeys live
-// keys each. The first subrange starts at span.Start. The [][]byte argument lists further keys at
-// which a subrange must start.
+// keys each. The first subrange starts at span.Start. Each key in the argument named at also starts
+// a new subrange.
 //
 // If limit is positive, the scan stops at the end of a subrange once it has seen that many keys.
 // The returned subranges cover [span.Start, end) and hold n keys in total.

@@ -66,9 +66,9 @@ type counters struct {
 		floor    int64
 		drops    uint64
 		lastID   uint64
-		// fence is the key range that a shard merge is copying into this store, if any. The
-		// counters do not track the copied rows. No bucket crosses the range's bounds, so that the
-		// scan of a bucket outside the range never counts those rows.
+		// fence is the key range that a shard merge is copying into this store, if any. The copied
+		// keys must not be counted yet. So no bucket (counted key range) crosses the bounds of this
+		// range, and the scan of a bucket outside the range never sees those keys.
 		fence keyspace.Span
 		// needsRefinement is set if refineCounters may have work: an uncounted or oversized bucket.
 		needsRefinement bool
@@ -128,7 +128,7 @@ func (c *counters) truncateLocked() {
 	}
 }
 
-// findLocked returns the index of the bucket that key belongs to.
+// findLocked returns the index of the bucket whose key range contains key.
 func (c *counters) findLocked(key []byte) int {
 	i := sort.Search(len(c.mu.buckets), func(i int) bool {
 		return bytes.Compare(c.mu.buckets[i].start, key) > 0
@@ -139,7 +139,7 @@ func (c *counters) findLocked(key []byte) int {
 // spaceEnd is the end of the last bucket.
 var spaceEnd = keyspace.Max()
 
-// spanLocked returns the bounds of bucket i.
+// spanLocked returns the key range whose live keys bucket i counts.
 func (c *counters) spanLocked(i int) keyspace.Span {
 	s := keyspace.Span{Start: c.mu.buckets[i].start, End: spaceEnd}
 	if i+1 < len(c.mu.buckets) {
@@ -157,7 +157,8 @@ func (c *counters) newerLocked(rev int64) []liveChange {
 // piece is a subrange of a counted span that the cached counts do not cover, and that must
 // therefore be scanned.
 type piece struct {
-	// span is the range to scan, and whole is the range of the bucket that contains span.
+	// span is the key range to scan. It is inside one bucket of the key counters, and the field
+	// whole is that bucket's key range.
 	span, whole keyspace.Span
 	id          uint64
 	// n is the number of live keys in the whole bucket that contains span. It is valid only if
@@ -166,12 +167,14 @@ type piece struct {
 	n     int64
 }
 
-// tally returns the number of live keys at revision rev in the counted buckets that are entirely
-// inside span. It also returns the remaining subranges of span, which the caller must scan.
+// tally counts the live keys of span at revision rev, as far as the cached counts allow. n is the
+// sum of the buckets that have a count and are entirely inside span. rest holds the other subranges
+// of span, which the caller must scan.
 //
-// ok is false if the log of key changes does not reach back to rev. It is also false if a key range
-// was removed or merged in since the caller's snapshot. The argument drops, which is that
-// snapshot's meta.drops, detects this.
+// ok is false if the cached counts cannot be used, which happens in two cases:
+//   - The log of key changes does not reach back to rev.
+//   - A key range was removed or merged in since the caller took its snapshot. The argument drops,
+//     which is that snapshot's meta.drops, reveals this.
 func (c *counters) tally(span keyspace.Span, rev int64, drops uint64) (n int64, rest []piece, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -213,12 +216,12 @@ type cut struct {
 	n     int64
 }
 
-// install saves the result of a scan in the counters. It replaces span, a part of p's bucket, with
-// one bucket for each subrange in cuts. The subranges partition span. rev and drops are the
-// revision and the meta.drops value of the snapshot that was scanned.
+// install caches the key counts that a scan of span has found. span is a part of the bucket
+// (counted key range) that p refers to. cuts divides span into subranges, and each subrange becomes
+// a new bucket. rev and drops are the revision and the meta.drops value of the scanned snapshot.
 //
-// install does nothing if the bucket was replaced in the meantime, or if the log of key changes
-// does not reach back to rev.
+// install does nothing if the counts are stale. That is the case if the bucket was replaced during
+// the scan, or if the log of key changes no longer reaches back to rev.
 func (c *counters) install(p piece, span keyspace.Span, cuts []cut, rev int64, drops uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

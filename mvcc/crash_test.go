@@ -257,7 +257,7 @@ func (f *failingFS) MaybeError(op errorfs.Op) error {
 func (f *failingFS) String() string { return "fail" }
 
 // A flush that cannot write its table calls OnFailure, and the store rejects further writes.
-func TestFailedFlushCallsOnFailure(t *testing.T) {
+func TestFailedFlushIsReportedAndBlocksFurtherWrites(t *testing.T) {
 	fs := &failingFS{in: ".sst", err: errors.New("no more disk")}
 	told := make(chan error, 1)
 	e, err := NewEngine(EngineOptions{

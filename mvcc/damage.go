@@ -54,8 +54,8 @@ func (s *Store) backgroundError(err error) {
 		// The disk is full. Pebble has discarded its partial output and will retry. The
 		// internal/scarce package makes the retry wait for disk space.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
-		// A cleanup of the revision index (sweep_index.go) has excised rows within the bounds of a
-		// running flush, which canceled the flush. Pebble flushes again.
+		// The flush was canceled because a cleanup of the revision index replaced rows in its key
+		// range (a Pebble excise). That is harmless, because Pebble retries the flush.
 	case errors.Is(err, os.ErrNotExist):
 		s.fail(fmt.Errorf("%w: %w", ErrCorrupt, err))
 	default:

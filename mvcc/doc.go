@@ -86,11 +86,15 @@
 //
 // # Dropped, staged and absorbed spans
 //
-// DropSpan deletes rows immediately and leaves their index entries to a sweep (sweep_index.go),
-// which removes the span's entries up to the revision of the drop. Stage writes older history into
-// a span again, to be absorbed later, so it removes that span from the sweeps (absorb.go). Staged
-// data must not be read, and callers only read spans that they hold. A seed starts like a parent
-// that has dropped everything but the child's span, with sweeps for the rest (seed.go).
+// DropSpan deletes a span's rows immediately. A background cleanup (a sweep, see sweep_index.go)
+// later removes the span's revision index entries, up to the revision of the drop.
+//
+// For a shard merge, Stage copies a neighbor's history into a span, and Absorb later makes that
+// history part of the store (absorb.go). Stage therefore cancels any pending sweep of the span.
+// Staged data must not be read, and callers only read spans that they hold.
+//
+// For a split, Seed creates the child's store (seed.go). That store starts as a copy of the parent
+// that has dropped everything but the child's span, with sweeps pending for the dropped keys.
 //
 // # Building directories
 //

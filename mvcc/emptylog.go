@@ -13,8 +13,9 @@ const logCategory = "pebble-wal"
 // that Pebble writes when it closes a log, and smaller than any batch.
 const trailerBytes = 20
 
-// emptyLog stands in for the write-ahead log file, which Pebble creates and keeps open even with
-// DisableWAL. The real file is closed immediately and stays empty, as it would after a crash.
+// emptyLog is a stub for the write-ahead log file, which Pebble creates and keeps open even with
+// DisableWAL. The real file is closed immediately and stays empty. An empty log is valid, because a
+// crash can leave one too.
 type emptyLog struct{ vfs.File }
 
 func closedLog(f vfs.File, err error) (vfs.File, error) {

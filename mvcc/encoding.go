@@ -28,8 +28,8 @@ const (
 	revisionLen = 8
 	suffixLen   = revisionLen + 1
 
-	// subInline is the first sub-revision that does not fit into one byte of
-	// an index key.
+	// subInline is the smallest sub-revision that needs more than one byte in the key of a revision
+	// index entry.
 	subInline = 0xf8
 )
 

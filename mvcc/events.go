@@ -67,8 +67,9 @@ type delivery struct {
 	slab      kvSlab
 }
 
-// begins is called before each event. It returns false if the delivery has ended, which happens at
-// the first new revision after maxBytes is reached.
+// begins is called before each event, and reports whether to deliver it. Once maxBytes is reached,
+// the rest of the current revision is still delivered, and begins returns false at the first event
+// of the next revision.
 func (d *delivery) begins(rev int64) bool {
 	if rev != d.rev {
 		d.rev, d.next = rev, rev

@@ -20,8 +20,9 @@ const (
 	// defaultBulkEvents is the minimum number of puts, among the index entries read at a time, for
 	// which Events tries to fetch the values with one scan instead of point lookups.
 	defaultBulkEvents = 1024
-	// The scan that fetches the values of many events (readWindow) gives up after bulkWaste rows
-	// per wanted event, or after collecting bulkBytes of values.
+	// These constants limit readWindow, which fetches the values of many events with one scan. The
+	// scan gives up after it has visited bulkWaste rows for each event that it needs, or after it
+	// has collected bulkBytes of values.
 	bulkWaste = 4
 	bulkBytes = 8 << 20
 )

@@ -14,7 +14,7 @@ import (
 
 // The cleanup after a split excises a part of the revision index, and Pebble then cancels a running
 // flush. That must not fail the store.
-func TestFlushCanceledByExciseIsRetried(t *testing.T) {
+func TestFlushIsRetriedIfIndexRewriteCancelsIt(t *testing.T) {
 	var armed atomic.Bool
 	flushing, resume := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(resume) })

@@ -83,9 +83,9 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 // historyHash accumulates the hash of a span's versions, which must be added in row order.
 type historyHash struct {
 	rev, compact int64
-	// base is the most recent key for which the scan has reached the version that was current at
-	// the compaction revision. The key's remaining versions are older, and are left out of the
-	// hash.
+	// The hash leaves out the versions that are older than the one that was current at the
+	// compaction revision. base is the last key for which the scan has reached that version, so
+	// further versions of this key are skipped.
 	base    []byte
 	hasBase bool
 	digest  *xxhash.Digest

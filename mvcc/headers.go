@@ -11,13 +11,15 @@ import (
 
 // Header records
 //
-// A version's row begins with its header (revisions, version, lease), and a large row is stored in
-// a blob file. So that reads without values need not open that file, each put of a large value also
-// writes the header to a local record of its key. A deletion removes the record.
+// A version's row begins with a header: its revisions, version and lease. A large row is stored in
+// a blob file. A read that needs only the header should not have to open that file. So each put of
+// a large value also copies the header to a local (unversioned) record for its key. Deleting the
+// key removes the record.
 //
-// A record names the revision that it belongs to, and is used for that version only. So a missing
-// or outdated record costs time but never changes a result, and earlier releases, which carry local
-// records along without reading or updating them, can use the store at any time.
+// A record names the revision that it belongs to, and is used for that version only. A missing or
+// outdated record therefore costs time, but never changes a result. For the same reason, earlier
+// releases of kvd can use the store at any time. They keep the records, but do not read or update
+// them.
 
 // headerRecords is the name prefix of the local records that hold a copy of a large version's
 // header (its revisions, version and lease). The encoded key follows the prefix.
@@ -101,7 +103,8 @@ type headerScan struct {
 	// it is the iterator over the header records. It is opened at the scan's first large value.
 	it  *pebble.Iterator
 	row []byte
-	// lookups counts the calls of find.
+	// lookups counts the header records that this scan has looked up. A long ascending scan starts
+	// to read ahead when the count reaches readAheadFrom.
 	lookups int
 }
 
@@ -115,7 +118,8 @@ func (h *headerScan) find(key []byte, mod int64) (header []byte, err error) {
 	}
 	h.lookups++
 	h.row = appendHeaderKey(h.row[:0], key)
-	// In an ascending scan, the record is usually the next one, and a step is cheaper than a seek.
+	// In an ascending scan, the wanted header record usually follows the previous one, so try Next
+	// before the more expensive seek.
 	found := h.ascending && h.it.Valid() && h.it.Next() && bytes.Equal(h.it.Key(), h.row)
 	if !found && (h.it.Error() != nil || !h.it.SeekGE(h.row) || !bytes.Equal(h.it.Key(), h.row)) {
 		return nil, diskError("read header record", h.it.Error())
@@ -125,7 +129,8 @@ func (h *headerScan) find(key []byte, mod int64) (header []byte, err error) {
 
 func (h *headerScan) close() {
 	if h.it != nil {
-		// Errors were reported by find.
+		// The error can be ignored, because headerScan.find has already returned any iterator
+		// error.
 		_ = h.it.Close()
 	}
 }

@@ -94,7 +94,7 @@ func TestKeysOnlyReadsDoNotFetchLargeValues(t *testing.T) {
 
 // An earlier release of kvd writes new versions without updating their header records. Reads must
 // ignore such outdated records.
-func TestKeysOnlyReadsIgnoreStaleCopiesOfVersionMetadata(t *testing.T) {
+func TestKeysOnlyReadsIgnoreOutdatedMetadataLeftByOlderRelease(t *testing.T) {
 	s := openStore(t, newTestEngineOn(t, newMem()), "/store")
 	apply(t, s, 2, largePut("changed", 1, 7), largePut("deleted", 1, 0), largePut("passing", 1, 0))
 	old, err := s.GetLocal(append([]byte(headerRecords), key("changed")...))

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDeletedFilesMarkStoreCorruptWithoutFailingEngine(t *testing.T) {
+func TestStoreWithMissingFilesIsMarkedCorruptButEngineKeepsRunning(t *testing.T) {
 	check := (*Store).checkLostFiles
 	for _, x := range []struct {
 		name, pattern   string

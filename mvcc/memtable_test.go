@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSpareMemtableIsFreed(t *testing.T) {
+func TestFlushedMemtableIsFreedUnlessWriteRateIsHigh(t *testing.T) {
 	e := newTestEngineOn(t, newMem())
 	s := openStore(t, e, "/store")
 	spares := func() int64 { return s.current.Load().db.Metrics().MemTable.ZombieCount }

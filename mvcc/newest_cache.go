@@ -13,22 +13,27 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// newestCache is an in-memory cache of the newest versions of keys that are read and have many
-// versions. It consists of pages of adjacent keys. On disk, such a key appears in every level of
-// the store, and a read must skip its old versions in each level.
+// newestCache is an in-memory cache of the newest versions of keys. It holds keys that clients read
+// and that have many versions. Such keys are slow to read from disk: they appear in every Pebble
+// level, and a read must skip their old versions in each level. The cache consists of pages, each
+// for a range of adjacent keys.
 //
 // # Invariants
 //
-//  1. Pages do not overlap. A ready page has the newest version of every key in its span that was
-//     live at the page's base revision or has been written since.
-//  2. A batch is applied to the pages before the database. A read at or above base therefore needs
-//     either the cached version, or an older version that is in the reader's snapshot.
+//  1. Pages do not overlap. A page is filled from a snapshot at some revision (page.base). It then
+//     has the newest version of every key in its range that was live at that revision or has been
+//     written since.
+//  2. A batch is applied to the pages before it is applied to the database. A read at or above
+//     page.base therefore needs either the cached version, or an older version that is in the
+//     reader's snapshot.
 //  3. No batch commits between taking the snapshot that fills a page and registering the page for
 //     updates, so the page misses no write.
-//  4. Any operation that changes rows without a new revision clears the cache and raises the drop
-//     count. Garbage collection is exempt, because it changes nothing that is readable.
+//  4. An operation that changes rows without a new revision, such as DropSpan, clears the cache and
+//     increments meta.drops. Garbage collection is exempt, because it changes nothing that is
+//     readable.
 //
-// A separate row on disk for each key's newest version would make every put write its value twice.
+// The alternative, a separate row on disk for each key's newest version, would make every put write
+// its value twice.
 type newestCache struct {
 	room *newestCacheBudget
 	// committing is held while a batch is committed, and while a new cache page takes its snapshot
@@ -77,8 +82,8 @@ type cachedRow struct {
 
 const (
 	// pageKeys is the number of keys in a new cache page. A page is evicted when it grows to
-	// maxPageKeys keys, or after maxPageKeys writes without a read. Filling the page again costs
-	// less than keeping it up to date.
+	// maxPageKeys keys. It is also evicted after maxPageKeys writes without a read, because
+	// refilling such a page on demand is cheaper than keeping it up to date.
 	pageKeys    = 64
 	maxPageKeys = 4 * pageKeys
 	// maxCachedValueBytes is the size of the largest value that the cache of newest versions holds.

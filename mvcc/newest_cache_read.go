@@ -11,9 +11,9 @@ const (
 	// manyVersions is the number of puts (the key's Version field) at which a key becomes worth
 	// caching.
 	manyVersions = 4
-	// sampleEvery is the sampling rate of caching decisions. A scan checks one in sampleEvery keys
-	// to see whether they are worth caching, and one in sampleEvery missed point reads fills a
-	// cache page.
+	// sampleEvery limits the overhead of deciding what to cache. A scan checks only one in
+	// sampleEvery keys for whether it is worth caching. Among the point reads that miss the cache,
+	// only one in sampleEvery fills a cache page.
 	sampleEvery = 8
 	// pagesAtATime limits the number of cache pages that one read fills. pageScanBytes limits the
 	// bytes that are read to fill one page.
@@ -93,9 +93,9 @@ func (p *newestCache) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, kno
 	if pg == nil || !pg.span.Contains(key) {
 		return nil, false
 	}
-	// If the page has the key, return its row whatever the read's revision is, because the caller
-	// checks the row's revision. If the page lacks the key, the key is known to be absent only for
-	// reads at or above pg.base, the revision at which the page was filled.
+	// If the cache page has the key, return the cached version even for a read at an old revision.
+	// The caller checks whether that version is too new. If the page lacks the key, the key was
+	// absent from revision pg.base on, when the page was filled. It may have existed earlier.
 	if i, found := pg.find(key); found && pg.serves(sn, pg.base) {
 		return pg.rows[i], true
 	}
@@ -169,8 +169,9 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 		// from blob files.
 		return more, err
 	}
-	// An empty range is cached too, provided that the cache already has pages, because even an
-	// empty range costs a seek in every Pebble level.
+	// Fill the cache only if at least a quarter of the scanned keys are worth caching. A range
+	// without keys is cached too, because reading it from disk still costs a seek in every Pebble
+	// level. An empty cache, however, is not filled for such a range.
 	if err != nil || sn.background || 4*withPast < seen || seen == 0 && sn.g.newestCache.pages.Load() == 0 {
 		return more, err
 	}

@@ -88,7 +88,7 @@ func TestCachedReadsMatchDiskReads(t *testing.T) {
 
 // Keys are cached once they have many versions and are read. Cache pages are evicted if they are
 // written without being read, or if they are idle and the cache is full.
-func TestCacheOfNewestVersionsAddsReadKeysAndEvictsUnreadKeys(t *testing.T) {
+func TestKeysAreCachedWhenReadAndEvictedWhenNoLongerRead(t *testing.T) {
 	const keys = 10 * pageKeys
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")

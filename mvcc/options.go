@@ -46,10 +46,11 @@ const (
 	indexBlockBytes = 256 << 10
 	bloomBits       = 10
 
-	// If EngineOptions.OpenTables is below fewTables, compactions run one at a time and are never
-	// paused for splits. Both rules keep the number of open tables low. A compaction keeps all its
-	// input tables open, some of them twice. A burst of splits during a pause would accumulate
-	// dozens of small input tables.
+	// If EngineOptions.OpenTables is below fewTables, two rules keep the number of open tables low:
+	//   - Compactions run one at a time, because each keeps all its input tables open, some of them
+	//     twice.
+	//   - Compactions are never paused for splits. A burst of splits during a pause would leave
+	//     dozens of small tables for the next compaction to open.
 	fewTables       = 256
 	fileCacheShards = 4
 
@@ -90,8 +91,9 @@ func (e *Engine) memtableBytesOf(dir string) uint64 {
 }
 
 // deepTableBytes returns the minimum target size of the tables below Pebble's base level, for the
-// database in dir. blobBytes is the size of the database's blob files, with shared files counted
-// proportionally.
+// database in dir. The size is larger for a database that holds mostly large values. blobBytes is
+// the total size of the database's blob files. A file that several stores share counts only with
+// this store's portion.
 func (e *Engine) deepTableBytes(dir string, blobBytes int64) int64 {
 	if blobBytes < tableBytes {
 		return tableBytes

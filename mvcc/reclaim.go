@@ -23,12 +23,12 @@ import (
 
 const (
 	// reclaimInterval is how often the background goroutine looks for disk space to reclaim. A
-	// store with less than quietBytes of writes in that time is compacted manually, because Pebble
-	// would not compact it.
+	// store counts as quiet if less than quietBytes were written to it in that time. Pebble does
+	// not compact a quiet store, so its garbage needs a manual compaction.
 	reclaimInterval = 2 * time.Second
 	quietBytes      = 256 << 10
-	// minGarbageBytes is the minimum amount of garbage for which the background goroutine flushes a
-	// memtable.
+	// minGarbageBytes is how much new garbage a store with few writes must accumulate before the
+	// background goroutine flushes its memtable to reclaim the space.
 	minGarbageBytes = 64 << 10
 	// droppedTimeout applies when a key range was removed from a store that receives many writes.
 	// The store waits this long before it runs a manual compaction to free the range's disk space.
@@ -51,7 +51,8 @@ type effort struct {
 	// tableShare of their size.
 	cheapBytes int64
 	tableShare float64
-	// blobShare is the fraction of the values in blob files that may remain garbage.
+	// Blob files are rewritten until garbage makes up at most the fraction blobShare of their
+	// values.
 	blobShare float64
 }
 
@@ -66,8 +67,8 @@ type garbage struct {
 	// garbage collection has deleted. drops counts the finished cleanups of key ranges that were
 	// removed from the store. Pebble's own compactions may already have freed some of that space.
 	rows, bytes, drops atomic.Int64
-	// declined is the amount of garbage, in bytes, at the last time that a manual compaction was
-	// skipped because it would have freed too little.
+	// declined is how many bytes of garbage there were when a manual compaction was last skipped as
+	// not worthwhile. The background goroutine does not count those bytes as new garbage.
 	declined atomic.Int64
 	// examined is set once background reclamation has checked for garbage that was left from before
 	// the store was opened.
@@ -81,8 +82,9 @@ type garbage struct {
 	// time.
 	turn chan struct{}
 
-	// Only the background goroutine uses the remaining fields. written is the value of
-	// generation.written when that goroutine last checked the store.
+	// Only the background goroutine that reclaims disk space uses the remaining fields. The field
+	// written is the number of bytes that had been written to the database at that goroutine's last
+	// check.
 	written                               int64
 	droppedAt, failedAt, sharingCheckedAt time.Time
 }
@@ -223,10 +225,10 @@ func (g *generation) hasTableStats() bool {
 	return err == nil && !slices.ContainsFunc(slices.Concat(levels...), unknown)
 }
 
-// worthCompacting reports whether the tombstones in a database's tables justify a manual
-// compaction. Pebble estimates the space that they would free from the average row, so it misses a
-// few large values among many small ones. The arguments rows and bytes, which garbage collection
-// has counted, correct that estimate.
+// worthCompacting reports whether a manual compaction of a database would free enough space. Pebble
+// estimates that space from the number of tombstones and the average row size. The estimate is too
+// low if a few large values were deleted among many small ones. It is therefore corrected with rows
+// and bytes, the amounts that garbage collection has deleted.
 func (e effort) worthCompacting(m *pebble.Metrics, rows, bytes int64) bool {
 	tombstones := int64(m.Keys.TombstoneCount)
 	if tombstones == 0 {
@@ -393,8 +395,8 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 	case g.sharingEnds(now):
 		return backgroundEffort, true
 	case !quiet:
-		// The store receives many writes, so Pebble's own compactions will remove the garbage from
-		// before it was opened.
+		// The store receives many writes, so Pebble compacts it regularly. Those compactions also
+		// remove any garbage that is left from before the store was opened.
 		w.examined.Store(true)
 		return effort{}, false
 	}

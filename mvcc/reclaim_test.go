@@ -130,7 +130,7 @@ func TestReclaimWithoutGarbageWritesNothing(t *testing.T) {
 	require.Equal(t, before, s.Sizes())
 }
 
-func TestLargeStoreIsNotRewrittenForLittleGarbage(t *testing.T) {
+func TestLargeStoreWithLittleGarbageIsNotCompacted(t *testing.T) {
 	var m pebble.Metrics
 	m.Levels[6].TablesSize, m.Keys.TombstoneCount = 1<<30, 100
 	require.False(t, requestedEffort.worthCompacting(&m, 100, 100<<10))
@@ -313,7 +313,7 @@ func TestKeySamplingReportsUncompressedSizes(t *testing.T) {
 }
 
 // Pebble panics if it starts a manual compaction that was canceled while it waited for a slot.
-func TestSpaceReclamationCanceledWhileWaitingToCompactDoesNotPanic(t *testing.T) {
+func TestCancelingReclaimBeforeItsCompactionStartsDoesNotPanic(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		t.Run(fmt.Sprint("the store closes: ", closes), func(t *testing.T) {
 			e, d := newTestEngine(t), datasets["large values"]

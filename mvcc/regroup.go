@@ -22,8 +22,9 @@ func (g *generation) markScattered(tables []pebble.SSTableInfo) error {
 	return nil
 }
 
-// unusedRowBefore returns a row key that is never stored. It sorts just before the versions of the
-// row's key, or just after all versions if the row is not a version.
+// unusedRowBefore returns a row key that is never stored. If row is a version of a key, the result
+// sorts just before all versions of that key. Otherwise it sorts just after the versions of all
+// keys.
 func unusedRowBefore(row []byte) []byte {
 	if key, _, ok := decodeVersionKey(row); ok {
 		return appendPrefix(nil, key)

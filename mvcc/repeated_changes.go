@@ -24,8 +24,8 @@ import (
 // A scan of the index sees every change. A scan of version rows calls earlierChanges to get the
 // earlier ones.
 
-// checkEnded validates e.Ended: the put that the tombstone e deletes within the same revision, if
-// there is one.
+// checkEnded validates e.Ended, if it is set. That field holds the put of a key that one
+// transaction has put and then deleted.
 func checkEnded(rev, sub int64, e *Effect) error {
 	if p := e.Ended; p != nil && (p.Sub < 0 || p.Sub >= sub || p.Create < 0 || p.Create > rev || p.Version < 1) {
 		return fmt.Errorf("mvcc: deletion %d/%d of %s ends put %d, created at %d with version %d",
@@ -34,8 +34,8 @@ func checkEnded(rev, sub int64, e *Effect) error {
 	return nil
 }
 
-// endedPut decodes the put that the tombstone v deleted within the same revision. The put is
-// embedded in the tombstone's row.
+// endedPut is for a key that one transaction has put and then deleted. The key's tombstone v then
+// embeds the put, and endedPut decodes it.
 func (v *version) endedPut(key []byte, rev int64) (version, error) {
 	put, ok := decodeVersion(v.ended, rev)
 	if !ok || put.tombstone {

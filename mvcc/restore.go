@@ -125,7 +125,8 @@ func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) 
 			done, err = in.frame(add)
 		}
 		if err != nil {
-			// Only close the table. The first error is the one to report.
+			// Call finish only to close the unfinished table. Ignore its error, and return the
+			// earlier error.
 			_ = t.finish()
 			return nil, err
 		}

@@ -45,9 +45,9 @@ const (
 	// fraction of the bytes written.
 	saveAfterChanges     = 4096
 	saveChangesPerBucket = 2
-	// To bring saved key counts up to date, the store replays at most replayBaseChanges later
-	// changes, plus one per keysPerReplayedChange keys. Beyond that, counting the keys with a scan
-	// is cheaper.
+	// Saved key counts are brought up to date by replaying the later changes. The store replays at
+	// most replayBaseChanges changes, plus one change for every keysPerReplayedChange keys. If
+	// there are more changes, it is cheaper to count the keys again with a scan.
 	replayBaseChanges     = 256
 	keysPerReplayedChange = 8
 )
@@ -55,8 +55,8 @@ const (
 // savedCounts is the decoded form of the record in which a store saves its key counts across
 // restarts.
 type savedCounts struct {
-	// rev is the revision at which the keys were counted. The second field is an expiry revision:
-	// the saved counts become invalid once garbage collection passes it.
+	// rev is the revision at which the keys were counted. The counts are valid only until garbage
+	// collection passes the revision in the field holds.
 	rev, holds int64
 	drops      uint64
 	buckets    []bucket
@@ -353,7 +353,7 @@ func (g *generation) countsDue() bool {
 // saveCounts saves the key counts in a local record, unless the stored record is up to date.
 func (g *generation) saveCounts() error {
 	if !g.recalled.Load() {
-		// Do not overwrite a record that has not been loaded yet.
+		// The key counts on disk have not been loaded into memory yet, so do not overwrite them.
 		return nil
 	}
 	// Block garbage collection while the record is written.

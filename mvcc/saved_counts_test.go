@@ -238,7 +238,7 @@ func TestKeyCountsAreNotSavedWithEveryBatch(t *testing.T) {
 	require.Positive(t, written)
 }
 
-func TestSavedKeyCountsMergeBucketsToStayWithinLimit(t *testing.T) {
+func TestSavingKeyCountsCombinesRangesIfThereAreTooMany(t *testing.T) {
 	c := newCounters(meta{})
 	c.mu.buckets = c.mu.buckets[:0]
 	const each = 100

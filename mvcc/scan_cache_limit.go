@@ -4,9 +4,11 @@ import "sync"
 
 // bulkReads limits the growth of the block cache while a [Pin] is used to scan a whole store.
 // Pebble cannot bypass the cache, so one scan of a large store would fill the whole cache of an
-// otherwise idle member. While any Pin is open, the cache grows by at most bulkCacheGrowth. To
-// enforce that, bulkReads reserves the rest of the unused capacity, so a full cache is not
-// affected.
+// otherwise idle member.
+//
+// While any Pin is open, the cache grows by at most bulkCacheGrowth. bulkReads enforces that by
+// reserving the rest of the cache's unused capacity. A cache that is already full has no unused
+// capacity, and is not affected.
 type bulkReads struct {
 	mu      sync.Mutex
 	pins    int

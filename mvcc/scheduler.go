@@ -12,16 +12,16 @@ import (
 	"github.com/kvd-io/kvd/internal/monotime"
 )
 
-// compactionSlots shares a fixed number of compaction slots among the databases of a member.
-// Pebble's own scheduler knows one database only and runs a goroutine with a ticker for each.
+// compactionSlots limits the number of concurrent Pebble compactions across all databases of a
+// member. Pebble's own scheduler cannot do that: it serves a single database, and needs a goroutine
+// and a ticker for each.
 //
 // A database that requests a slot (TrySchedule) is marked as waiting. A single goroutine grants the
-// next free slot to the waiting database with the most urgent compaction, once that is due (see
-// compactionPacer).
+// next free slot to the waiting database with the most urgent compaction. It skips compactions that
+// [compactionPacer] is still delaying.
 //
-// Locks: TrySchedule is called under pebble's locks, so mu is never held while
-// a database is called, except for GetAllowedWithoutPermission, which takes no
-// lock.
+// Pebble calls TrySchedule under its own locks. To avoid a deadlock, the scheduler never calls a
+// database while it holds mu. The exception is GetAllowedWithoutPermission, which takes no lock.
 type compactionSlots struct {
 	limit int
 	// neverDelay makes compactions start as soon as a slot is free, without pacing and without
@@ -209,8 +209,9 @@ type dbSlots struct {
 	slots   *compactionSlots
 	db      pebble.DBForCompaction
 	running int
-	// waiting is set when the database was denied a compaction slot. The scheduler skips the
-	// database until the time d.later. A flush, or enough reads, clears that delay.
+	// waiting is set when the database was denied a compaction slot. If its compaction is being
+	// delayed, the scheduler skips the database until the time in the field later. A flush, or a
+	// large enough number of reads, resets that time.
 	waiting bool
 	later   time.Time
 	// failed is when a compaction last failed.
@@ -270,15 +271,16 @@ func (d *dbSlots) ended(err error) {
 	d.failed = time.Now()
 }
 
-// read records the cost of a read, in iterator steps.
+// read records the cost of a read, in iterator steps. Once reads have cost enough in total, a
+// delayed compaction becomes due.
 func (d *dbSlots) read(steps int) {
 	if d.pacer.read(steps) {
 		d.reconsider()
 	}
 }
 
-// reconsider makes the scheduler reconsider a delayed compaction, and reports whether one is
-// waiting.
+// reconsider makes the scheduler check again whether the database's delayed compaction is due. It
+// reports whether the database is waiting for a compaction slot.
 func (d *dbSlots) reconsider() bool {
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
@@ -312,7 +314,8 @@ func (d *dbSlots) hurry() (done func()) {
 // halve the limit and force a rewrite.
 func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
 
-// due reports whether the database has a waiting compaction that pacing allows to start now.
+// due reports whether the database's next compaction should start now, or be delayed (see
+// [compactionPacer]). It returns false if no compaction is waiting.
 func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	if d.pacer.metrics == nil || w.Optional {
 		return waiting

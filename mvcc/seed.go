@@ -28,18 +28,21 @@ func (s *Store) Checkpoint(dir string) error {
 	return s.checkpoint(dir, nil, func() error { return nil })
 }
 
-// Seed creates the initial store (seed) of a child shard in dir, for a split. The store has the
-// parent's keys in the span keep with their history, the parent's compaction revision, only the
-// given local records, and applied index 0. The keys in keep must not change during the call.
+// Seed creates the initial store of a child shard in dir, during a split. The new store has the
+// parent's keys in the span keep, with their history and the parent's compaction revision. It has
+// only the given local records, and its applied index is 0. The keys in keep must not change during
+// the call.
 //
-// last becomes the seed's last revision, capped at the parent's. It must be at least the largest
-// revision in keep, and below every revision in the child's log, which may already have entries if
-// this replica creates its seed late. A late seed may also have a larger compaction revision than
-// other replicas' seeds, because the parent may have been compacted since.
+// The argument last becomes the new store's last revision, capped at the parent's last revision. It
+// must be at least the largest revision of the keys in keep. It must also be below every revision
+// in the child's Raft log.
 //
-// Seed does nothing if dir exists. A seed appears under that name only when it is complete and
-// durable, even after a crash. The next Open of dir returns the store that is already open, as
-// after OpenAhead.
+// A replica may call Seed long after the other replicas. The child's log may then already have
+// entries. The parent may also have been compacted meanwhile, so the new store may have a larger
+// compaction revision than the other replicas' stores.
+//
+// Seed does nothing if dir exists. The directory appears under that name only when it is complete
+// and durable, even after a crash. Seed leaves the store open, and the next Open of dir returns it.
 func (e *Engine) Seed(dir string, parent *Store, keep keyspace.Span, last int64, local map[string][]byte) error {
 	if !keyspace.All().ContainsSpan(keep) || keep.Empty() {
 		return fmt.Errorf("mvcc: seed of %s", keep)

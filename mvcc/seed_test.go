@@ -99,7 +99,7 @@ func TestOpenReusesStoreOpenedInBackground(t *testing.T) {
 }
 
 // The pause of compactions during a split is brief, and cannot be repeated immediately.
-func TestCompactionPauseExpiresAndCannotRepeatImmediately(t *testing.T) {
+func TestSplitPausesCompactionsBrieflyAndNotTwiceInARow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompactionSlots(2)
 		defer c.close()
@@ -120,7 +120,7 @@ func TestCompactionPauseExpiresAndCannotRepeatImmediately(t *testing.T) {
 
 // Seed opens its store under a temporary name with syncs deferred, and leaves it open. Later
 // flushes of that store must be durable.
-func TestChildStoreStaysOpenAfterSplitAndFlushesDurably(t *testing.T) {
+func TestStoreCreatedBySplitStaysOpenAndItsFlushesAreDurable(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	e := newTestEngineOn(t, disk)
 	parent := openStore(t, e, "1")

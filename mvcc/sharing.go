@@ -13,14 +13,14 @@ import (
 //
 // After a split, both stores have hard links to the same blob files. Each store's Pebble database
 // sees half of each file as garbage, although the other store uses that half. Copying the values
-// into private files would free nothing. It would also make a growing member copy all of its values
-// whenever their number doubles. So the stores keep sharing the files. Each store accounts for a
-// portion of each file: the file's size divided by its number of links.
+// into private files would free nothing. It would also be expensive: a growing member would copy
+// all of its values each time its data doubles. So the stores keep sharing the files. Each store is
+// charged a portion of each file: the file's size divided by its number of links.
 //
-// A store copies its values once too much of its portion is garbage. That happens when history is
-// compacted, and when another store deletes its links. A shared file is freed only after all of its
-// stores have copied their values. The stores therefore also stop sharing before the disk becomes
-// too full for the copies.
+// A store copies its values into private files once too much of its portion is garbage. The garbage
+// grows when history is compacted, and when another store deletes its links. A shared file is freed
+// only after all of its stores have copied their values, so copying needs free disk space. The
+// stores therefore also stop sharing before the disk becomes too full for the copies.
 
 const (
 	// minSharedBytes is the minimum size of a store's portion of the hard-linked blob files for
@@ -45,13 +45,17 @@ type blobCharges struct {
 	live int64
 }
 
-// wasteful reports whether too much of a store's portion of the blob files is garbage. c describes
-// the store, and the argument is the sum over all stores that share files.
+// wasteful reports whether so much of a store's portion of the shared blob files is garbage that
+// the store should stop sharing them. c describes the store. The argument is the total of all
+// stores that share files.
 //
-// A moderate fraction of garbage counts only if the sum shows it too. A file's size is divided
-// equally among the stores that link to it, so a store that was split more often than its siblings
-// only appears to have garbage. That error cancels out in the sum. A store that is mostly garbage
-// is always wasteful, because a small store hardly affects the sum.
+// A moderate fraction of garbage counts only if the total also has that much garbage, because the
+// fraction of a single store can be misleading. A file's size is divided equally among the stores
+// that link to it. A store that was split more often than the others is therefore charged for more
+// than it uses. That error cancels out in the total.
+//
+// A store that is mostly garbage is wasteful regardless of the total, because the garbage of a
+// small store would hardly show in the total.
 func (c blobCharges) wasteful(all blobCharges) bool {
 	return c.garbage() > mostSharedGarbage || c.garbage() > sharedGarbage && all.garbage() > sharedGarbage
 }
@@ -126,9 +130,8 @@ func (g *generation) mayShare(m *pebble.Metrics, e effort) *blobCharges {
 	case err != nil || c.wasteful(all):
 		return nil
 	case free < all.shared/2:
-		// Keep sharing the blob files, because there is no space to copy their values: another
-		// program has used it up. The copies would fill the disk before any shared file could be
-		// deleted.
+		// Another program has used up the disk space that copying the values needs, so keep sharing
+		// the blob files. The copies would fill the disk before any shared file could be deleted.
 		return &c
 	case free < all.shared || e == requestedEffort:
 		return nil

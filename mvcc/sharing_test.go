@@ -170,7 +170,7 @@ func TestSplitStoresStopSharingBlobFilesToFreeDiskSpace(t *testing.T) {
 	}
 }
 
-func TestSharingBlobFilesIsJudgedWastefulAboveGarbageThreshold(t *testing.T) {
+func TestSharedBlobFilesWithTooMuchGarbageCountAsWasteful(t *testing.T) {
 	clean, dirty := blobCharges{shared: 1000, live: 950}, blobCharges{shared: 1000, live: 700}
 	require.False(t, blobCharges{shared: 10, live: 6}.wasteful(clean), "split more often than the others")
 	require.True(t, blobCharges{shared: 10, live: 6}.wasteful(dirty))

@@ -126,12 +126,14 @@ func (g *generation) ownBytes(m *pebble.Metrics, own keyspace.Span, sharesIndex 
 	return size + indexes, err
 }
 
-// maxMeasuredRows and maxMeasuredBytes bound what rowBytes reads.
+// maxMeasuredRows and maxMeasuredBytes limit how much rowBytes reads to measure a range row by row.
+// For a larger range, it uses Pebble's estimate.
 const maxMeasuredRows, maxMeasuredBytes = 16 << 10, 2 << 20
 
-// rowSet is the cache key for the result "[lower, upper) has too many rows to measure". It includes
-// the progress of garbage collection and the count of dropped spans. While those stay the same, no
-// rows are removed, so the result stays true.
+// rowSet identifies the set of rows in the range [lower, upper). It is used to remember that the
+// range has too many rows to measure one by one. Besides the bounds, it holds the progress of
+// garbage collection and the number of key range removals. While those are unchanged, no row has
+// been removed, so the range still has too many rows.
 type rowSet struct {
 	lower, upper       string
 	collected, touched int64
@@ -150,15 +152,16 @@ func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, er
 		if size, all, err := g.measureRows(m, lower, upper); err != nil || all {
 			return size, err
 		}
-		// Remember "too many rows" only if no garbage collection is half done. A running collection
-		// removes rows without changing the cache key (rows), so the result could become stale.
+		// Remember that the range has too many rows, unless garbage collection is partway through a
+		// pass. Such a pass deletes rows without changing the rowSet, so the remembered result
+		// could become wrong unnoticed.
 		if rows.collected == rows.touched {
 			g.tooManyRows.Store(&rows)
 		}
 	}
 	size, err := g.db.EstimateDiskUsage(lower, upper)
 	if g.staged.Load() != nil {
-		return int64(size), err // most unflushed rows are staged ones
+		return int64(size), err // during a merge, most unflushed rows belong to the other shard
 	}
 	return int64(size) + g.unflushed.Load(), err
 }

@@ -46,9 +46,9 @@ func (s *Store) NewSnapshot() *Snapshot {
 	}
 }
 
-// newSnapshot makes one attempt to take a snapshot. The boolean result is true if the caller must
-// retry, because a shard merge began concurrently. The snapshot could still list the merged key
-// range as removed, and would then hide the range's new revision index entries.
+// newSnapshot makes one attempt to take a snapshot. The result again is true if a shard merge began
+// during the attempt, and the caller must then retry. Such a snapshot might treat the merged key
+// range as one that was removed earlier, and would hide the range's new revision index entries.
 func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	sn = &Snapshot{store: s}
 	sn.row = sn.rowBuf[:0]
@@ -77,10 +77,11 @@ func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	// A commit ran concurrently, so the iterator may or may not see that batch. Read the store's
 	// metadata record through the iterator, so that the record matches the iterator's data.
 	sn.meta, sn.err = sn.readMeta()
-	// sn.sweeps lists the removed key ranges whose revision index entries must be ignored. Combine
-	// the lists from before and after the iterator was created. The concurrent commit may have
-	// removed another range, or a cleanup may have finished while the iterator still sees its
-	// entries.
+	// sn.sweeps lists the removed key ranges whose revision index entries must be ignored. It must
+	// combine the lists from before and after the iterator was created, because either list alone
+	// may lack a range. The earlier list lacks a range that the concurrent commit has removed. The
+	// later list lacks a range whose cleanup has just finished, although the iterator still sees
+	// its entries.
 	if more := g.sweeps.list(); len(more) > 0 {
 		sn.sweeps = append(sn.sweeps[:len(sn.sweeps):len(sn.sweeps)], more...)
 	}

@@ -25,8 +25,8 @@ type Store struct {
 	// current is the Pebble database in use, with its in-memory state. It is nil once the store is
 	// closed.
 	current atomic.Pointer[generation]
-	// spareChecks is the number of further iterations of the background loop that check this store
-	// for a flushed memtable to free (spare_memtable.go).
+	// spareChecks counts down the background loop's checks of this store after a flush. Each check
+	// looks for a flushed memtable that Pebble keeps for reuse, in order to free it.
 	spareChecks atomic.Int32
 	// failed holds the store's first permanent error. failing is closed when it is set.
 	failed  atomic.Pointer[error]
@@ -295,7 +295,7 @@ func (s *Store) isOpen() error {
 	}
 }
 
-// notFound turns pebble's ErrNotFound into a nil value.
+// notFound returns nil if err is pebble.ErrNotFound, and otherwise returns err.
 func notFound(err error) error {
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil

@@ -26,7 +26,7 @@ import (
 // stay readable.
 const (
 	streamHeader = "kvd-mvcc-stream-1\n"
-	// streamDigit is the offset of the version in the header.
+	// streamDigit is the offset of the format version (one digit) in streamHeader.
 	streamDigit = len(streamHeader) - 2
 	// frameBytes is the target size of a frame. A larger row gets its own frame.
 	frameBytes = 128 << 10
@@ -36,8 +36,9 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// WriteSnapshot writes a replica stream with the snapshot's whole state, including the local
-// records and the progress record. It ends early if stop is closed.
+// WriteSnapshot serializes the whole snapshot sn to w, in the format that [Store.ReadSnapshot]
+// reads. The stream includes the local (unversioned) records and the store's metadata record.
+// WriteSnapshot ends early if stop is closed.
 func (s *Store) WriteSnapshot(sn *Snapshot, w io.Writer, stop <-chan struct{}) error {
 	if sn.err != nil {
 		return sn.err
@@ -81,7 +82,7 @@ func (s *Store) proceed(stop <-chan struct{}) error {
 	}
 }
 
-// frameWriter packs rows into frames.
+// frameWriter writes a store's rows to a snapshot stream, in checksummed frames.
 type frameWriter struct {
 	w    *bufio.Writer
 	buf  []byte
@@ -139,8 +140,8 @@ type frameReader struct {
 	buf  bytes.Buffer
 	rows uint64
 	last []byte
-	// meta is the store's progress record. Only the stream of a store that was never written lacks
-	// it.
+	// meta is the store's metadata record, as read from the stream. Every stream has one, unless
+	// its store was never written to.
 	meta    meta
 	hasMeta bool
 }

@@ -12,9 +12,9 @@ const (
 	// maxSurveyParts limits the number of subranges into which [Snapshot.Survey] initially divides
 	// a span for sampling.
 	maxSurveyParts = 2048
-	// unknownRows and unknownBytes are the minimum size of the sample that Survey takes from a
-	// subrange whose key count is unknown. Such a sample is extrapolated by size on disk, which
-	// Pebble knows only per block.
+	// unknownRows and unknownBytes are the minimum sample size for a subrange whose key count is
+	// unknown. Survey extrapolates such a sample by its size on disk. Pebble knows sizes only per
+	// block, so a small sample would be inaccurate.
 	unknownRows, unknownBytes = 2048, 512 << 10
 	// minLiveSample is the number of live keys that a sample must contain to be extrapolated by key
 	// count instead of by size on disk.
@@ -92,9 +92,10 @@ func (sn *Snapshot) Survey(ctx context.Context, span keyspace.Span, rows, size i
 }
 
 const (
-	// Survey subdivides a subrange if its size on disk exceeds all of these: largePartBytes,
-	// largePartFactor times the average, and 1/moreParts of the total. Such a subrange holds data
-	// that the key counters do not track, such as deleted keys.
+	// Survey samples a span in subranges, and subdivides a subrange that is unusually large on
+	// disk. Such a subrange holds data that the counts of live keys do not show, such as deleted
+	// keys. Its size must exceed all of these: largePartBytes, largePartFactor times the average
+	// size, and 1/moreParts of the total size.
 	largePartFactor = 4
 	largePartBytes  = 256 << 10
 	moreParts       = 128
@@ -130,10 +131,10 @@ func (sn *Snapshot) splitLargeParts(parts []surveyPart) ([]surveyPart, error) {
 			if err != nil {
 				return nil, err
 			}
-			// Stop subdividing if the remainder of the subrange has barely shrunk, or the loop
-			// might not end. Pebble estimates sizes per block, so the sizes of two parts need not
-			// add up to the whole. A cut next to a key with many versions may not shrink the
-			// remainder at all.
+			// Stop subdividing if the cut has barely shrunk the rest of the subrange. Otherwise the
+			// loop might never end. This can happen because Pebble estimates sizes per block, so
+			// the sizes of two parts need not add up to the whole. For example, a cut next to a key
+			// with many versions may not shrink the rest at all.
 			if rest+most/minCutDivisor > sizes[i] {
 				break
 			}
@@ -230,9 +231,9 @@ func (sn *Snapshot) samplePart(ctx context.Context, p surveyPart, rows, size int
 			deliver()
 			one = Surveyed{Key: append(one.Key[:0], key...)}
 		}
-		// Use the stored length of the row as the version's size. That length includes a few bytes
-		// of metadata. For a large, superseded version, subtracting them is not worth a read of the
-		// blob file.
+		// For a large, superseded version, use the row's stored length as its size. That overstates
+		// the size by a few bytes of metadata, but avoids reading the blob file. All other versions
+		// are decoded and measured exactly.
 		took, tombstone := int64(len(key)-1+value.Len()), false
 		if newest || value.Len() < separatedBytes {
 			row, verr := it.ValueAndErr()

@@ -24,14 +24,14 @@ import (
 //     range without some of its index entries.
 
 const (
-	// sweepFactor converts a work limit in garbage-collected keys into a limit in revision index
-	// entries. Checking this many entries during an index cleanup takes as long as collecting one
-	// key.
+	// sweepFactor is how many revision index entries the index cleanup can check in the time that
+	// garbage collection needs for one key. It converts a step's limit on keys into a limit on
+	// index entries.
 	sweepFactor = 8
-	// A cleanup of the revision index switches from deleting entries to rewriting the index (a
-	// [renewal]) when two conditions hold. It has deleted defaultRenewAfter entries, enough to
-	// justify a flush and new files. And the deleted entries are at least 1/renewShare of the
-	// entries that it has read.
+	// A cleanup of the revision index begins by deleting obsolete entries one by one. It switches
+	// to rewriting the index (a [renewal]) when both conditions hold:
+	//   - It has deleted defaultRenewAfter entries, enough to justify a flush and new files.
+	//   - It has deleted at least 1/renewShare of the entries that it has read.
 	defaultRenewAfter = 4 << 10
 	renewShare        = 8
 )
@@ -207,8 +207,9 @@ func (g *generation) flushDrops() error {
 // tables omit the entries of key ranges that were removed from the store.
 func (g *generation) replaceIndex() error {
 	if g.flushed.Load() < g.sweepDurable.Load() {
-		// The batches from before the rewrite must be durable first, and are not yet. Try again in
-		// the next call of Collect, which begins by flushing them (flushDrops).
+		// The batches that were committed before the index rewrite began are not durable yet, so
+		// the index must not be replaced now. The next call of Collect flushes them (flushDrops)
+		// and tries again.
 		return nil
 	}
 	p := &g.sweepPass

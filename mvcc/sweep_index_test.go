@@ -70,7 +70,7 @@ func TestRevisionIndexIsRewrittenAfterSplit(t *testing.T) {
 
 // If only a small fraction of the revision index entries belong to a dropped span, the cleanup
 // deletes them individually.
-func TestIndexCleanupDeletesFewEntriesWithoutRewritingIndex(t *testing.T) {
+func TestRevisionIndexIsNotRewrittenIfFewEntriesAreObsolete(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "1")
 	s.engine.renewAfter = 10
 	b := s.NewBatch()

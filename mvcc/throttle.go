@@ -4,10 +4,12 @@ import "time"
 
 // Throttling background work
 //
-// Background work sleeps after each step, to leave CPU time for requests. It detects CPU contention
-// by how late it wakes up. A late wake-up resets the sleep to its maximum, and each punctual
-// wake-up shortens it. The maximum also shrinks the longer the work lasts. Otherwise a busy member
-// might never catch up, and the backlog would cost more than the work.
+// Background work sleeps after each step, to leave CPU time for requests. A sleep that ends late
+// indicates CPU contention, and resets the next sleep to the maximum. A sleep that ends on time
+// shortens the next sleep.
+//
+// The maximum shrinks as the work goes on. Otherwise a busy member might never finish the work, and
+// the backlog would cost more than doing the work.
 
 const (
 	// maxSleepFactor and minSleepFactor are the longest and shortest sleeps, as multiples of the
@@ -18,7 +20,8 @@ const (
 	sleepDecay = 0.75
 	// timerTolerance is the timer delay that is normal on an idle machine.
 	timerTolerance = time.Millisecond
-	// longWork is the duration of continuous work after which the longest sleep is halved.
+	// longWork sets how fast the throttle eases during a long backlog. After background work has
+	// run continuously for this long, its maximum sleep between steps is halved.
 	longWork = 30 * time.Second
 	// maxSleep caps the sleep after a very long step, such as one on a slow disk.
 	maxSleep = 500 * time.Millisecond
@@ -26,7 +29,8 @@ const (
 
 // throttle computes how long background work sleeps after each step.
 type throttle struct {
-	// pause is the next sleep, as a multiple of the step's duration.
+	// pause is the length of the next sleep, as a multiple of the time that the preceding step of
+	// background work took.
 	pause float64
 	began time.Time
 }
@@ -41,7 +45,9 @@ func (t *throttle) rest(now time.Time, step time.Duration) time.Duration {
 	return min(time.Duration(pause*float64(step)).Truncate(time.Millisecond)+time.Millisecond, maxSleep)
 }
 
-// rested adjusts the next sleep, given how late the last one ended.
+// rested adapts the length of the next sleep to CPU contention. late is how much longer than
+// requested the last sleep took. A late wake-up resets the sleep to its maximum, and a punctual
+// wake-up shortens it.
 func (t *throttle) rested(late time.Duration) {
 	if late > timerTolerance {
 		t.pause = maxSleepFactor

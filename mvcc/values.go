@@ -24,15 +24,17 @@ import (
 // unreferenced values.
 
 const (
-	// separatedBytes is the size from which a value is stored in a blob file instead of in its
-	// table. Such a value fills much of a block, so reading it costs an extra block wherever it is
-	// stored.
+	// separatedBytes is the minimum size of a value that is stored in a blob file instead of in an
+	// sstable. Such a value fills much of a block, so it costs an extra block read even in an
+	// sstable.
 	separatedBytes = 2 << 10
 	// These constants limit the number of blob files over which the values of neighboring keys may
-	// be spread. The limit is minValueFiles, or one file per valueFileBytes of the store's blob
-	// files if that is more. Beyond the limit, a compaction reads, compresses and rewrites all of
-	// those values. Each flush adds one file, so a flush causes at most valueFileBytes of such
-	// work, however large the store is.
+	// be spread. The limit is one file per valueFileBytes of the store's total blob size, and at
+	// least minValueFiles. Beyond the limit, a compaction reads, compresses and rewrites all of
+	// those values.
+	//
+	// Each flush adds one file. Because the limit grows with the store, the rewrites average at
+	// most valueFileBytes per flush, however large the store is.
 	minValueFiles  = 256
 	valueFileBytes = 1 << 20
 	// regroupedValueFiles is a tight limit on the number of blob files over which the values of
@@ -41,10 +43,11 @@ const (
 	regroupedValueFiles = 32
 )
 
-// separation is the default policy for storing large values in blob files. Reclaim must be able to
-// rewrite a blob file of any age, and Pebble reads RewriteMinimumAge only when a database is
-// opened. The minimum age is therefore permanently disabled. It is far below zero, because a file
-// has a negative age after the system clock was set back.
+// separation is the default policy for storing large values in blob files.
+//
+// RewriteMinimumAge is disabled, because Reclaim must be able to rewrite a blob file of any age.
+// Reclaim cannot lower it temporarily, because Pebble reads it only when a database is opened. The
+// value is far below zero, because a file's age is negative after the system clock is set back.
 var separation = pebble.ValueSeparationPolicy{
 	Enabled:               true,
 	MinimumSize:           separatedBytes,
@@ -64,7 +67,7 @@ func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	if target := s.rewrites.target.Load(); target != nil {
 		policy.TargetGarbageRatio = *target
 	} else if s.holdsForeignValues() {
-		policy.TargetGarbageRatio = 1 // The files stay shared, or their values will be regrouped soon.
+		policy.TargetGarbageRatio = 1 // No rewrites: the files stay shared, or their values will soon be copied to new files.
 	}
 	if s.Damage() != nil || s.rewrites.paused() {
 		policy.TargetGarbageRatio = 1
@@ -93,13 +96,14 @@ type blobRewrites struct {
 	target atomic.Pointer[float64]
 	// futileAt is when a rewrite last failed or freed nothing.
 	futileAt atomic.Pointer[time.Time]
-	// regrouping makes compactions copy large values into new blob files, in key order. When a
-	// store stops sharing its blob files after a split, half of each file is garbage. Rewriting the
-	// files one by one would not reduce their number, so each of the two shards would have as many
-	// files as the original shard had.
+	// regrouping makes compactions copy large values into new blob files, in key order. It is used
+	// when a store stops sharing its blob files after a split, which leaves half of each file as
+	// garbage. Rewriting each file separately would free that space too. However, each of the two
+	// shards would then keep as many files as the original shard had.
 	regrouping atomic.Bool
-	// linkedAtOpen is set if the store shared blob files with other stores when it was opened. It
-	// is needed because Pebble starts rewrites before Store.current is set.
+	// linkedAtOpen is set if the store shared blob files with other stores when it was opened.
+	// Pebble may start to rewrite blob files while the store is still being opened. At that time,
+	// the usual record of sharing (in Store.current) is not available yet.
 	linkedAtOpen atomic.Bool
 }
 

@@ -27,12 +27,12 @@ type Effect struct {
 	// Tombstone marks a deletion.
 	Tombstone bool
 	// Gap keeps the count of live keys correct if earlier changes of the key are missing, as in
-	// history that is copied from a compacted store. The key counters normally infer from the
-	// effect whether the key existed before: it did for a tombstone or a Version above 1, and did
-	// not for Version 1. If Gap is true, they assume the opposite.
+	// history that is copied from a compacted store. The key counters normally assume that a put
+	// with Version 1 creates its key, and that any other effect changes an existing key. If Gap is
+	// true, they assume the opposite.
 	Gap bool
-	// Ended is set on a tombstone that deletes a key which the same revision has put, and holds
-	// that put. It is never set below cluster compatibility level 1.
+	// Ended is set on the tombstone of a key that one transaction has put and then deleted. It
+	// holds that put. It is always nil below cluster compatibility level 1.
 	Ended *Put
 	// Bulk, on a tombstone, makes the effect stand for the deletion of many keys from Key on. Such
 	// an effect must be expanded before it is written to a Batch.
@@ -43,7 +43,8 @@ type Effect struct {
 type Put struct {
 	// Sub is the put's sub-revision.
 	Sub int64
-	// The remaining fields are as in Effect.
+	// The remaining fields have the same meaning as the fields of [Effect] with the same names: the
+	// put's value, and the key's create revision, version and lease.
 	Value                  []byte
 	Create, Version, Lease int64
 }
@@ -58,7 +59,8 @@ const (
 	flagCreatedHere
 	flagLease
 	flagSub
-	// flagEnded marks a tombstone that embeds the put that it deletes (Effect.Ended).
+	// flagEnded marks the tombstone of a key that one transaction has put and then deleted. The
+	// tombstone embeds that put (Effect.Ended).
 	flagEnded
 	// flagWriter means that the encoded author of the change (see package writers) follows the
 	// flags. It is written from cluster compatibility level 3 on.
@@ -72,7 +74,8 @@ type version struct {
 	create, version, lease, sub int64
 	tombstone                   bool
 	value                       []byte // aliases the row
-	// ended is the encoded put that a tombstone embeds, or nil.
+	// ended is set on the tombstone of a key that one transaction has put and then deleted. It is
+	// the encoding of that put.
 	ended []byte
 }
 

@@ -105,8 +105,8 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 	return err
 }
 
-// visit calls fn with a row's version. If all is true, it also calls fn with the same revision's
-// earlier changes to the key.
+// visit calls fn with the version v of key at revision rev. One revision can change a key several
+// times. If the argument all is true, visit then calls fn with those earlier changes too.
 func (sn *Snapshot) visit(key []byte, rev int64, v *version, writer []byte, all bool, fn func(*Version) error) error {
 	last := versionOf(key, rev, v, writer)
 	if !all || (v.ended == nil && !v.creates(rev)) {

@@ -61,19 +61,21 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	return err
 }
 
-// walker iterates over the keys of a Pebble iterator.
+// walker holds the state of one range scan. For each key, the scan finds the version that was
+// current at revision rev, and passes it to fn.
 type walker struct {
 	sn   *Snapshot
 	ctx  context.Context
 	it   *pebble.Iterator
-	rev  int64 // 0 is the newest
+	rev  int64 // revision to read at, or 0 for the newest
 	fn   visitVersion
 	rows int
 	buf  []byte
 	// headers looks up the metadata of large versions, so that their blob files are not read. It is
 	// nil if the caller needs the values.
 	headers *headerScan
-	// skipBlobs makes the walker deliver a nil row instead of reading a blob file.
+	// skipBlobs makes the scan pass nil to fn for a version whose value is in a blob file, instead
+	// of reading that file.
 	skipBlobs bool
 }
 
@@ -188,9 +190,9 @@ func (w *walker) descend() error {
 		steps := 0
 		for valid && mod <= w.ceiling() && steps < maxStepsBeforeSeek {
 			if w.headers != nil && inBlobFile(w.it) {
-				// This version's value is in a blob file, and a newer version may supersede it.
-				// Stop stepping, and seek straight to the newest visible version, which is cheaper
-				// than reading the value.
+				// This version's value is in a blob file, and the key may have a newer version.
+				// Seeking straight to the newest visible version is cheaper than reading this
+				// value, so stop stepping through the versions.
 				steps = maxStepsBeforeSeek
 				break
 			}

@@ -36,7 +36,8 @@ type versionChunk struct {
 
 type chunkedVersion struct {
 	mod int64
-	// rowLen is 0 for a row in a blob file.
+	// keyLen and rowLen are the lengths of the version's key and encoded row in versionChunk.data.
+	// rowLen is 0 if the row is in a blob file, because such a row is not copied.
 	keyLen, rowLen int
 }
 

@@ -36,7 +36,7 @@ func TestLongUserNamesAreTruncated(t *testing.T) {
 	require.Less(t, len(w.Append(nil)), 128)
 }
 
-func TestEncodedWriterIsConvertedToProtobufMessage(t *testing.T) {
+func TestWriterIdentityConvertsToProtobufMessage(t *testing.T) {
 	show := func(w Writer) *kvdpb.HistoryWriter { return Message(w.Append(nil)) }
 	require.Nil(t, show(Writer{}))
 	m := show(Writer{Cause: kvdpb.HistoryWriter_LEASE_REVOKED, User: "a\xffb", Address: netip.MustParseAddr("10.0.0.7")})
