@@ -42,18 +42,20 @@ func (h *Hub) attachLive(w *watcher) bool {
 }
 
 // liveGroupLocked returns the group that delivers live events for span. All watchers whose ranges
-// overlap the same segments share one such group. If there is none, liveGroupLocked creates one for
-// a watcher whose next revision is next, or returns nil if some events from that revision on are no
-// longer in memory. The caller holds Hub.groups.
+// overlap the same segments share one such group. The caller holds Hub.groups.
+//
+// If the group does not exist, liveGroupLocked creates it. The argument next is the first revision
+// that the new watcher needs. If some events from that revision on are no longer in memory, no
+// group is created and the result is nil.
 func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	t := h.topology.Load()
 	extent := t.extent(span)
 	if g := h.groups.live[keyOf(extent)]; g != nil {
 		return g
 	}
-	// Create the group before checking which events are in the segments' in-memory buffers. While
-	// the hub has no group, the next applied write may empty the buffers, which would invalidate
-	// the check.
+	// Create the group first, and only then check which events the segments still have in memory. A
+	// hub without groups discards its buffered events on the next write, so an earlier check could
+	// become outdated.
 	g := h.newGroup(true, extent)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -68,9 +70,9 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	}
 	switch {
 	case next-1 >= floor:
-		// Every segment still has in memory all events from the watcher's next revision on. The
-		// group can therefore start just before that revision, or at the resolved revision if that
-		// is lower.
+		// All segments still have the events that the watcher needs in memory. So the group can
+		// start just before the watcher's next revision, or at the resolved revision if that is
+		// lower.
 		g.pos.Store(min(next-1, resolved))
 	case next > resolved:
 		g.pos.Store(resolved)

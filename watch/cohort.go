@@ -15,8 +15,9 @@ const (
 	// cohortRetry is how long a catch-up group (cohort) waits before it retries a failed read of
 	// history. A timer is needed because nothing else would wake the group.
 	cohortRetry = 100 * time.Millisecond
-	// joinBytes limits the events that a catch-up group delivers, while holding the live group's
-	// lock, to reach the live group's revision and join it.
+	// joinBytes limits how far, in bytes of events, a catch-up group may be behind the live group
+	// when it joins that group. The catch-up group delivers those last events while it holds the
+	// live group's lock.
 	joinBytes = 256 << 10
 )
 
@@ -41,8 +42,9 @@ func (g *group) runCohort() {
 // the current segments, and removes the watchers whose send queues are full. If all remaining
 // watchers start at a later revision, it skips ahead to the earliest start revision.
 //
-// The first result reports whether any watcher remains. The second (g.mu.blind) is true if the
-// group must deliver some history before its watchers may move to a live group.
+// The result left is true if any watcher remains. The result blind is true if some watchers came
+// from a live group that could not read their previous values (prev_kv). The group must then
+// deliver some history before they may return to a live group.
 func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -187,9 +189,10 @@ func (g *group) readOn(out *outcome) {
 		h.after(cohortRetry, g.task)
 		return
 	case upto <= pos:
-		// The read made no progress, because the replica that now feeds a segment lags behind the
-		// replica that fed it before. A local replica wakes this group when it applies more or its
-		// owner responds. A remote replica does not, so also set a timer.
+		// The read made no progress, because a segment's events now come from a replica that lags
+		// behind the previous one. A local replica wakes this group when it applies more entries or
+		// its shard's owner responds. A remote replica does not wake the group, so also set a
+		// timer.
 		h.resolve.want(segs, to)
 		h.after(cohortRetry, g.task)
 		return

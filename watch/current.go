@@ -16,7 +16,8 @@ type reading struct {
 	revision int64
 	// compacted is the compaction revision; 0 if it is not known.
 	compacted int64
-	// asked means that the sequencer responded. auth is the auth version in its response.
+	// The field asked is true if these values came from the sequencer, and false if they are this
+	// member's local fallback. auth is the auth version that the sequencer reported.
 	asked bool
 	auth  uint64
 }

@@ -15,7 +15,8 @@ type entry struct {
 	rev, sub int64
 	// key is the encoded key.
 	key []byte
-	// event and kv carry the user key; event.Kv points at kv.
+	// event is the event as clients receive it, and event.Kv points to kv. kv holds the client's
+	// key, not the encoded key.
 	event mvccpb.Event
 	kv    mvccpb.KeyValue
 	// prev is the event with its previous value. It is set when a watch with prev_kv first needs

@@ -261,7 +261,7 @@ func (m fixedMap) Overlapping(keyspace.Span) []*kvdpb.Descriptor { return []*kvd
 
 // A member whose replica is being moved away streams events from another member without waiting for
 // a local replica. It prefers members whose replicas are voting and are not being removed.
-func TestRemoteEventStreamPrefersVotersThatAreNotLeaving(t *testing.T) {
+func TestRemoteEventsAreStreamedFromVotingReplicasFirst(t *testing.T) {
 	d := &kvdpb.Descriptor{Shard: 7, Start: keyspace.Min(), End: keyspace.Max(), Replicas: []*kvdpb.Replica{
 		{Member: 1, Replica: 1, Leaving: true}, {Member: 2, Replica: 2}, {Member: 3, Replica: 3, Leaving: true},
 		{Member: 4, Replica: 4, NonVoting: true}, {Member: 5, Replica: 5},
@@ -290,7 +290,7 @@ func TestRemoteEventStreamPrefersVotersThatAreNotLeaving(t *testing.T) {
 }
 
 // A revision that is too large for one message reaches a member without replicas in several chunks.
-func TestLargeRevisionReachesMemberWithoutReplicas(t *testing.T) {
+func TestMemberWithoutReplicasReceivesAllEventsOfHugeTransaction(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
 	c.addShard(1, "", "")

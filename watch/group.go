@@ -60,9 +60,10 @@ type group struct {
 		segments []*segment
 		active   *index
 		futures  futures
-		// These fields track the buffered events that the group cannot deliver yet. g.mu.scanned
-		// holds, for each segment, the revision up to which those events have been matched against
-		// the watchers' key ranges. g.mu.pending is the highest revision of an event that matched.
+		// These fields track buffered events that the group cannot deliver yet, because another
+		// segment lags. The field scanned holds, for each segment, the revision up to which such
+		// events have been checked against the watchers' key ranges. The field pending is the
+		// highest revision of such an event that a watcher wants.
 		scanned []int64
 		pending int64
 		// awaited is the most recent revision for which the group waited on the local replicas,
@@ -250,8 +251,9 @@ func (g *group) advanceLocked(rev int64) (reached []*Stream) {
 	return reached
 }
 
-// await arranges a call of the stream's checkProgress when the group reaches rev. It returns false
-// if the group has already reached rev or is dead.
+// await registers the stream s, so that its pending progress notifications are checked again
+// (checkProgress) when the group has delivered revision rev. It returns false if the group has
+// already delivered rev or has shut down.
 func (g *group) await(rev int64, s *Stream) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

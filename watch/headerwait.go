@@ -10,11 +10,13 @@ const (
 	headerPoll    = 20 * time.Millisecond
 )
 
-// headerWait delays the first events of a new group whose watcher starts at a past revision. The
-// delay ends when the group's segments are resolved up to the revision at which the watcher was
-// created. Otherwise the events' response would have a lower header revision than the earlier
-// "created" response. The segments may lag because an idle shard advances only if its owner is
-// queried, and because a new stream from another member begins by replaying history.
+// headerWait keeps the header revisions of a new watch from going backward. The watch's "created"
+// response reports the cluster's current revision. If the watch starts in the past, the response
+// with its first events could report a lower revision. A new group therefore delays those events
+// until its segments are resolved up to the revision of the "created" response.
+//
+// A segment can lag for two reasons. An idle shard advances only if its owner is queried. And a new
+// stream from another member begins by replaying history.
 type headerWait struct {
 	// first is the watcher's start revision. The field born is the cluster's revision at the time
 	// when the watcher was created. It is reset to zero once the watcher's events are no longer

@@ -15,9 +15,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// maxRingShares limits into how many equal shares Config.RingBytes is divided. Each segment's ring
-// buffer gets one share. With more segments than this, the shares stop shrinking, because that many
-// shards are rarely all busy at once.
+// maxRingShares sets the minimum size of a segment's ring buffer. Config.RingBytes is divided
+// equally among the segments, but by at most maxRingShares. With more segments, the buffers could
+// exceed RingBytes in total, but that many shards are rarely all busy at once.
 const maxRingShares = 256
 
 // firstRevision is the revision of an empty store, as in etcd.

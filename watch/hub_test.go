@@ -20,7 +20,7 @@ import (
 
 // A watch may join a catch-up group while the group is reading a chunk of history. If the watch
 // starts within that chunk, it must still receive all its events.
-func TestWatchThatJoinsRunningHistoryReadMissesNoEvents(t *testing.T) {
+func TestWatchMissesNoEventsIfItJoinsCatchUpInProgress(t *testing.T) {
 	w := newWorld(t, Config{})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -169,7 +169,7 @@ func TestClientThatDoesNotReadGetsBackpressure(t *testing.T) {
 }
 
 // If a send fails, Run returns its error and the queued responses are discarded.
-func TestStreamRunReturnsErrorOfFailedSend(t *testing.T) {
+func TestStreamEndsWithErrorIfSendFails(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()

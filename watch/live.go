@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// liveRounds limits how many chunks a live group delivers before it yields its worker.
+// liveRounds limits how many chunks of events a live group delivers in a row, before it lets its
+// worker goroutine serve other groups.
 const liveRounds = 16
 
 // runLive is the task of a live group. It delivers the events up to the group's resolved revision.
@@ -54,9 +55,8 @@ type outcome struct {
 	// reached holds the streams that can now send a progress notification, because the group has
 	// reached the revision that they were waiting for.
 	reached []*Stream
-	// segments lists the segments that lag behind. Their shard owners must be asked to advance
-	// their resolved revision to the revision in the next field (want), which is 0 if no query is
-	// needed.
+	// segments holds the segments whose shard owners must be asked to advance their resolved
+	// revision. The field want is the revision to ask for, or 0 if no query is needed.
 	segments []*segment
 	want     int64
 }
@@ -149,10 +149,10 @@ func (g *group) wantMoreLocked(out *outcome) {
 			g.mu.awaited = missing
 			return
 		case here:
-			// All events of the missing revision have arrived. If that raises the group's resolved
-			// revision, run the group's task again. Otherwise fall through and query the shard
-			// owners. Also query them if the group is delaying a new watch's first events
-			// (headerWait has set out.want), because running again would be a busy loop.
+			// All events of the missing revision have arrived. If the group can now deliver that
+			// revision, run its task again. Otherwise query the shard owners below. Do not run the
+			// task again while the group is delaying a new watch's first events (out.want is set),
+			// because that would be a busy loop.
 			if _, resolved := g.lookLocked(); resolved >= missing && out.want == 0 {
 				g.task.wake()
 				return

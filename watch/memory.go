@@ -72,8 +72,8 @@ func (s *Stream) releaseQueued(it *item) {
 	s.budget.Events.Add(-bytes)
 }
 
-// hasMemory reports whether the budget allows the stream to queue a batch. nil stands for a batch
-// of unknown size.
+// hasMemory reports whether the tenant's memory budget allows the stream to queue the batch of
+// events b. Pass nil if the batch is not known yet.
 func (s *Stream) hasMemory(b *Batch) bool {
 	switch {
 	case s.budget == nil || !s.budget.Events.Full(room.ForState):

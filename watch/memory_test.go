@@ -58,7 +58,7 @@ func TestQueuedEventsStayWithinMemoryBudget(t *testing.T) {
 	require.Zero(t, budget.Events.Bytes())
 }
 
-func TestOnlyWatchesWithLongHistoryToReadAreFairQueued(t *testing.T) {
+func TestFairQueuingAppliesOnlyToWatchesThatAreFarBehind(t *testing.T) {
 	var taken, released int
 	w := newWorld(t, Config{WindowBytes: 64 << 10, AwaitTurn: func(context.Context) (func(), error) {
 		taken++

@@ -33,9 +33,9 @@ func (h *Hub) maxRevisionBytes() int {
 }
 
 // complete reads the previous value (prev_kv) of the event e, and returns the event with that
-// value. In a tenant, a large previous value is not cached in the shared event. It goes into a
-// private copy of the event, which is freed after delivery. complete fails once the values in such
-// copies exceed maxBytes in total.
+// value. Normally the value is cached in e, which all watches share. In a tenant, a large previous
+// value goes into a private copy of e instead, which is freed after delivery. complete fails once
+// the values in such copies exceed maxBytes in total.
 func (r *prevReader) complete(e *entry, maxBytes int) (*entry, error) {
 	if r.hub.cfg.Memory == nil || e.prev.Load() != nil {
 		return e, r.read(e)

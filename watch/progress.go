@@ -11,10 +11,10 @@ import (
 // notification.
 const maxRaises = 8
 
-// Progress handles a client's progress request. Once every watch of the stream has all events up to
-// the current revision, one response reports that for all of them. Pending requests share a
-// response. As in etcd, there is none if the stream has no watch, or a watch that starts in the
-// future.
+// Progress handles a client's progress request. It arranges one progress notification for the whole
+// stream, which is sent once every watch has all events up to the current revision. Several pending
+// requests share one notification. As in etcd, no notification is sent if the stream has no
+// watches, or if a watch starts at a future revision.
 func (s *Stream) Progress(ctx context.Context) error {
 	if err := s.waitForQueue(ctx); err != nil {
 		return err
@@ -179,9 +179,10 @@ func (s *Stream) tellLocked(w *watcher, pos int64) {
 	s.enqueueLocked(item{kind: itemProgress, id: w.id, revision: w.last})
 }
 
-// position returns the watcher's live group and that group's position, or nil if the watcher is not
-// in a live group. All of the watcher's events up to the position have been queued, because a
-// watcher that cannot take an event leaves the group before the position advances.
+// position returns the watcher's live group, and the revision up to which that group has delivered
+// events. The group is nil if the watcher is not in a live group. All of the watcher's events up to
+// that revision have been queued, because a watcher that cannot accept an event leaves the group
+// before the group advances.
 func (w *watcher) position() (*group, int64) {
 	g := w.group.Load()
 	if g == nil || !g.live {

@@ -47,7 +47,8 @@ type item struct {
 // new events can be merged into a watch's last item while it is still queued.
 type queue struct {
 	items []item
-	// spare is the array of the items that were sent last. It is kept to be reused for items.
+	// spare is the slice that the last call of take returned. The next call reuses its memory for
+	// q.items.
 	spare []item
 	// first is the sequence number of items[0].
 	first uint64
@@ -77,8 +78,9 @@ func (q *queue) push(it item) (seq uint64) {
 // at returns the queued item with the given sequence number.
 func (q *queue) at(seq uint64) *item { return &q.items[seq-q.first] }
 
-// merge adds a batch to the watch's last item, and sets its header revision. It returns false if
-// that item has left the queue, precedes a progress notification or would become too large.
+// merge appends the events in b to the watch's last queued response, and sets that response's
+// header revision. It returns false if that response has left the queue, precedes a progress
+// notification or would become too large.
 func (q *queue) merge(w *watcher, b *Batch, revision int64) bool {
 	if w.tail < q.first || w.tail <= q.barrier || w.tail == 0 {
 		return false
@@ -101,7 +103,8 @@ func (q *queue) take() []item {
 	q.items = q.spare[:0]
 	q.spare = out
 	if cap(out) > keepItems && len(out) < cap(out)/4 {
-		// After a burst, free the large array once it is sent.
+		// The slice grew during a burst and is now mostly empty. Do not reuse it, so that it is
+		// freed once its responses are sent.
 		q.spare = nil
 	}
 	return out

@@ -64,9 +64,10 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 	v := s.contents()
 	if v.covers(from - 1) {
 		es, upto := nextEntries([]contents{v}, from-1, min(to, v.resolved), maxBytes)
-		// Use the buffered entries, unless they lack previous values that can no longer be read
-		// locally. That happens if they came from a local replica that has been removed. Another
-		// member's response includes the previous values.
+		// Use the buffered events, unless they lack previous values (prev_kv) and there is no local
+		// replica to read them from. That happens if the events came from a local replica that has
+		// since been removed. In that case, fetch the events from another member, which includes
+		// the previous values.
 		if s.source.local || complete(es) {
 			return within(es, span, s.span), upto + 1, nil
 		}
@@ -108,7 +109,8 @@ func complete(es []*entry) bool {
 	return true
 }
 
-// within returns the entries whose keys are in span. It does not modify the list.
+// within returns the entries whose keys are in span. The argument all is a span that contains every
+// entry. within does not modify the list.
 func within(es []*entry, span, all keyspace.Span) []*entry {
 	if span.Equal(all) {
 		return es
@@ -149,8 +151,8 @@ type prevReader struct {
 	copied int
 }
 
-// bounded is a store snapshot from which the previous values (prev_kv) of events are read. Previous
-// values can be read from it only at revisions up to the one in its field have.
+// bounded is a store snapshot for reading the previous values (prev_kv) of events. The field have
+// is the highest revision at which the snapshot may be read.
 type bounded struct {
 	Snapshot
 	have int64
@@ -228,9 +230,11 @@ func (r *prevReader) read(e *entry) error {
 }
 
 // fillPrevs reads the previous values (prev_kv) that the group's watchers need, and returns the
-// entries with those values. In a tenant, it stops after the revision in which the large previous
-// values exceed Config.WindowBytes. rest is then the first revision that was left out, and is
-// otherwise 0. The caller holds the group's lock.
+// entries with those values. The caller holds the group's lock.
+//
+// In a tenant, fillPrevs may stop early to limit memory use. It stops at the end of a revision,
+// once the large previous values exceed Config.WindowBytes in total. rest is the first revision
+// that was left out, or 0 if there is none.
 func fillPrevs(h *Hub, entries []*entry, g *group) (filled []*entry, rest int64, err error) {
 	reader := prevReader{hub: h}
 	defer reader.close()

@@ -17,10 +17,10 @@ const (
 	// next batch. After that, the next batch starts without the shards that have not responded, so
 	// that a dead member does not delay watches on other shards.
 	roundOverlapAfter = 20 * time.Millisecond
-	// A query to a shard's owner that gets no usable response is retried, because the shard's
-	// ownership is changing. Each delay is 25% longer than the last, and at least minRetryStep
-	// longer, up to maxRetryDelay. A watch therefore stalls about 25% longer than the time for
-	// which its shard has no owner.
+	// A query to a shard's owner gets no usable response while the ownership is changing, so it is
+	// retried with backoff. Each delay grows by 25%, and by at least minRetryStep, up to
+	// maxRetryDelay. A watch therefore stalls only about 25% longer than its shard is without an
+	// owner.
 	minRetryStep  = 2 * time.Millisecond
 	maxRetryDelay = 250 * time.Millisecond
 )
@@ -161,10 +161,10 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 		case w.asked != nil:
 			continue
 		case s.source.shard == 0, s.source.awaits(s, w.rev):
-			// Drop the request, because a query would not help now. Either the segment's shard is
-			// unknown, or the owner has already responded, and the response takes effect only once
-			// the replica has caught up. When either changes, the waiting groups are woken and
-			// repeat their request.
+			// Drop the request, because querying the shard's owner would not help now. There are
+			// two cases. The segment's shard may be unknown. Or the owner has already responded,
+			// and the response is queued until the replica catches up. When the situation changes,
+			// the waiting groups are woken and repeat their request.
 			delete(r.mu.wanted, s)
 			continue
 		case now.Before(w.again):
@@ -304,7 +304,8 @@ func (r *resolver) nextLocked() {
 	}
 }
 
-// ownerChanged cancels the backoff for a shard that has a new owner.
+// ownerChanged is called when shard id has a new owner. It cancels the backoff of pending queries
+// for that shard, so that they are retried immediately.
 func (r *resolver) ownerChanged(id uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

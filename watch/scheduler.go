@@ -81,7 +81,7 @@ func (s *scheduler) work() {
 	}
 }
 
-// runNextLocked runs the task at the head of the queue, without the lock.
+// runNextLocked runs the task at the head of the queue. It releases s.mu while the task runs.
 func (s *scheduler) runNextLocked() {
 	t := s.mu.queue[s.mu.head]
 	s.mu.queue[s.mu.head] = nil

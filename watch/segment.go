@@ -48,9 +48,9 @@ type segment struct {
 		// that event.
 		staged int64
 		// The field since is the highest resolved revision of any earlier segment for these keys.
-		// The replica that now feeds the segment may repeat events up to that revision. The
-		// [revisionTracker] must therefore not advance this segment until the segment has reached
-		// that revision.
+		// The replica that now supplies the events may be behind that revision, and then sends some
+		// events again. So the [revisionTracker] must not advance this segment until the segment
+		// has reached that revision.
 		since  int64
 		frozen bool
 		subs   map[*task]struct{}
@@ -189,10 +189,11 @@ func (s *segment) appendStaged(entries []*entry, limit int) bool {
 func (s *segment) storedLocked(rev int64) {
 	s.mu.have = max(s.mu.have, rev)
 	if s.mu.staged != 0 && rev >= s.mu.staged {
-		// The store has now applied the cross-shard transaction whose events were delivered ahead
-		// of it. The store is therefore complete up to the resolved revision. This holds even if
-		// the resolved revision has risen since that delivery: only the [revisionTracker] can have
-		// raised it, and it never skips a missing event.
+		// The store has now applied the cross-shard transaction whose events were delivered to
+		// watches early. So the store has all events up to the resolved revision. The resolved
+		// revision may have risen since the early delivery, but that is safe. Only the
+		// [revisionTracker] can have raised it, and the tracker never advances past an event that
+		// has not arrived.
 		s.mu.have, s.mu.staged = max(s.mu.have, s.mu.resolved), 0
 	}
 }
@@ -300,8 +301,8 @@ func (s *segment) resolved() int64 {
 	return s.mu.resolved
 }
 
-// readable returns the revision up to which the segment is resolved and its source's store is
-// complete.
+// readable returns the highest revision up to which the segment's history can be read. That is the
+// resolved revision, or a lower one if the replica's store does not have all of those events yet.
 func (s *segment) readable() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

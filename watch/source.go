@@ -19,9 +19,9 @@ type source struct {
 
 	mu struct {
 		sync.Mutex
-		// generation and span come from the replica's descriptor. For a local source, generation,
-		// span and segments change only while Hub.mu is held too, so either lock suffices for
-		// reading them.
+		// generation and span come from the replica's descriptor. For a local source, these three
+		// fields change only while both this lock and Hub.mu are held. A reader may therefore hold
+		// either lock.
 		generation uint64
 		span       keyspace.Span
 		segments   []*segment
@@ -44,10 +44,10 @@ type source struct {
 // their Raft index. When the queue is full, the oldest response is dropped.
 const maxAnswers = 4
 
-// answer processes a resolved revision that the shard's owner has reported. The report applies only
-// to the span that it names, only if the owner and this source have the same descriptor generation,
-// and only once this source has applied the Raft index in the report. waiting is true if the report
-// was queued until then.
+// answer processes a resolved revision that the shard's owner has reported. The report advances the
+// segments within the span that it names. It is ignored unless the owner and this source have the
+// same descriptor generation. If this source has not applied the report's Raft index yet, the
+// report is queued until then, and answer returns true.
 func (s *source) answer(r shard.Resolved) (waiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,10 +122,10 @@ func (s *source) reachLocked(applied uint64) {
 	s.mu.answers = waiting
 }
 
-// awaits reports whether the shard's owner has already reported a resolved revision of at least rev
-// for the segment. Such a report is queued until this source has applied the Raft index in it. A
-// report with a newer descriptor generation also counts. It will apply to the segments that replace
-// seg once the source has applied the split.
+// awaits reports whether this source has queued a response from the shard's owner that resolves seg
+// up to at least rev. A response is queued until the source has applied the response's Raft index.
+// A response with a newer descriptor generation also counts, because it will resolve the segments
+// that replace seg after the split.
 func (s *source) awaits(seg *segment, rev int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

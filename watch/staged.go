@@ -41,10 +41,10 @@ type stagedPart struct {
 	events func() ([]shard.Event, error)
 }
 
-// Staged is called by the local replica of shard id when it has applied its part of a cross-shard
-// parallel commit. group identifies the commit, and parts is its total number of parts. Once all
-// parts are present, the hub delivers their events without waiting for the commit decision. A call
-// with nil events withdraws the shard's part.
+// Staged reports that the local replica of shard id has applied its part of a cross-shard parallel
+// commit. A part is the commit's writes to one shard. group identifies the commit, and parts is its
+// total number of parts. Once all parts are reported, the hub delivers their events without waiting
+// for the commit decision. A call with nil events withdraws the shard's part.
 func (h *Hub) Staged(id uint64, group string, parts int, events func() ([]shard.Event, error)) {
 	if events != nil && h.interest.Load() == 0 {
 		return
@@ -72,8 +72,9 @@ func (h *Hub) Staged(id uint64, group string, parts int, events func() ([]shard.
 	}
 }
 
-// deliverStaged appends the events of all parts of a cross-shard parallel commit to their segments,
-// before the stores have them.
+// deliverStaged delivers the events of a cross-shard commit early, before the stores have applied
+// them. Each element of parts holds one shard's writes. deliverStaged appends their events to that
+// shard's segments.
 func (h *Hub) deliverStaged(parts []stagedPart) {
 	var revisions []shard.Event
 	var appended []*segment

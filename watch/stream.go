@@ -36,7 +36,8 @@ var ErrStreamClosed = errors.New("watch: stream is closed")
 // calls Run.
 type Stream struct {
 	hub *Hub
-	// stats points to Hub.stats for a client's stream, and to Hub.inner for an internal one.
+	// stats points to the counters that this stream updates. Client streams (Hub.stats) are counted
+	// separately from the streams that kvd itself uses (Hub.inner).
 	stats *counters
 	// budget is the tenant's memory budget. It is nil unless the stream belongs to a client of a
 	// tenant.
@@ -46,7 +47,7 @@ type Stream struct {
 
 	mu struct {
 		sync.Mutex
-		// client and user are set by Label.
+		// client and user identify the stream's client in diagnostics. [Stream.Label] sets them.
 		client, user string
 		watchers     map[int64]*watcher
 		nextID       int64
@@ -66,7 +67,7 @@ type Stream struct {
 	cost atomic.Int64
 	// asked is set while a progress notification is pending, for the stream or for one watcher.
 	asked atomic.Bool
-	// response is reused for every send.
+	// response is the buffer that the sending goroutine reuses for every response.
 	response Response
 	// wakec wakes the goroutine that sends responses. drainedc wakes the goroutine that handles
 	// requests, when it is blocked in waitForQueue.
@@ -145,8 +146,8 @@ func (s *Stream) create(ctx context.Context, req *pb.WatchCreateRequest, oldest 
 	if w.start == 0 {
 		w.next = now.revision + 1
 	}
-	// Treat all revisions below w.next as already sent. Stream.deliver checks events against
-	// w.last, and so detects any event from before the watch's start (invariant 2 of [group]).
+	// Treat all revisions below w.next as already sent. Stream.deliver requires each event to be
+	// above w.last, so it detects any event from before the watch's start revision.
 	w.last = w.next - 1
 	if err := s.chargeWatch(w); err != nil {
 		return s.refuse(now.revision, status.Convert(err).Message())
@@ -358,9 +359,10 @@ func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refu
 		if batch.first <= w.last {
 			s.hub.broken(fmt.Errorf("watch %d over %v would go back from revision %d to %d", w.id, w.span, w.last, batch.first))
 		}
-		// Choose the revision for the response header. As in etcd, a live event gets its own
-		// revision, and a past event gets the revision that has been reached. Unlike etcd, kvd
-		// guarantees that the watch has been sent all events up to the header revision.
+		// Choose the revision for the response header. As in etcd, a response with live events
+		// reports the revision of its last event. A response with past events reports the revision
+		// up to which the watch has caught up. Unlike etcd, kvd guarantees that the watch has been
+		// sent all events up to the header revision.
 		revision := batch.last
 		if !live || revision <= w.born {
 			revision = upto

@@ -87,9 +87,9 @@ func cut(locals []claim, remotes []claim) []claim {
 	return out
 }
 
-// advance moves a scan over the key space forward to key, and returns the two updated lists. The
-// first list holds the event sources whose spans contain the scan's position. The second holds,
-// sorted by start key, the sources whose spans the scan has not reached yet.
+// advance moves a scan over the key space forward to key. The list active holds the event sources
+// whose spans contain the scan's position. The list waiting holds the sources whose spans start
+// later, sorted by start key. advance returns both lists, updated for the new position.
 func advance(active, waiting []claim, key []byte) ([]claim, []claim) {
 	for len(waiting) > 0 && bytes.Compare(waiting[0].span.Start, key) <= 0 {
 		active = append(active, waiting[0])

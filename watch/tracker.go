@@ -15,18 +15,19 @@ import (
 //
 // # Why that is true
 //
-// A revision is recorded after all its events were appended to segments, and only if its
-// transaction is within one shard, or all of its parts were appended together (stagedParts). No
-// other transaction has that revision, so no event of it can appear in another span. The segments
-// handle events that a restarted source repeats (segment.since).
+// A revision is recorded as complete only after all its events were appended to their segments. The
+// hub knows that in two cases: the transaction wrote to a single shard, or its events for all
+// shards were appended together ([stagedParts]). No other transaction has that revision, so no
+// further event can have it. A restarted source may send events again, but the segments handle that
+// (segment.since).
 //
 // # Gaps
 //
-// A missing revision is usually in flight, and the local replica will deliver it. A group waits for
-// that, because a queried owner would wait for the same write. The wait is limited to gapTimeout,
-// because replicas may lag and some revisions are lost with an owner or sequencer. After a timeout,
-// groups query the owners immediately for gapCooldown. If some keys have no local replica, groups
-// never wait.
+// A missing revision usually belongs to a write in flight, which the local replica will soon apply.
+// A group of watchers waits for that, because a query to the shard's owner would wait for the same
+// write. The wait is limited to gapTimeout, because a replica may lag, and some revisions are lost
+// when an owner or the sequencer fails. After a timeout, groups query the owners without waiting,
+// for the duration gapCooldown. If some keys have no local replica, groups never wait.
 type revisionTracker struct {
 	// timeout is how long a group of watchers waits for a missing revision to be applied locally,
 	// before it queries the shard owners. cooldown is the period after such a timeout in which
@@ -144,9 +145,9 @@ const (
 	unknown
 )
 
-// await reports whether all events of revision rev have arrived. If they have not, but are expected
-// soon from a local replica, it registers the task t to be woken. The last argument is true if t
-// has already waited for this revision.
+// await reports whether all events of revision rev have arrived. If they are still expected from a
+// local replica, it arranges for the task t to be woken later. The argument again is true if t has
+// already waited for this revision.
 func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,8 +32,8 @@ type watcher struct {
 	canceled atomic.Bool
 
 	// next is the first revision that the watcher has not received. Only the group, stream or task
-	// that holds the watcher may access it. It is not updated while the watcher is active in a
-	// group, because the group's position applies then.
+	// that holds the watcher may access it. While a group is delivering events to the watcher, next
+	// is not updated, and the group's delivered revision (group.pos) counts instead.
 	next int64
 	// slot is the watcher's index in streamSet.watchers, and future its index in the futures heap.
 	// The group's lock guards both.
