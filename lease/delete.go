@@ -129,20 +129,22 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 		return err
 	}
 	defer func() {
-		// Restore errEnded, because the Deleter converts the check's error into an error of the
-		// client API.
+		// If sameLease found that the lease has ended, return errEnded itself. The Deleter has
+		// converted that error into an error of the client API.
 		if ended {
 			err = errEnded
 		}
 	}()
 	if f.bySpan {
-		// sameLease runs while the spans are latched. If the original lease still exists then, the
-		// attached keys belong to it and not to a later lease with the same ID.
+		// The Deleter calls sameLease while the spans are latched. If the original lease still
+		// exists at that point, the attached keys belong to it and not to a later lease with the
+		// same ID.
 		return m.cfg.Deleter.DeleteLeased(ctx, info.ID, f.spans, sameLease)
 	}
-	// The keys have been listed, so check now that the original lease still exists. If it does, any
-	// later lease with the same ID gets its keys after f.revision. The transaction below does not
-	// delete such keys, because it requires that no key was written after f.revision.
+	// Make sure that the listed keys do not belong to a later lease with the same ID. First check
+	// that the original lease still exists. If it does, a later lease can only get keys after
+	// f.revision. The transaction then fails instead of deleting such keys, because it requires
+	// that no listed key was written after f.revision.
 	if err := sameLease(ctx); err != nil {
 		return 0, err
 	}

@@ -88,7 +88,7 @@ func TestRevocationKeepsKeysMovedToAnotherLease(t *testing.T) {
 
 // A late call of Shards.Revoke must not delete a lease that is not marked as being revoked, such as
 // a new lease with the same ID.
-func TestLateRevokeNotificationLeavesLiveLeaseAlone(t *testing.T) {
+func TestStaleRevokeNotificationDoesNotDeleteActiveLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		_, err := f.m.Grant(t.Context(), 7, 60)
@@ -189,7 +189,7 @@ func TestLeaseWithManyKeysIsDeletedByKeyRange(t *testing.T) {
 
 // A member that stalls while it revokes a lease must not delete the keys of a later lease with the
 // same ID.
-func TestStalledRevocationKeepsKeysOfRegrantedLease(t *testing.T) {
+func TestStalledRevocationDoesNotDeleteKeysOfNewLeaseWithSameID(t *testing.T) {
 	for _, keys := range []int{2, 2 * maxNamedKeys} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFake(t)

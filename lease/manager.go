@@ -43,7 +43,7 @@ type Config struct {
 	Observer interface{ LeasesChanged() }
 	// MinTTL is the minimum TTL, to which shorter TTLs are raised. etcd uses 1.5 election timeouts.
 	MinTTL time.Duration
-	// RequestTimeout bounds one attempt to end a lease.
+	// RequestTimeout limits one attempt to delete an expired or revoked lease and its keys.
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 	// Memory is a tenant's memory budget. Each lease is charged to it on the member that owns the
@@ -68,7 +68,7 @@ type Manager struct {
 		// value is true if revoke was called for the ID again during the current attempt.
 		ending map[int64]bool
 		queue  []revocation
-		// workers is the number of running workers.
+		// workers is the number of goroutines that are deleting the leases in the queue.
 		workers int
 		// warned is when a failure was last logged as a warning.
 		warned time.Time
@@ -238,7 +238,8 @@ func (m *Manager) List(ctx context.Context) (all []Info, revision int64, err err
 	return all, revision, nil
 }
 
-// Register records that keys of a span may be attached to a lease.
+// Register adds span to the record of lease id. Keys can be attached to a lease only within its
+// registered spans, so that a revocation knows where to look for them.
 func (m *Manager) Register(ctx context.Context, id int64, span keyspace.Span) error {
 	_, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Register{Register: &kvdpb.LeaseRegister{
 		Id: id, Span: &kvdpb.LeaseSpan{Start: span.Start, End: span.End}}}})

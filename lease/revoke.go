@@ -49,14 +49,13 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 }
 
 // inspectAndRevoke reads a lease's record to learn its nonce, which distinguishes leases with the
-// same ID, and then revokes the lease. The last argument is true if an earlier attempt, which
-// assumed that the nonce equals the ID, may have been applied.
+// same ID. It then revokes the lease. The argument guessed is true if an earlier attempt may
+// already have been applied. That attempt assumed that the nonce equals the ID.
 func (m *Manager) inspectAndRevoke(ctx context.Context, id int64, guessed bool) (_ *kvdpb.LeaseAnswer, unsure bool, _ error) {
 	inspect := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Inspect{Inspect: id}}
 	if !looksGenerated(id) {
-		// For a client-chosen ID, no revocation was attempted before this read. The read is thus
-		// the request's first call to the shard's owner, and must carry the client's auth version
-		// for the owner to check.
+		// For a client-chosen ID, this read is the revocation's first call to the shard's owner.
+		// The first call must carry the client's auth version, so that the owner can check it.
 		version := auth.Version(ctx)
 		inspect.Auth = &version
 	}
@@ -68,10 +67,11 @@ func (m *Manager) inspectAndRevoke(ctx context.Context, id int64, guessed bool) 
 	if err != nil {
 		return nil, guessed, err
 	}
-	// The lease has a different nonce than the earlier revocation attempt assumed. That attempt may
-	// have ended the original lease, and the ID may have been granted again, so report an unknown
-	// outcome. A record without a nonce cannot be such a new grant: it was restored from a snapshot
-	// or copied to a standby.
+	// An earlier attempt of this revocation may have been applied, and it assumed a different nonce
+	// than the lease now has. That attempt may have revoked the original lease, and a client may
+	// then have granted the ID again. So report an unknown outcome. The exception is a record
+	// without a nonce, which cannot be a new grant: it was restored from a snapshot or copied to a
+	// standby.
 	if guessed && info.nonce != 0 && info.nonce != uint64(id) {
 		return nil, true, rpctypes.ErrGRPCTimeoutDueToConnectionLost
 	}

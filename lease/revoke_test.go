@@ -68,7 +68,7 @@ func TestGrantReportsUnknownOutcomeIfAuthChangesAfterLostResponse(t *testing.T) 
 
 // A worker keeps a lease ID in its pending set until the call that removes the record has returned.
 // A new lease with the same ID may be revoked before then, and must be deleted too.
-func TestRevocationOfReusedIDIsNotLostWhileOldLeaseIsBeingDeleted(t *testing.T) {
+func TestLeaseCanBeRevokedWhileOldLeaseWithSameIDIsBeingDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		f.records[7] = &kvdpb.LeaseRecord{Id: 7, Nonce: 1, Revoking: true}

@@ -91,8 +91,9 @@ func (s *Lessor) next() bool {
 	return true
 }
 
-// takeBatch removes the next batch of changes from the queue. If a lease already has a change in
-// flight, its other changes stay queued, in order (rule 1 in the package doc).
+// takeBatch removes the next batch of changes from the queue. A lease must never have two Raft
+// commands in flight. So if a lease has a command in flight, its further changes stay queued, in
+// order.
 func (s *Lessor) takeBatch() (batch []*leaseChange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

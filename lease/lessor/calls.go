@@ -209,7 +209,8 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 		},
 	})
 	if err != nil {
-		// After a canceled wait, the change may still be writing answer.
+		// Do not read the variable answer here. If the wait was canceled, the change's callback may
+		// still be writing it.
 		return nil, err
 	}
 	if answer == nil {

@@ -17,15 +17,16 @@
 //  2. A keep-alive is served from memory. If the record, or a checkpoint in flight, shows less than
 //     the full TTL, the full TTL is logged first. A successor must not count down from less than
 //     the client was promised.
-//  3. Before it sends a response from memory, the owner confirms its ownership: after reading
-//     memory, it requests the sequencer's time, which must fall within the owner's read lease. A
-//     successor begins to serve after that time, and starts its countdown from then.
-//  4. No lease is revoked early. An owner marks a lease as expired only after such a confirmation,
-//     and the mark is a command of its epoch. A paused clock only delays the expiry.
-//  5. A marked lease never comes back and accepts no new registrations. The record's owner is
-//     responsible for completing the revocation (Endings.Revoke).
-//  6. A response about a lease outside the span that the tenure serves is withheld, because a split
-//     may have moved the record.
+//  3. Before it sends a response from memory, the owner confirms its ownership. After reading
+//     memory, it requests the sequencer's time, which must fall within the owner's read lease. The
+//     next owner begins to serve after that time, and starts its countdown from then.
+//  4. No lease is revoked early. An owner confirms its ownership in the same way before it marks an
+//     expired lease as being revoked. That Raft command (the mark) is rejected if the owner has
+//     changed. A paused clock only delays the expiry.
+//  5. A marked lease can never be renewed, and no further spans can be registered in its record.
+//     The record's owner is responsible for completing the revocation (Endings.Revoke).
+//  6. The owner does not respond about a lease whose record is outside the span that it serves,
+//     because a split may have moved the record.
 //  7. Lease timers do not run in a standby (standby.go).
 //  8. Keys are deleted only after the mark has been applied, or by a write in the same log that
 //     applies only if the mark has applied before it (endLocally). From the moment such a mark is
@@ -35,6 +36,7 @@
 //     of the record is queued. No client can tell the remaining record from a removed one, even
 //     after a change of owner: a second revocation reports "not found", and a grant of the same ID
 //     waits for the removal.
-//  10. A grant registers the user keys of the record's shard, so the first put there logs nothing
-//     else. Until the granting tenure sees a registration, the lease has no keys (lease.unused).
+//  10. A grant registers the span of the shard's own user keys in the record. The first put in that
+//     span then needs no additional Raft command. The owner that granted the lease knows that it
+//     has no keys until a put requests a registration (lease.unused).
 package lessor

@@ -43,7 +43,7 @@ type Tenure interface {
 	Confirmed(ctx context.Context) (ownership.Grant, error)
 	// Exclude latches a span exclusively until release is called.
 	Exclude(ctx context.Context, span keyspace.Span) (release func(), err error)
-	// Level returns the compatibility level of the shard's log.
+	// Level returns the cluster compatibility level that the shard's Raft log has reached.
 	Level() version.Level
 	// These methods build the errors that the lessor returns. NotOwner is for an operation that had
 	// no effect, because this replica does not own the shard. Ambiguous is for an operation that
@@ -67,9 +67,9 @@ type localShard interface {
 	// Start proposes changes of lease records, ordered after all earlier proposals, and does not
 	// wait for them. The caller must call wait, which returns the same result as Records.Change.
 	//
-	// If lead is true, Start tries to order the command ahead of the shard's later writes: a write
-	// that is evaluated after Start then applies only if the command has applied before it. leads
-	// reports whether that guarantee holds.
+	// If the argument lead is true, Start tries to guarantee that the changes apply before the
+	// shard's later writes. A write that is evaluated after Start then applies only if the changes
+	// have applied. The result leads reports whether Start could give that guarantee.
 	Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool)
 	// DeleteKeys deletes, in one write, the keys of a lease that is marked as being revoked and
 	// whose spans are all in this shard. It first blocks further attachments to the lease. It

@@ -24,9 +24,9 @@ const (
 // errStillEnding means that a grant's ID still belongs to an earlier lease, which is being revoked.
 var errStillEnding = errors.New("the previous lease with this ID has not been dropped yet")
 
-// runGrant creates a lease. If the call carries an auth version, the caller has just checked that
-// version with the sequencer, which also gave it the current revision. runGrant may then leave the
-// response's revision unset, and the caller fills it in.
+// runGrant creates a lease. If the call carries an auth version, runGrant may leave the response's
+// revision unset. The caller then fills in the revision that it got from the sequencer when it
+// checked the auth version.
 func (s *Lessor) runGrant(ctx context.Context, g *kvdpb.LeaseGrant, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	if err := s.serves(ctx, g.GetId()); err != nil {
 		return nil, err
@@ -58,10 +58,10 @@ func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) 
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
 			switch {
 			case record != nil && record.Nonce == g.Nonce && record.Ttl == g.Ttl && !record.Revoking && (repeated || g.ClientId):
-				// An earlier attempt of this grant created the record, because the nonce matches.
-				// For an ID that kvd generated, the nonce equals the ID, so it would also match if
-				// two different grants drew the same ID. Such a match is therefore trusted only if
-				// the call is a retry.
+				// The nonce matches, so an earlier attempt of this grant created the record. For an
+				// ID that kvd generated, a match counts only if this call is a retry. The nonce of
+				// such a lease equals its ID, so it would also match a different grant that
+				// happened to generate the same ID.
 				return record, nil
 			case repeated && g.ClientId:
 				// This is a retry with a client-chosen ID, and no matching lease exists. The
@@ -88,10 +88,10 @@ func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) 
 	return err == nil && fresh != nil, err
 }
 
-// grantedSpans returns the key ranges to register in a new lease's record, so that puts there can
-// attach keys without registering first. These are only the user keys of this shard. A revocation
-// must visit every registered range, so ranges of other shards would block it while those shards
-// are unavailable.
+// grantedSpans returns the key ranges to register in a new lease's record. A put in those ranges
+// can attach its key to the lease without a separate registration. The result covers only this
+// shard's user keys, because a revocation must visit every registered range. A range of another
+// shard would block the revocation while that shard is unavailable.
 func (s *Lessor) grantedSpans() []*kvdpb.LeaseSpan {
 	span := s.env.Served().Intersect(keyspace.Users())
 	if span.Empty() || len(span.Start)+len(span.End) > maxGrantedSpanBytes {

@@ -29,9 +29,9 @@ func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (maxExcess time
 	return maxExcess, s.awaitIdle(ctx)
 }
 
-// Note checkpoints the leases: it writes each lease's remaining time to its record. A record that
-// has not been checkpointed recently overstates the remaining time. Note skips a lease if that
-// error is less than the given slack. maxExcess is the largest error among the skipped leases.
+// Note checkpoints the leases: it writes each lease's remaining time to its record. Between
+// checkpoints, a record overstates the remaining time. Note skips a lease whose record overstates
+// it by less than slack. maxExcess is the largest overstatement among the skipped leases.
 func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.Duration, err error) {
 	select {
 	case <-s.loaded:
@@ -39,7 +39,8 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.
 		return 0, nil
 	}
 	if s.hold(s.now()) {
-		// On a standby, the records already have the full TTL.
+		// A standby does not count leases down, so there is nothing to checkpoint. The records
+		// already have the full TTL.
 		return 0, nil
 	}
 	var all []*lease
@@ -56,9 +57,9 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.
 	}
 	s.mu.Unlock()
 	for some := range slices.Chunk(all, MaxChanges) {
-		// Set the checkpointing flag one chunk of leases at a time. After an error, the later
-		// chunks are never checkpointed. Their flags would stay set while this replica continues to
-		// own the shard.
+		// Set the checkpointing flag only for this chunk of leases, not for all of them up front.
+		// An error skips the later chunks. Their flags would then stay set for as long as this
+		// replica owns the shard.
 		s.mu.Lock()
 		for _, l := range some {
 			l.checkpointing = true

@@ -21,8 +21,8 @@ import (
 // replica owns the shard (a [Tenure]).
 type Lessor struct {
 	env Env
-	// shard is Env.Records if that also implements localShard, and otherwise nil. Without it, Raft
-	// commands run one at a time.
+	// shard provides the optional methods of Env.Records. It is nil if Env.Records does not
+	// implement localShard. In that case, the lessor proposes only one Raft command at a time.
 	shard localShard
 	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
 	// cluster is a tenant.
@@ -76,10 +76,10 @@ type lease struct {
 	// unused means that the lease has no keys: this Lessor granted it, and has not seen a request
 	// to register a key range for it since.
 	unused bool
-	// markLeads is set when the Raft command that marks the lease as being revoked has been
-	// proposed, and is guaranteed to apply before the deletion of the lease's keys. The deletion
-	// then need not wait for that command, so the keys may be gone before l.record shows the mark
-	// (rule 8 in the package doc).
+	// markLeads means that the lease's keys may already be deleted, even if l.record does not show
+	// the revocation yet. It is set once the Raft command that marks the lease as being revoked is
+	// proposed, if that command is guaranteed to apply before the deletion of the keys. With that
+	// guarantee, the deletion does not wait for the command.
 	markLeads bool
 	// deleted is the revision at which the lease's keys were deleted, 0 for none.
 	deleted int64
@@ -100,9 +100,9 @@ type leaseChange struct {
 	// the lease does not exist, and must not be modified. The function returns its argument to
 	// change nothing, and nil to delete the lease.
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
-	// onLead may be set by the change function. It requests that the Raft command be ordered ahead
-	// of the shard's later writes, and is called if that order is guaranteed (see
-	// localShard.Start).
+	// onLead is optional, and the change function may set it. Setting it requests that this
+	// change's Raft command apply before any later write to the shard. onLead is called if the
+	// shard guarantees that order (see localShard.Start).
 	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
@@ -117,15 +117,17 @@ const (
 	MaxChanges       = 512
 	// tickInterval is how often the lessor checks for due leases.
 	tickInterval = 100 * time.Millisecond
-	// maxExpiriesPerTick limits the leases that expire in one tick, to 1,500 per second. That
-	// leaves capacity for other writes, and delays expiry by under a second per 1,000 leases that
-	// are due. maxMarked limits the number of leases that are being revoked at the same time.
+	// maxExpiriesPerTick limits how many leases expire per tickInterval. The resulting rate of
+	// 1,500 per second leaves capacity for other writes. It delays an expiry by less than a second
+	// for every 1,000 leases that are due. maxMarked limits the number of leases that are being
+	// revoked at the same time.
 	maxExpiriesPerTick = 150
 	maxMarked          = 1024
 	// maxCheckpoints limits the checkpoints in one tick, as in etcd.
 	maxCheckpoints = 1000
-	// A lease that is not renewed is checkpointed every TTL/checkpointFraction, within these
-	// bounds. A renewed lease is checkpointed after half of its TTL.
+	// A checkpoint writes a lease's remaining time to its record. The first checkpoint after a
+	// renewal is due after half of the TTL. Other checkpoints are TTL/checkpointFraction apart, but
+	// at least minCheckpointInterval and at most maxCheckpointInterval.
 	checkpointFraction    = 8
 	minCheckpointInterval = 2 * time.Second
 	maxCheckpointInterval = 5 * time.Minute

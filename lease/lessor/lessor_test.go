@@ -103,7 +103,7 @@ func (plainErrors) Ambiguous(cause error) error { return cause }
 
 // The race detector checks that the call does not read the result of its change, which another
 // goroutine still writes.
-func TestKeepAliveThatIsCanceledLeavesItsRenewalRunning(t *testing.T) {
+func TestCanceledKeepAliveStillRenewsLease(t *testing.T) {
 	s, l := agedLease(t)
 	s.env.Tenure = plainErrors{}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -175,8 +175,9 @@ func (r *revocation) finish(err error) {
 	close(r.done)
 }
 
-// endLocally deletes a revoked lease's keys while the command that marks the lease as being revoked
-// is still in flight, and then removes the record. See rule 8 in the package doc.
+// endLocally deletes a revoked lease's keys, and then removes its record. It does not first wait
+// for the Raft command that marks the lease as being revoked. That is safe, because the deletion is
+// in the same Raft log and applies only if that command has applied before it.
 func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 	s := r.s
 	ctx, cancel := context.WithTimeout(s.env.Ctx, localDeleteTimeout)
@@ -196,7 +197,8 @@ func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 }
 
 // drop removes the record of a lease that is being revoked and whose keys are deleted. Waiting
-// revoke calls return as soon as the removal is queued (rule 9 in the package doc).
+// revoke calls return as soon as the removal is queued. They need not wait longer, because clients
+// cannot tell the remaining record from a removed one.
 func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	s.mu.Lock()
 	l := s.mu.leases[id]
@@ -231,9 +233,9 @@ func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kv
 	return nil, s.await(ctx, done)
 }
 
-// awaitLeadingMarks waits for some in-flight Raft commands: those that mark a lease as being
-// revoked while its keys are already being deleted (see lease.markLeads). After it returns, every
-// lease whose keys may be gone is marked as being revoked in its record.
+// awaitLeadingMarks waits until the record of every lease whose keys may already be deleted shows
+// the revocation. The wait is needed because a local revocation deletes the keys while the Raft
+// command that marks the record is still in flight (see lease.markLeads).
 func (s *Lessor) awaitLeadingMarks(ctx context.Context) error {
 	var ids []int64
 	s.mu.Lock()

@@ -38,10 +38,9 @@ func (s *Lessor) hold(now time.Time) bool {
 	return standby
 }
 
-// take copies a lease from a migration's source cluster to this standby. Like Replica.History, the
-// call is valid only during the current migration session, which the auth version in c identifies.
-// take holds a latch on the lease's record until the change is applied, so that ending the session
-// waits for the change.
+// take copies a lease from a migration's source cluster to this standby. The call is valid only
+// during the current migration session, which c.Auth (an auth version) identifies. take latches the
+// lease's record until the change is applied, so the session cannot finish ending before then.
 func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	release, err := s.env.Exclude(ctx, keyspace.Key(keyspace.Lease(c.Id)))
 	if err != nil {
