@@ -10,10 +10,10 @@ import (
 // sent again after a lost response. Call Resendable on a state from before the first attempt. Pass
 // an up-to-date state to the returned function.
 //
-// The state remembers only the last maxRecent commands. So a missing ID proves that the command was
-// not applied only as long as the state still remembers the commands from before the first attempt.
-// Half of the capacity is kept in reserve for commands that are applied between the check and the
-// next attempt.
+// A resend is safe only if the state would detect it as a duplicate, and the state remembers only
+// the last maxRecent commands. So the function returns false once the first attempt could be
+// forgotten soon. It uses half of maxRecent as the limit, because more commands may be applied
+// between the check and the resend.
 func (s *State) Resendable(id uint64) func(now *State) bool {
 	return func(now *State) bool {
 		at := now.position(id)

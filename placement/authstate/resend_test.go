@@ -10,7 +10,7 @@ import (
 )
 
 // A command may be sent again only while the state would recognize it.
-func TestAuthCommandIsResendableOnlyWhileDuplicateIsDetectable(t *testing.T) {
+func TestAuthCommandMayBeResentOnlyWhileStateCanDetectDuplicates(t *testing.T) {
 	addRoles := func(s *State, firstID, n int) *State {
 		for id := firstID; id < firstID+n; id++ {
 			var err error
