@@ -105,11 +105,11 @@ const (
 	// ownerships are moved back.
 	overloadedFor = 30 * time.Second
 	underusedFor  = 10 * time.Minute
-	// underusedBelow is a fraction of the CPU threshold Settings.SpreadCPU. While the CPU
-	// utilization of the sequencer's member is below that fraction, the member counts as idle.
+	// The sequencer's member counts as idle while its CPU utilization is below underusedBelow times
+	// the overload threshold Settings.SpreadCPU.
 	//
-	// margin is how much lower another member's CPU utilization must be, compared with the
-	// sequencer's member, for that other member to take over shard ownerships.
+	// Another member may take over shard ownerships from the sequencer's member only if its CPU
+	// utilization is lower by at least margin.
 	underusedBelow = 0.5
 	margin         = 0.25
 	// idleWeight is the load that an idle shard's timers put on the owner, expressed as an
@@ -117,9 +117,9 @@ const (
 	idleWeight = 10
 	// readWeight is the cost of a read for the owner, relative to a write.
 	readWeight = 0.5
-	// The balancer starts to spread shard owners when some member's load has deviated from the mean
-	// by more than unevenFrom for the duration unevenFor. It stops when all loads are within
-	// evenFrom of the mean. unevenFrom and evenFrom are fractions of the mean.
+	// These constants control when the balancer spreads shard owners. It starts when a member's
+	// load has differed from the mean by more than 8% (unevenFrom) for 30 seconds (unevenFor). It
+	// stops when all loads are within 4% (evenFrom) of the mean.
 	unevenFrom = 0.08
 	unevenFor  = 30 * time.Second
 	evenFrom   = 0.04

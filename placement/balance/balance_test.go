@@ -113,7 +113,7 @@ func TestShardSplitsPerMinuteAreLimited(t *testing.T) {
 	require.Empty(t, c.run(b, 5*time.Minute), "switched off while it runs")
 }
 
-func TestIneligibleShardsAreNotSplit(t *testing.T) {
+func TestShardIsNotSplitIfBusyOwnerlessSmallOrHoldingOneKey(t *testing.T) {
 	for name, change := range map[string]func(*Shard){
 		"busy":             func(s *Shard) { s.Busy = true },
 		"no owner":         func(s *Shard) { s.Owner = 0 },
@@ -127,7 +127,7 @@ func TestIneligibleShardsAreNotSplit(t *testing.T) {
 	}
 }
 
-func TestSplitByLoadNeedsSustainedLoad(t *testing.T) {
+func TestShardIsSplitUnderSustainedLoadButNotAfterShortBursts(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	c.add(1, 10, 600)
 	// Short bursts of load must not cause a split.
@@ -278,7 +278,7 @@ func TestOwnersSpreadEvenlyOverLargeCluster(t *testing.T) {
 
 // With OwnersFollow on, the owners of shards that have no replica on the sequencer's member are
 // spread over the other members and stay there.
-func TestShardsWithoutReplicaOnSequencerGetEvenlySpreadOwners(t *testing.T) {
+func TestOwnersAreSpreadEvenlyIfSequencerHasNoReplicaOfTheirShards(t *testing.T) {
 	c, b := newCluster(5, defaults), New()
 	for range 10 {
 		c.add(1, 10, 100)

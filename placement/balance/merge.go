@@ -59,8 +59,9 @@ func (b *Balancer) coldLong(s Shard, o Observation) bool {
 	return cold && o.Now-since >= o.Settings.MergeAfter && b.eligible(s)
 }
 
-// canColocate reports whether two shards are on the same members, or the right shard's replicas can
-// be moved to the left shard's members without worsening their spread over zones.
+// canColocate reports whether two shards can have their replicas on the same members, which a merge
+// requires. That is the case if they already do. It is also the case if the right shard's replicas
+// can move to the left shard's members without becoming less evenly spread over zones.
 func canColocate(o Observation, left, right Shard) bool {
 	return len(left.Voters) == len(right.Voters) && left.Crowding <= right.Crowding && !slices.ContainsFunc(left.Voters, func(v uint64) bool {
 		return !slices.Contains(right.Voters, v) && !slices.ContainsFunc(o.Members, func(m Member) bool { return m.ID == v && m.Alive })

@@ -32,7 +32,7 @@ func TestSmallIdleAdjacentShardsAreMerged(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-func TestIneligibleShardsAreNotMerged(t *testing.T) {
+func TestShardsAreNotMergedIfLargeBusyOrUnableToShareMembers(t *testing.T) {
 	for name, spoil := range map[string]func(c *cluster){
 		"off":            func(c *cluster) { c.Settings.MergeSmall = false },
 		"warm":           func(c *cluster) { c.Shards[1].Writes = 2 },

@@ -42,9 +42,9 @@ func weight(s Shard) float64 { return s.Writes + readWeight*s.Reads + idleWeight
 // sequencerCanOwn reports whether the sequencer's member can own the shard.
 func sequencerCanOwn(o Observation, s Shard) bool { return slices.Contains(s.Voters, o.Sequencer) }
 
-// relieve moves shard ownerships off the sequencer's member after it has been short of CPU for a
-// while. It starts with the busiest shards for which another member has capacity, and stops when
-// the expected CPU use is below Settings.SpreadCPU.
+// relieve moves shard ownerships off the sequencer's member after that member has been short of CPU
+// for a while. It moves the busiest shards first, and skips shards for which no other member has
+// capacity. It stops when the member's expected CPU use is below Settings.SpreadCPU.
 func (b *Balancer) relieve(o Observation, most int) []Decision {
 	if !hasLasted(b.overloadedSince, o.Now, overloadedFor) {
 		return nil
@@ -75,9 +75,9 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		if len(decisions) == most || giver < o.Settings.SpreadCPU {
 			break
 		}
-		// Pick the voter with the lowest CPU use as the new owner. Before the transfer, its CPU use
-		// must be at least 25 percentage points (margin) below that of the sequencer's member.
-		// After the transfer, it must be less than 25 points above.
+		// Pick the voter with the lowest CPU use as the new owner. Its CPU use must now be at least
+		// 25 percentage points (margin) lower than that of the sequencer's member. The transfer
+		// also must not reverse the imbalance, by leaving the new owner 25 or more points higher.
 		share := perWeight * weight(s)
 		to := uint64(0)
 		for _, m := range s.Voters {
@@ -102,8 +102,9 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 	return decisions
 }
 
-// gather moves shard ownerships back to the sequencer's member after that member has been idle for
-// a long time. It stops once the member would no longer count as idle.
+// gather moves shard ownerships back to the sequencer's member after that member's CPU use has been
+// low for a long time. It stops once the added shards would raise the CPU use to the idle
+// threshold.
 func (b *Balancer) gather(o Observation, most int) []Decision {
 	if !hasLasted(b.underusedSince, o.Now, underusedFor) {
 		return nil
@@ -123,8 +124,9 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 		if b.returnable(o, s) {
 			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "the sequencer's member has been idle " +
 				"for a long time"})
-			// Estimate the added CPU use by attributing all of the member's current CPU use to its
-			// shards. This overestimates, which is the safe direction.
+			// Estimate how much CPU use the shard adds to the sequencer's member. Assume that the
+			// shards it already owns cause all of its current CPU use. This overestimates the cost,
+			// so the balancer moves too few shards rather than too many.
 			cpu += cpuOf(o, o.Sequencer) / max(total, 1) * weight(s)
 		}
 	}
@@ -236,8 +238,9 @@ func (b *Balancer) spread(o Observation, most int) []Decision {
 	return decisions
 }
 
-// best returns the ownership transfer that reduces the imbalance the most, from the most loaded
-// member for which any transfer helps. It updates the loads as if the transfer had finished.
+// best returns the next ownership transfer. It tries the overloaded members in descending order of
+// load, and stops at the first for which a transfer helps. For that member, it picks the transfer
+// that reduces the imbalance the most. It updates the loads as if the transfer had finished.
 func (p spreading) best() (Decision, bool) {
 	for _, from := range p.donors() {
 		var best Decision
@@ -247,9 +250,9 @@ func (p spreading) best() (Decision, bool) {
 			w := weight(s)
 			for _, m := range s.Voters {
 				to, alive := p.load[m]
-				// Transfer only if the current owner's load is above the mean, or the new owner's
-				// load is below the mean, by more than the tolerance evenFrom. Otherwise the gain
-				// is too small.
+				// Skip transfers that gain too little. Either the current owner's load must be well
+				// above the mean, or the new owner's load must be well below it. The required
+				// distance is evenFrom, a fraction of the mean.
 				if !alive || m == from || to+w >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue
