@@ -18,10 +18,10 @@ func (s *State) claim(c *kvdpb.Claim) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// serving applies the Serving command, with which a new owner starts working as the sequencer and
-// sets the end of its first revision window (the revisions that it may assign). Until then, the
-// window ends where the previous owner left it, and the next owner would continue from there. An
-// owner that never served therefore causes no gap in the revisions.
+// serving applies the Serving command, with which a new owner of the placement group starts working
+// as the sequencer. The command sets WindowEnd, the limit up to which the sequencer may assign
+// revisions. Until then, the limit stays where the previous owner left it. So an owner that fails
+// before it serves causes no gap in the revisions.
 func (s *State) serving(c *kvdpb.PlacementServing) *kvdpb.PlacementResult {
 	if c.GetWindowEnd() < s.WindowEnd {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is below %d", c.GetWindowEnd(), s.WindowEnd)
@@ -52,8 +52,9 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	if r := s.Own.ApplyRelease(c.GetEpoch()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_STALE, "release of epoch %d: %v", c.GetEpoch(), r)
 	}
-	// On a standby, WindowEnd tracks the revision that has been replicated from the source. That
-	// revision may have advanced since the release was proposed, so leave WindowEnd unchanged.
+	// On a standby, WindowEnd has a different meaning: it tracks how far the source cluster has
+	// been replicated. Replication may have advanced since this command was proposed, so leave
+	// WindowEnd unchanged.
 	if s.standby == nil {
 		s.WindowEnd = c.NextRevision
 	}
@@ -65,7 +66,7 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 // extendWindow sets WindowEnd, the limit up to which the sequencer may assign revisions. The
 // commands must arrive in the order in which the sequencer proposed them.
 //
-// A command may also lower the limit. extendWindow trusts that the lower limit is above all
+// A command may also lower the limit. extendWindow cannot check that the new limit is above all
 // assigned revisions, because only the sequencer knows which revisions it has assigned.
 func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	if c.GetEnd() <= s.compactRevision || c.GetEnd() <= FirstRevision {

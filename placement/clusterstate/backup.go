@@ -82,16 +82,17 @@ func (s *State) forgetBackup() {
 func (v *View) BackupID() uint64 { return v.backup.GetId() }
 
 // BackupStored returns the last revision that every continuous backup of this cluster is known to
-// have stored. ok is false if no history must be kept for a backup, because there is no backup or
-// because the history that the backup needs is already discarded.
+// have stored. ok is false if there is no backup. It is also false if the history that the backup
+// needs has already been discarded. In both cases, no history must be kept for a backup.
 func (v *View) BackupStored() (stored int64, ok bool) {
 	return backupStored(v.backup, v.Settings, v.HistoryFloor())
 }
 
 func backupStored(noted *kvdpb.NoteBackup, settings *kvdpb.ClusterSettings, floor int64) (stored int64, ok bool) {
-	// A tenant may be included in its host cluster's backup. Always count that backup, because the
-	// tenant's state does not show whether it has been turned off. If it has, the tenant keeps its
-	// history unnecessarily, but only once and only for maxBackupHold.
+	// A tenant may be included in its host cluster's backup. Always keep history for that backup,
+	// because the tenant's state does not show whether the backup is still enabled. After the
+	// backup is disabled, the tenant keeps history unnecessarily, once, for up to a day
+	// (maxBackupHold).
 	all := []int64{noted.GetIncluded().GetStored()}
 	if settings.GetBackupTarget() != "" {
 		all = append(all, noted.GetStored())

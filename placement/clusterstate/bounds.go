@@ -22,16 +22,17 @@ const (
 	// maxAlarms limits the number of active alarms, because a client can raise one for any member
 	// ID.
 	maxAlarms = 1024
-	// forcedWindow is used by --force-new-cluster, which skips a multiple of the revisions that the
-	// lost sequencer had reserved but not used. It assumes at least this many such revisions.
+	// --force-new-cluster skips revisions that the lost sequencer may have assigned. It bases the
+	// gap on the number of reserved but unused revisions. forcedWindow is the minimum that it
+	// assumes for that number.
 	forcedWindow = 256
 	// momentsInBlock is the number of revision timestamps in one storage record, not counting the
 	// record's first timestamp. maxTimeBlocks limits the number of such records.
 	momentsInBlock = 255
 	maxTimeBlocks  = 2048
-	// clockSmoothingMillis limits the backward clock steps that are hidden in revision timestamps.
-	// A timestamp that is earlier than the previous timestamp by less than this is recorded as
-	// equal to it.
+	// clockSmoothingMillis hides small backward steps of the clock in revision timestamps. If a new
+	// timestamp is earlier than the previous timestamp by less than this, the previous time is
+	// recorded again.
 	clockSmoothingMillis = 2000
 )
 
@@ -88,8 +89,8 @@ func outOfLevel0[N uint32 | uint64](name string, value *N, low, high N) error {
 	return fmt.Errorf("%s: %d is not between %d and %d, as a cluster at level 0 has it", name, *value, low, high)
 }
 
-// CheckProposal checks a command against this build's limits before the owner proposes it. Existing
-// values may stay as they are, even outside the limits.
+// CheckProposal checks a command against this build's limits before the command is proposed to
+// raft. A value that the command leaves unchanged is accepted even if it is outside the limits.
 func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 	switch c := cmd.GetCommand().(type) {
 	case *kvdpb.PlacementCommand_SetClusterSettings:

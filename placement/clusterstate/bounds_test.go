@@ -14,7 +14,7 @@ import (
 // At compatibility level 0, replicas must reject exactly the settings that kvd's first release
 // rejects. The limits are repeated here, so that this test fails if the level 0 limits are changed
 // along with a setting's current limits.
-func TestSettingLimitsAtCompatibilityLevel0MatchFirstRelease(t *testing.T) {
+func TestCompatibilityLevel0RejectsSameSettingValuesAsFirstRelease(t *testing.T) {
 	for name, bounds := range map[string][2]uint64{
 		"replicas": {1, 7}, "repair_after_seconds": {5, 7 * 24 * 3600}, "spread_owners_cpu": {10, 100}, "merge_after_seconds": {5, 7 * 24 * 3600},
 		"max_changes": {1, 64}, "max_splits_per_minute": {1, 600}, "max_merges_per_minute": {1, 600}, "max_transfers_per_minute": {1, 600},
@@ -60,7 +60,7 @@ func TestCheckProposalValidatesOnlyChangedSettings(t *testing.T) {
 
 // A member that runs kvd's first release does not know the setting raise-level, but preserves it as
 // an unknown protobuf field.
-func TestOlderReleasePreservesUnknownRaiseLevelSetting(t *testing.T) {
+func TestOlderReleasePreservesSettingThatItDoesNotKnow(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "raise-level", "off", false)
 	require.NoError(t, err)
 	b, err := proto.Marshal(next)

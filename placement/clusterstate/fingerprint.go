@@ -42,8 +42,9 @@ func (v *View) Hash() (uint64, error) {
 	return binary.BigEndian.Uint64(sum.Sum(nil)), err
 }
 
-// withoutErrorTexts replaces the error messages of recorded auth rejections with a constant, for
-// hashing. The messages come from etcd's Go module and may differ between its versions.
+// withoutErrorTexts prepares the auth state for hashing. The state records the error messages of
+// recently rejected commands, and this function replaces them with a constant. The messages come
+// from etcd's Go module, so they may differ between builds.
 func withoutErrorTexts(s *kvdpb.AuthState) *kvdpb.AuthState {
 	s.Recent = slices.Clone(s.Recent)
 	for i, o := range s.Recent {

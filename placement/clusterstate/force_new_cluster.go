@@ -11,14 +11,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// forcedWindows determines how many revisions --force-new-cluster skips. It is a multiple of the
-// revision window, the revisions that the sequencer had reserved but not used.
+// forcedWindows determines how many revisions --force-new-cluster skips: four times the number of
+// revisions that the lost sequencer had reserved but not used.
 //
-// The lost sequencer may have made one more reservation than the surviving log shows, of at most
-// four times the window's size. Those revisions must not be reused.
+// The surviving member's log may lack the sequencer's last reservation, which can be up to four
+// times that large. Revisions from that reservation must not be assigned again.
 //
-// Like the limits in bounds.go, this constant determines the effect of a log entry and must never
-// change.
+// This constant determines the effect of a log entry, so it must never change (see bounds.go).
 const forcedWindows = 4
 
 // forceNewCluster removes all members except the surviving member. That member's replicas become
@@ -50,9 +49,10 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	for _, d := range s.Shards {
 		s.setShard(Alone(d, me.Id))
 	}
-	// Hand key ranges to the new shards (children) of unfinished splits. This step comes last,
-	// because the steps above still change the descriptors of the parent shards. The map order does
-	// not matter, because no two of these children have the same parent.
+	// Finish the splits in progress, by moving key ranges from the parent shards to their new child
+	// shards. Do this only after all descriptors have been reduced to one replica, because that
+	// also changes the parents' descriptors. The map's iteration order does not matter, because a
+	// parent has at most one such child.
 	for _, d := range s.Shards {
 		s.activateChild(d)
 	}
@@ -84,9 +84,9 @@ func emptyOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	}
 }
 
-// abortCopies aborts the shard merges that are still copying the right shard's data into the left
-// shard. It is part of --force-new-cluster. Such a copy may hold writes that the right shard's only
-// surviving replica never received.
+// abortCopies is a step of --force-new-cluster. It aborts the shard merges that are still copying
+// the right shard's data into the left shard. Such a copy cannot be used, because it may hold
+// writes that the right shard's only surviving replica never received.
 func (s *State) abortCopies() {
 	for _, id := range slices.Sorted(maps.Keys(s.Shards)) {
 		if m := s.Shards[id].Merge; m.GetLeft() == id && m.GetPhase() == kvdpb.Merge_COPYING {
@@ -138,7 +138,8 @@ func Alone(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	began := slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == mine.Replica })
 	next.Replicas, next.Initial = []*kvdpb.Replica{mine}, nil
 	if began {
-		// If the replica has not started yet, it will bootstrap the raft group alone.
+		// The surviving replica is one of the shard's initial replicas, and may not have started
+		// yet. Make it the only initial replica, so that it bootstraps the raft group alone.
 		next.Initial = []*kvdpb.Replica{proto.CloneOf(mine)}
 	}
 	next.Seeded = slices.DeleteFunc(slices.Clone(d.Seeded), func(m uint64) bool { return m != member })

@@ -76,7 +76,7 @@ func TestForceNewClusterLeavesOneMemberWithAllShards(t *testing.T) {
 
 // The new shard of a split in progress becomes live if the surviving member already has its initial
 // copy of the data (seed). Otherwise the new shard waits until that member confirms a seed.
-func TestForceNewClusterCompletesSplitOnceSurvivorHasChildData(t *testing.T) {
+func TestForceNewClusterCompletesSplitOnceSurvivorHasDataOfNewShard(t *testing.T) {
 	for _, seeded := range []bool{true, false} {
 		s, members := threeMembers(t)
 		me := members[2].Id

@@ -47,8 +47,9 @@ const (
 	// history retention period.
 	momentsKept = 3 * 24 * 60 * 60
 	// These constants limit how much history is discarded at once, because garbage collecting
-	// versions costs more than writing them did. In one step, the oldest retained revision advances
-	// by at most stepMoments timestamps or 1/stepShare of all timestamps, whichever is more.
+	// versions costs more than writing them did. The limit is measured in revision timestamps. One
+	// step discards the history of at most 120 timestamps (stepMoments), or of 1/64 of all
+	// timestamps (stepShare) if that is more.
 	stepMoments = 120
 	stepShare   = 64
 )
@@ -56,10 +57,12 @@ const (
 // NextFloor returns the next value for the history floor, the oldest revision that replicas keep.
 // It returns the current floor if the floor should not rise.
 //
-// The floor depends on the age of revisions. That age is the sum of the intervals between all later
-// revision timestamps, so setting the clock back does not change it. Setting the clock forward
-// makes all earlier history look old. Most of that history is still kept for about the normal time,
-// because the floor rises only in limited steps.
+// The floor depends on the age of revisions, which is computed so that clock changes do little
+// harm:
+//   - Setting the clock back does not change a revision's age, because the age is the sum of the
+//     intervals between all later revision timestamps.
+//   - Setting the clock forward makes all earlier history look old. However, the floor rises only
+//     in limited steps, so most of that history is still kept for about the normal time.
 func (v *View) NextFloor(now time.Time) int64 {
 	floor := v.HistoryFloor()
 	if floor >= v.CompactRevision {

@@ -22,8 +22,8 @@ type historyScenario struct {
 	revision int64
 }
 
-// TestRetainedHistoryFollowsCompactionSettingsAndAlarms checks how much history is retained, on a
-// manual clock. The commands are:
+// TestHistoryRetentionObeysCompactionsSettingsAndNoSpaceAlarm checks how much history is retained,
+// on a manual clock. The commands are:
 //
 //	write minutes=M per-second=N  writes N revisions per second for M minutes
 //	idle minutes=M                lets M minutes pass without writes
@@ -32,7 +32,7 @@ type historyScenario struct {
 //	keep seconds=N                sets history-seconds
 //	full, room                    raises or clears the NOSPACE alarm
 //	at hh:mm:ss                   prints the revisions that were the newest at that time
-func TestRetainedHistoryFollowsCompactionSettingsAndAlarms(t *testing.T) {
+func TestHistoryRetentionObeysCompactionsSettingsAndNoSpaceAlarm(t *testing.T) {
 	p := &historyScenario{t: t, s: historyState(t), clock: time.Date(2026, 12, 23, 8, 0, 0, 0, time.UTC), revision: 10}
 	datadriven.RunTest(t, "testdata/history", func(t *testing.T, d *datadriven.TestData) string { return p.run(d) })
 }

@@ -108,9 +108,9 @@ func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 	want(t, invalid, do(s, &kvdpb.KeepHistory{Revision: 1_000_000, UnixMillis: 1}))
 }
 
-// TestRevisionTimestampsMatchReferenceListAfterTrimAndReload compares Times with a plain list, also
+// TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading compares Times with a plain list, also
 // after the history floor has risen and after the state was reloaded from records or a snapshot.
-func TestRevisionTimestampsMatchReferenceListAfterTrimAndReload(t *testing.T) {
+func TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
 	seed := rand.Uint64()
 	t.Log("seed", seed)

@@ -101,9 +101,9 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 	s.Elastic.Settings, s.Elastic.settingsVersion = p.GetSettings(), p.GetSettingsVersion()
 }
 
-// replicaID returns the ID that the next new member's replica of the placement group gets. Below
-// compatibility level 1, this may be the ID of a removed member's replica, which raft rejects. See
-// spent_replica_ids.go in package placement for the workaround.
+// replicaID returns the placement group replica ID for the next new member. Below compatibility
+// level 1, this may be the ID of a removed member's replica, which raft rejects. Package placement
+// works around that by using up such IDs with dummy members (see spent_replica_ids.go).
 func (s *State) replicaID() uint64 {
 	next := max(s.Elastic.NextReplica, 1)
 	for _, all := range []map[uint64]*kvdpb.Member{s.Members, s.Elastic.departing} {
@@ -233,8 +233,8 @@ func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 }
 
 // ForgetMember completes the removal of a member, once it has no shard replicas or tenant members
-// left. The state cannot show whether the member still has a replica of the placement group, so the
-// owner proposes this command only after it has removed that replica.
+// left. The member's replica of the placement group must be gone too, but the state does not record
+// that. So the sequencer proposes this command only after it has removed that replica.
 func (s *State) ForgetMember(c *kvdpb.ForgetMember) *kvdpb.PlacementResult {
 	if _, gone := s.Elastic.removed[c.GetId()]; gone {
 		return applied()

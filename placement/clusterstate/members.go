@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Needs reports whether the cluster could lose a quorum or data if a member that is being removed
-// stopped now. Other members that are being removed may stop too, so only the remaining members
-// count toward a quorum.
+// Needs reports whether a member that is being removed must keep running, because the cluster could
+// otherwise lose a quorum or data. Other members that are being removed do not count toward a
+// quorum, because they may stop too.
 func (v *View) Needs(member uint64) bool {
 	if v.Member(member) != nil {
 		return true // this view does not show the member's removal yet
@@ -58,7 +58,8 @@ func (v *View) Everybody() []uint64 {
 	return all
 }
 
-// Everybody is like View.Everybody.
+// Everybody returns the IDs of all members, including members that are being removed, in ascending
+// order.
 func (s *State) Everybody() []uint64 {
 	all := slices.AppendSeq(slices.Collect(maps.Keys(s.Members)), maps.Keys(s.Elastic.departing))
 	slices.Sort(all)

@@ -9,16 +9,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// order caches the descriptors of the live shards in key order. When only a few of many descriptors
-// change, inOrder then needs a copy of the list instead of a full sort.
+// order caches the descriptors of the live shards in key order. After a few descriptors have
+// changed, [State.inOrder] can update a copy of this list instead of sorting all descriptors again.
 type order struct {
 	// live is the sorted list, or nil before the first call of inOrder. It is never modified in
 	// place, because views share it.
 	live []*kvdpb.Descriptor
-	// count is the total number of descriptors at the last call of [State.inOrder], including those
-	// of shards that do not serve keys yet. The field "set" holds the IDs of the shards whose
-	// descriptors were modified after that call. Every descriptor that is written to storage counts
-	// as modified.
+	// These fields detect changes since the last call of [State.inOrder]. count is the number of
+	// descriptors at that call, including shards that did not serve keys yet. The field "set" holds
+	// the IDs of the shards whose descriptors have been modified since. Every descriptor that is
+	// written to storage counts as modified.
 	count int
 	set   map[uint64]struct{}
 }

@@ -67,16 +67,16 @@ func (m *Map) Len() int { return len(m.live) }
 // the slice.
 func (m *Map) Live() []*kvdpb.Descriptor { return m.live }
 
-// Seeding returns the new shards of splits in progress that do not serve keys yet, sorted by shard
-// ID. The caller must not modify the slice.
+// Seeding returns the shards that are being created by splits and do not serve keys yet, sorted by
+// shard ID. The caller must not modify the slice.
 func (m *Map) Seeding() []*kvdpb.Descriptor { return m.seeding }
 
-// All returns every shard by ID, including new shards of splits that do not serve keys yet. The
-// caller must not modify the map.
+// All returns every shard by ID. That includes shards that are being created by a split and do not
+// serve keys yet. The caller must not modify the map.
 func (m *Map) All() map[uint64]*kvdpb.Descriptor { return m.byID }
 
-// ByID returns the descriptor of a shard, or nil if there is none. It also finds the new shard of a
-// split that does not serve keys yet.
+// ByID returns the descriptor of a shard, or nil if there is none. It also finds a shard that is
+// being created by a split and does not serve keys yet.
 func (m *Map) ByID(shard uint64) *kvdpb.Descriptor { return m.byID[shard] }
 
 // SplitChild returns the shard that is being split off the given shard, as long as some replica of

@@ -76,8 +76,8 @@ func (s *State) refuseRebuild(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.Plac
 	return nil
 }
 
-// SoundMajority reports whether more than half of a shard's other voters are intact, as judged by
-// the function sound. The given replica is not counted.
+// SoundMajority reports whether more than half of a shard's voters, not counting the given replica,
+// are intact. It calls sound(member) to find out whether a member's replica is intact.
 func SoundMajority(d *kvdpb.Descriptor, replica uint64, sound func(member uint64) bool) bool {
 	rest, good := 0, 0
 	for _, o := range d.Replicas {
@@ -111,7 +111,8 @@ func Corrupt(alarms []*kvdpb.Alarm, shard, member uint64) bool {
 func (v *View) Corrupt(shard, member uint64) bool { return Corrupt(v.Alarms, shard, member) }
 
 // refuseCorrupt rejects a split or merge of a shard that has a corrupt replica. The operation would
-// pass that replica's data on to another shard, which no alarm would cover.
+// copy the corrupt data into another shard. The CORRUPT alarm does not list that shard, so the data
+// would then count as intact.
 func (s *State) refuseCorrupt(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	for _, r := range d.Replicas {
 		if Corrupt(s.Alarms, d.Shard, r.Member) {
@@ -152,9 +153,9 @@ func (s *State) rejoin(d *kvdpb.Descriptor, old *kvdpb.Replica) *kvdpb.Replica {
 	return &kvdpb.Replica{Member: old.Member, Replica: nextReplica(d), NonVoting: true, Joining: true, Rebuild: true}
 }
 
-// Rebuilds reports the progress of a rebuild on a member. old is the ID of the replica that is
-// being rebuilt. going is true while the rebuild is in progress. replica is the ID of the new
-// replica once it votes, and 0 otherwise.
+// Rebuilds reports the progress of rebuilding a member's replica of a shard. The parameter "old" is
+// the ID of the replica that is being replaced. The result "going" is true while the rebuild is in
+// progress. The result "replica" is the ID of the new replica once it is a voter, and 0 until then.
 func Rebuilds(d *kvdpb.Descriptor, member, old uint64) (replica uint64, going bool) {
 	r := replicaOn(d, member)
 	switch {

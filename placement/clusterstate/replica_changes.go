@@ -9,19 +9,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A replica change is a state machine whose phases are the replica's flags in the descriptor. The
-// shard's owner drives it from these flags and raft's membership, so it resumes wherever it
-// stopped:
+// A replica change adds or removes one replica of a shard. The replica's flags in the descriptor
+// record the current phase. The shard's owner derives each step from these flags and from raft's
+// membership, so an interrupted change resumes where it stopped. The phases are:
 //
 //	joining           AddReplica applied. The owner adds the replica to the raft
 //	                  group as non-voting, waits until it has caught up, and makes
-//	                  it vote. RemoveReplica gives it up until then.
-//	(no flag)         PromoteReplica applied: it votes. In the same entry the
-//	                  replica that it replaces begins to leave.
-//	leaving           RemoveReplica applied, the point of no return. The owner takes
-//	                  it out of the raft group; if that is the owner itself, it
-//	                  hands over first.
-//	(not listed)      DropReplica applied: its member removes the data.
+//	                  it a voter. Until then, RemoveReplica cancels the addition.
+//	(no flag)         PromoteReplica applied. The replica is a voter. The same entry
+//	                  marks the replica that it replaces as leaving.
+//	leaving           RemoveReplica applied, the point of no return. The owner
+//	                  removes the replica from the raft group. If the replica is
+//	                  the owner, it first transfers its ownership.
+//	(not listed)      DropReplica applied. The replica's member deletes the data.
 //
 // A rebuild (see rebuildReplica) goes through leaving and then joining on the same member.
 //
@@ -30,9 +30,9 @@ import (
 // Changing returns the replica whose change is in progress; nil if none is.
 func Changing(d *kvdpb.Descriptor) *kvdpb.Replica { return d.Changing() }
 
-// splitting reports whether a shard has a split in progress, that is, whether some replica of its
-// new child shard still lacks the initial copy of the data. Only the shard's current replicas can
-// create those copies.
+// splitting reports whether a shard has a split in progress. A split is in progress until every
+// replica of the new child shard has its initial copy of the data. Until then, the parent shard
+// must keep its replicas, because only they can create those copies.
 func (s *State) splitting(shard uint64) bool {
 	for _, d := range s.Shards {
 		if d.Parent == shard && (d.Phase == kvdpb.Descriptor_SEEDING || !s.seeded(d)) {
@@ -84,8 +84,8 @@ func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	return d, nil
 }
 
-// refuseChange rejects a replica change if the shard has another operation in progress. The
-// argument except names a replica whose own change in progress is ignored.
+// refuseChange rejects a replica change if the shard has another operation in progress. If the
+// parameter "except" is not nil, a change in progress on that replica does not count.
 func (s *State) refuseChange(d *kvdpb.Descriptor, except *kvdpb.Replica) *kvdpb.PlacementResult {
 	if r := d.Changing(); r != nil && r != except {
 		return busyChanging(d, r)
@@ -191,8 +191,9 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	}
 	next := cloneForReplicaChange(d)
 	r = next.ReplicaByID(c.Replica)
-	// A rebuild replaces the old replica with a new replica. If the new replica is removed while it
-	// is still joining, clear the Rebuild flag, so that it is not replaced again.
+	// The Rebuild flag means that a replica is recreated after its removal. If r is still joining,
+	// it is already the recreated replica. Clear the flag in that case, so that removing r ends the
+	// rebuild instead of restarting it.
 	r.Rebuild = r.Rebuild && !r.Joining
 	r.Joining, r.Leaving, r.Replaces = false, true, 0
 	s.setShard(next)

@@ -3,8 +3,8 @@ package clusterstate
 import "github.com/kvd-io/kvd/internal/replication"
 
 // WantedReplicas returns the replication factor, limited by the number of members that can hold a
-// replica. A member that has never started (it has no name yet) counts only if it was already
-// assigned a replica. That is the case for a tenant's initial members.
+// replica. A member that has never started does not count, unless a replica is already assigned to
+// it. A tenant's initial members, for example, get their replicas before they start.
 func (v *View) WantedReplicas() int {
 	places, voters := 0, 0
 	for _, m := range v.Members {
@@ -40,9 +40,9 @@ func (v *View) defaultReplicas(voters int) int {
 	case len(v.Departing)+len(v.removed) == 0:
 		return DefaultReplicas
 	}
-	// A cluster that has shrunk from five voters to four keeps four replicas per shard. If it
-	// dropped to three, replacing one of five members would delete an intact replica of every shard
-	// and then copy it again.
+	// A cluster that has shrunk from five voters to four keeps four replicas per shard, instead of
+	// dropping to three. This happens temporarily whenever one of five members is replaced.
+	// Dropping to three would delete an intact replica of every shard, only to copy it again later.
 	kept := 0
 	for _, r := range first.Replicas {
 		if r.Rebuild || !r.Joining && !r.Leaving {

@@ -13,7 +13,7 @@ import (
 
 // A cluster that is restored from a snapshot file starts with the file's revision, compaction
 // revision, users and roles.
-func TestRestoredClusterStartsWithSnapshotRevisionsAndUsers(t *testing.T) {
+func TestRestoredClusterTakesRevisionsAndUsersFromSnapshot(t *testing.T) {
 	c, err := Bootstrap("a=http://127.0.0.1:1", "t", nil)
 	require.NoError(t, err)
 	in := proto.CloneOf(c.Init)

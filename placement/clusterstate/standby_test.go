@@ -108,7 +108,7 @@ func TestStandbyProgressesFromInitialCopyToCutover(t *testing.T) {
 }
 
 // A replication process that was replaced by another one cannot resume automatically.
-func TestStandbyRejectsResumeByReplicatorThatWasReplaced(t *testing.T) {
+func TestReplacedMigrationProcessCannotResumeReplicationToStandby(t *testing.T) {
 	s := freshState(t)
 	from := func(feeder uint64, again bool) *kvdpb.StandbyCommand {
 		return &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: &kvdpb.StandbyFollow{Source: 5, Feeder: feeder, Again: again}}}
@@ -125,7 +125,7 @@ func TestStandbyRejectsResumeByReplicatorThatWasReplaced(t *testing.T) {
 
 // The revision up to which a standby has replicated is changed neither by a sequencer's Release
 // with an outdated revision nor by a new sequencer.
-func TestStandbyRevisionSurvivesSequencerChange(t *testing.T) {
+func TestStandbyKeepsReplicationProgressWhenSequencerChanges(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, follow(5)))
 	want(t, none, do(s, advance(1, 1, 20)))

@@ -59,9 +59,9 @@ type State struct {
 	lastTenant uint32
 	usedPorts  portSet
 	Own        ownership.State
-	// released is the last Release command, which holds the previous sequencer's last response to
-	// each member. The next sequencer needs those responses to answer retries, so the command is
-	// kept until that sequencer serves.
+	// released is the Release command with which the previous sequencer gave up its role. The
+	// command holds that sequencer's last response to each member, which the next sequencer needs
+	// to answer retries. It is kept until the next sequencer serves.
 	released *kvdpb.PlacementRelease
 	// Auth holds the users and roles. It is never nil.
 	Auth *authstate.State

@@ -169,7 +169,7 @@ func TestShardIDOfAbortedSplitIsNeverReused(t *testing.T) {
 	require.Greater(t, next.Shard, child.Shard, "an id is never used again")
 }
 
-func TestNonVotingReplicasDoNotCountTowardSplitMajority(t *testing.T) {
+func TestShardSplitIgnoresNonVotingReplicasWhenCountingMajority(t *testing.T) {
 	s := NewState()
 	in := testInit(t, 4)
 	in.Shards[0].Replicas = append(in.Shards[0].Replicas, &kvdpb.Replica{Member: 4, Replica: 9, NonVoting: true})

@@ -13,8 +13,8 @@ func (s portSet) has(position uint32) bool {
 	return int(position/8) < len(s) && s[position/8]&(1<<(position%8)) != 0
 }
 
-// with returns a set that also contains position. It returns s unchanged if position is 0 (no port)
-// or too large for a port.
+// with returns the set with one more port, identified by its position in the --tenant-ports flag.
+// It returns s unchanged if position is 0 (no port) or is too large.
 func (s portSet) with(position uint32) portSet {
 	if position == 0 || position > math.MaxUint16 || s.has(position) {
 		return s
@@ -24,7 +24,8 @@ func (s portSet) with(position uint32) portSet {
 	return next
 }
 
-// TenantPortWasUsed reports whether a tenant has given up the port at this position in
-// --tenant-ports. Clients of that tenant may still connect to the port. The result may also be true
-// for a port that a tenant still holds. The cluster records this from compatibility level 5 on.
+// TenantPortWasUsed reports whether a tenant has previously used a port, so that clients of that
+// tenant may still connect to it. position is the port's position in --tenant-ports. The result may
+// also be true for a port that is still in use. The cluster records used ports from compatibility
+// level 5 on.
 func (v *View) TenantPortWasUsed(position uint32) bool { return v.usedPorts.has(position) }

@@ -35,7 +35,7 @@ func edited(t *kvdpb.Tenant, edit func(*kvdpb.Tenant)) *kvdpb.Tenant {
 	return next
 }
 
-func TestTenantsRequireCompatibilityLevel(t *testing.T) {
+func TestCreatingTenantIsRejectedBelowCompatibilityLevel4(t *testing.T) {
 	s := historyState(t)
 	c := &kvdpb.ChangeTenants{Put: []*kvdpb.Tenant{newTenant(s, "a")}}
 	require.ErrorContains(t, CheckProposal(s.View(nil, 1), Command(c)), "require level 4")
@@ -96,7 +96,7 @@ func TestTenantMemberIdentityIsImmutable(t *testing.T) {
 	require.Nil(t, SeatOf(nil, 1))
 }
 
-func TestHostRemovalWaitsForItsTenantMembers(t *testing.T) {
+func TestHostRemovalCompletesOnlyAfterItsTenantMembersAreRemoved(t *testing.T) {
 	s := tenantState(t)
 	added := s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 7, PeerUrls: []string{"http://seven:1"}}})
 	require.Zero(t, added.Rejection)
@@ -128,7 +128,7 @@ func TestTenantsArePersisted(t *testing.T) {
 	require.True(t, proto.Equal(s.Proto(), loaded.Proto()))
 }
 
-func TestNewTenantStartsAtCompatibilityLevelOfItsRecord(t *testing.T) {
+func TestNewTenantStartsAtCompatibilityLevelChosenAtCreation(t *testing.T) {
 	birth, err := TenantBirth(newTenant(tenantState(t), "a"), [][]byte{[]byte("m")})
 	require.NoError(t, err)
 	birth.Init.Revision, birth.Init.CompactRevision = 9, 5

@@ -61,9 +61,9 @@ func (t Times) Newest() (newest Moment, ok bool) {
 	return newest, true
 }
 
-// Of returns the first timestamp whose revision is at or above the given revision. That timestamp
-// shows when the revision was created. ok is false if the revision is below the first or above the
-// last recorded timestamp.
+// Of returns the timestamp that shows when a revision was created. Not every revision has its own
+// timestamp, so Of returns the first timestamp at or after that revision. ok is false if the
+// revision is outside the range that the timestamps cover.
 func (t Times) Of(revision int64) (first Moment, ok bool) {
 	i := sort.Search(len(t.blocks), func(i int) bool { return t.blocks[i].Revision > revision })
 	if i == 0 {
@@ -79,8 +79,9 @@ func (t Times) Of(revision int64) (first Moment, ok bool) {
 	return first, false
 }
 
-// At returns the timestamps whose revision was the newest at the given time. There can be several
-// if the clock was set back. There is none if the time precedes the first timestamp.
+// At finds the revision that was the newest at the given time, and returns its timestamp. It may
+// return several timestamps if the clock was set back, so that the same time occurred more than
+// once. It returns none if the time precedes the first timestamp.
 func (t Times) At(unixMillis int64) (at []Moment) {
 	var before Moment
 	for m := range t.All() {

@@ -9,15 +9,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The voters of the placement group are chosen when members join, leave or publish their zone. A
-// member never loses its vote, because raft cannot demote a voter. That leaves three ways to spread
-// the voters over zones: choosing which members become voters, leaving members non-voting although
-// there are fewer than MaxVoters, and exceeding MaxVoters. Zones exist from compatibility level 4
-// on.
+// The voters of the placement group are chosen when members join, leave or publish their zone.
+// Zones exist from compatibility level 4 on.
+//
+// Raft cannot demote a voter, so a member never loses its vote. That leaves three ways to spread
+// the voters over zones:
+//   - Choose which members become voters.
+//   - Leave members non-voting, even if the group has fewer than MaxVoters voters.
+//   - Let the group have more than MaxVoters voters.
 
-// maxZoneVoters is the maximum number of voters in the placement group. The group grows beyond
-// MaxVoters (five) only if one zone has too many voters. Eleven lets six voters in other zones
-// outvote five in one zone. [State.Apply] uses this limit, so it must never change (see bounds.go).
+// maxZoneVoters is the hard limit on the number of voters in the placement group. The group
+// normally has at most five (MaxVoters). It gets more only to keep its quorum when a zone is lost.
+// In the worst case, five voters share a zone, and six more are needed in other zones. The value
+// determines the effect of log entries, so it must never change (see bounds.go).
 const maxZoneVoters = 11
 
 // assignVotes makes members voters of the placement group while the group has room for more voters.
@@ -84,7 +88,8 @@ func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
 			best = len(chosen)
 		}
 		if n >= MaxVoters {
-			// Votes beyond MaxVoters only serve to balance zones, so skip members without a zone.
+			// The group exceeds MaxVoters only to spread its voters over zones. A member without a
+			// zone does not help with that, so skip it.
 			waiting = slices.DeleteFunc(waiting, func(m *kvdpb.Member) bool { return m.Zone == "" })
 		}
 		if len(waiting) == 0 || n >= maxZoneVoters || n >= MaxVoters && best >= 0 {
