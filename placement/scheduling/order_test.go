@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestShardOrderStaysSortedAndViewsImmutable applies random splits, aborts and owner changes. It
-// checks that the incrementally maintained shard order matches a full sort, and that views returned
-// earlier do not change.
-func TestShardOrderStaysSortedAndViewsImmutable(t *testing.T) {
+// TestShardListStaysSortedAndEarlierSnapshotsDoNotChange applies random splits, aborts and owner
+// changes. It checks that the incrementally maintained shard order matches a full sort, and that
+// views returned earlier do not change.
+func TestShardListStaysSortedAndEarlierSnapshotsDoNotChange(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := evenState(t, 3, rapid.IntRange(1, 40).Draw(rt, "shards"))
 		type given struct {

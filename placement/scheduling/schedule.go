@@ -64,9 +64,9 @@ const (
 	// must download and write a copy of each shard.
 	maxIncoming = 4
 	// changesMembers scales the limit on concurrent replica changes with the cluster's size. For
-	// every eight members, Settings.MaxChanges changes may run at a time. Changes on different
-	// members are independent, and a fixed limit would make a rebuild slower the larger the cluster
-	// is.
+	// every eight members, Settings.MaxChanges changes may run at a time. This is safe because
+	// changes on different members are independent. With a fixed limit, rebuilds would take longer
+	// in larger clusters.
 	changesMembers = 8
 )
 
@@ -239,8 +239,8 @@ func (s *Plan) repairShard(p *repairCandidate) {
 			s.remove(p.Descriptor, p.gone)
 		}
 	case p.staying < s.target && to != nil:
-		// If the shard has a replica on a removed member, that replica is dropped once the new
-		// replica has become a voter.
+		// Add a replica. If the shard still has a replica on a removed member (p.departing), the
+		// new replica replaces it. The old replica is dropped once the new replica is a voter.
 		s.add(p.Descriptor, to, p.departing)
 	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)):
 		s.remove(p.Descriptor, p.departing)
@@ -249,9 +249,9 @@ func (s *Plan) repairShard(p *repairCandidate) {
 	}
 }
 
-// survives reports whether the shard can remove the replica r, whose member is down. The removal
-// needs a running majority of all the shard's replicas, with r included in the total. Without that
-// majority, the shard has to wait until r's member returns.
+// survives reports whether the shard has the quorum to remove the replica r, whose member is down.
+// A majority of the shard's replicas must be running, where r still counts toward the total.
+// Otherwise the shard has to wait until r's member returns.
 func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	up := 0
 	for _, o := range d.Replicas {
@@ -262,10 +262,12 @@ func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return up > len(d.Replicas)/2
 }
 
-// pickReceiver chooses the member that gets a new replica of the shard. out is the replica to be
-// replaced, and may be nil. The choice is the least loaded member in the zones with the fewest of
-// the shard's replicas. If all members in those zones are already receiving maxIncoming replicas,
-// it returns nil instead of using a worse zone, because that condition is temporary.
+// pickReceiver chooses the member that gets a new replica of the shard. The parameter "out" is the
+// replica to be replaced, or nil.
+//
+// It prefers the zones with the fewest of the shard's replicas, and picks the least loaded member
+// there. It returns nil if all members in those zones are busy receiving other replicas
+// (maxIncoming). They will be free soon, so waiting is better than using another zone.
 func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
 	fewest := len(d.Replicas) + 1
 	for _, st := range s.receivers {
