@@ -37,9 +37,9 @@ func (p *Plan) bounds(t *kvdpb.Tenant) (low, high int) {
 	return p.Wanted(), min(max(p.replicas, Seats), replication.Large)
 }
 
-// surplus takes the hosts that run a tenant's members, and returns the index of the host whose
-// tenant member should be removed. It picks the most loaded host in the zones that have the most of
-// these hosts.
+// surplus chooses which of a tenant's members to remove. hosts lists the hosts of those members,
+// and the result is an index into that list. surplus prefers the zone with the most of the tenant's
+// members, and then the most loaded host.
 func (p *Plan) surplus(hosts []Host) int {
 	crowd := func(h Host) int { return max(inZone(hosts, h), 1) }
 	return slices.Index(hosts, slices.MaxFunc(hosts, func(a, b Host) int {

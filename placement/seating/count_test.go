@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestTenantMemberCountFollowsReplicaCount(t *testing.T) {
+func TestTenantGrowsAndShrinksWithReplicaCountOfHostCluster(t *testing.T) {
 	for _, row := range []struct {
 		why, hosts, seats, want string
 		replicas                int

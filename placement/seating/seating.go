@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// Seats is the number of members of a tenant, unless its host cluster has five replicas.
+	// Seats is the usual number of members of a tenant. A tenant gets five members instead if its
+	// host cluster keeps five replicas per shard.
 	Seats = 3
 	// maxConcurrentChanges limits how many tenants change their members at the same time.
 	maxConcurrentChanges = 32
@@ -35,8 +36,9 @@ type Plan struct {
 	tenants []*kvdpb.Tenant
 	// load counts the tenant members on each host, without the members that are leaving.
 	load map[uint64]int
-	// replicas is the number of replicas per shard in the host cluster. scales is true if the
-	// default for that number rises as the host cluster gains members (see package replication).
+	// replicas is the number of replicas per shard in the host cluster. scales is true if the host
+	// cluster's default replica count grows from three to five once five members vote (see package
+	// replication).
 	replicas int
 	scales   bool
 }
@@ -84,9 +86,9 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	return seats
 }
 
-// best chooses a host for one more tenant member, among the hosts for which may returns true.
-// beside lists the hosts of the tenant's other members. best prefers the zone that has the fewest
-// of those hosts, and then the host with the fewest tenant members.
+// best chooses the host for a tenant's next member. It considers only hosts for which may(host)
+// returns true. The parameter "beside" lists the hosts that run the tenant's other members. The
+// zone with the fewest of those members wins. Ties go to the host with the fewest tenant members.
 func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
 	for _, h := range p.hosts {
 		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
@@ -172,10 +174,12 @@ func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	})
 }
 
-// vacates reports whether one of the tenant's members is being removed from a running host.
-// Afterward, that host can take over from a lost host (one that has been down for too long).
-// However, the tenant does not remove a running member while it still has a member on a lost host.
-// So the caller must remove the member on the lost host first.
+// vacates reports whether one of the tenant's members is being removed from a running host. That
+// host will then be free to replace a lost host (a host that has been down for too long).
+//
+// The caller must not wait for that removal to finish. A tenant does not remove a running member
+// while it still has a member on a lost host. So the caller must remove the member on the lost host
+// first.
 func (p *Plan) vacates(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool {
 		h, known := p.host(s.Host)
@@ -201,8 +205,9 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		}
 		h, stays := p.host(seat.Host)
 		if stays && h.Lost {
-			// Keep the member on the lost host if no other host can replace it, or if the tenant
-			// has no quorum. Without quorum, a tenant can only wait for its hosts to return.
+			// The host is lost: it has been down for too long. Keep the tenant's member there
+			// anyway if no other host can replace it, or if the tenant has no quorum. Without
+			// quorum, a tenant can only wait for its hosts to return.
 			_, replaceable := p.spare(t, nil)
 			replaceable = replaceable || p.vacates(t)
 			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))
