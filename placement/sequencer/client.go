@@ -70,12 +70,13 @@ type Client struct {
 	// waiter's channel. Then the caller owns the waiter and returns it to the pool. The waiter of a
 	// canceled caller is not reused.
 	waiters sync.Pool
-	// Waiting counts the callers that wait for a response on [MainLane]. While it is not zero, new
-	// local callers must not call the sequencer directly, because they would overtake the waiting
-	// callers.
+	// Waiting counts the callers that are waiting for revisions, or for the current revision, on
+	// [MainLane]. While the count is above zero, new callers must queue too, even if the sequencer
+	// runs on this member. Otherwise they would overtake the waiting callers.
 	Waiting atomic.Int64
-	// Quorum is set if reads use a quorum instead of a lease. The client then does not pipeline
-	// requests for the current revision (see readings).
+	// Quorum is set if the sequencer confirms reads with a quorum instead of relying on its lease.
+	// The client then sends one request for the current revision at a time, instead of pipelining
+	// them.
 	Quorum bool
 	// clock replaces time.Now in tests.
 	clock func() time.Time
@@ -126,8 +127,8 @@ type waiter struct {
 	// n is the number of revisions to assign. Zero requests the current revision instead.
 	n      int64
 	offset int64
-	// auth is the auth version at which the caller's permissions were checked. It matters only if n
-	// > 0.
+	// auth is the version of the users and roles against which the caller's permissions were
+	// checked. It matters only if the caller requests new revisions.
 	auth uint64
 	done chan outcome
 }
@@ -156,9 +157,9 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	}
 }
 
-// admit queues a caller and returns its waiter. A request for the current revision goes to the
-// pipelined path (see readings) if that path is available. All other requests go to the queue of
-// lane l.
+// admit queues a caller and returns its waiter. If possible, a request for the current revision is
+// pipelined: it does not wait for earlier messages to be answered (see type readings). All other
+// requests join the queue of the message stream l.
 func (c *Client) admit(l Lane, n int64, auth uint64) (*waiter, error) {
 	if l == ProbeLane {
 		defer c.stopReadings()
@@ -170,7 +171,8 @@ func (c *Client) admit(l Lane, n int64, auth uint64) (*waiter, error) {
 	return c.enqueue(l, n, auth)
 }
 
-// enqueue puts a caller into the queue, and sends a message if none is in progress.
+// enqueue adds a caller to the queue of the message stream l. If that stream has no message in
+// flight, enqueue sends the caller's request to the sequencer immediately.
 func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 	if n < 0 || n > MaxAllocate {
 		return nil, fmt.Errorf("placement: allocation of %d revisions", n)
@@ -201,10 +203,12 @@ func (c *Client) newWaiter(n int64, auth uint64) *waiter {
 	return w
 }
 
-// countLocked adds n to c.Waiting, the number of waiting callers, if l is the main lane. A caller
-// is subtracted as soon as its response is delivered, even if its goroutine has not run yet.
-// Otherwise c.Waiting would never reach zero under heavy load, and callers may call a local
-// sequencer directly only while it is zero.
+// countLocked adds n to c.Waiting, the number of waiting callers. It does nothing unless l is
+// [MainLane].
+//
+// Subtract a caller as soon as its response is delivered, without waiting for its goroutine to run.
+// Otherwise c.Waiting would never reach zero under heavy load. That would disable the fast path
+// that calls a local sequencer directly.
 func (c *Client) countLocked(l Lane, n int) {
 	if l == MainLane {
 		c.Waiting.Add(int64(n))
@@ -230,8 +234,9 @@ func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	}
 }
 
-// nextLocked batches the queued callers into a new message, unless one is in flight, and reports
-// whether it did. All callers in a batch that request revisions have the same auth version.
+// nextLocked batches the callers that are queued on the message stream l into a new message. It
+// returns false if no caller is queued or a message is still in flight. Callers that request new
+// revisions share a message only if they have the same auth version.
 func (c *Client) nextLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if ls.busy || len(ls.queue) == 0 {
@@ -260,8 +265,8 @@ func (c *Client) nextLocked(l Lane) bool {
 	return true
 }
 
-// drive sends the current batch of requests on lane l to the sequencer. As long as the responses
-// are synchronous, it continues with the following batches.
+// drive sends the current batch of requests on the message stream l to the sequencer. A sequencer
+// on this member may respond immediately, in which case drive continues with the next batch.
 func (c *Client) drive(l Lane) {
 	for {
 		target, epoch := c.target()
@@ -301,9 +306,9 @@ func (c *Client) drive(l Lane) {
 }
 
 // probeRetryFactor multiplies the retry timeout (Client.RetryAfter) for probes, which are requests
-// for the sequencer's clock. Probes need a longer timeout, because a retry discards the response to
-// the earlier attempt. With a short timeout, every response from a slow sequencer would be
-// discarded.
+// for the time on the sequencer's clock. After the client resends a probe, it ignores the response
+// to the earlier attempt. So if the timeout were shorter than the sequencer's response time, no
+// probe would ever succeed.
 const probeRetryFactor = 4
 
 func (c *Client) retryAfter(l Lane) time.Duration {
@@ -361,7 +366,8 @@ func (c *Client) armLocked(l Lane, d time.Duration) {
 	ls.timer.Reset(d)
 }
 
-// resend sends the unanswered message on lane l to the sequencer again, if there is one.
+// resend sends the unanswered message of the message stream l to the sequencer again, if there is
+// such a message.
 func (c *Client) resend(l Lane) {
 	select {
 	case <-c.Closed:
@@ -376,8 +382,8 @@ func (c *Client) resend(l Lane) {
 	}
 }
 
-// prepareResendLocked prepares the message in flight on lane l to be resent. It returns false if no
-// message is in flight.
+// prepareResendLocked prepares the unanswered message of the message stream l to be resent. It
+// returns false if there is no such message.
 func (c *Client) prepareResendLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if !ls.busy {
@@ -447,8 +453,9 @@ func (c *Client) Answer(a *Answer) {
 }
 
 // answerFrom processes a response from the sequencer, and reports whether the client has a message
-// to send now. The parameter "known" is the newest sequencer epoch that the client knows. A
-// redirect is followed immediately only if it names a later epoch.
+// to send now. The parameter "known" is the newest sequencer epoch that the client knows. If the
+// response redirects to a sequencer of a later epoch, the client follows it immediately. After any
+// other redirect, the client backs off first.
 func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]
@@ -467,8 +474,8 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		c.backOffLocked(a.lane)
 		return false
 	case a.verdict == notServing && a.lane == MainLane:
-		// The sequencer is not serving yet. Callers on the main lane must wait until it is, so
-		// retry after a backoff.
+		// The sequencer is not serving yet. Requests for revisions must wait until it is, so retry
+		// after a backoff.
 		defer c.mu.Unlock()
 		c.backOffLocked(a.lane)
 		return false
@@ -500,8 +507,9 @@ func (a *Answer) outcomeFor(w *waiter) outcome {
 	case a.verdict == refused && w.n > 0:
 		return outcome{err: ownership.ErrOldAuth}
 	case a.verdict == refused:
-		// The sequencer assigned no revisions to this batch of callers. So do not add w.offset, the
-		// position of this caller's revisions within the batch.
+		// This caller only asked for the current revision, which a rejection also carries. Do not
+		// add w.offset, the number of revisions that earlier callers in the batch requested,
+		// because the sequencer assigned none of them.
 		g.First = a.first
 	}
 	if w.n == 0 {

@@ -38,7 +38,8 @@ type SequencerHost struct {
 	Renew, Extend func()
 }
 
-// coreIncarnation is the incarnation used in all requests to a SequencerCore.
+// coreIncarnation is the incarnation (the ID of one run of a member) that every simulated member
+// sends in its requests to a SequencerCore.
 const coreIncarnation = 1
 
 // NewSequencerCore returns a SequencerCore for the simulated process with the given member ID,
@@ -82,9 +83,9 @@ func (c *SequencerCore) Try(count int64) (first int64, ok bool) {
 	return g.First, ok && err == nil
 }
 
-// Renewal starts a lease renewal. Call it before a ReadIndex, and call end afterward with whether
-// the ReadIndex succeeded. end reports whether another renewal is needed immediately. ok is false
-// if there is nothing to renew.
+// Renewal starts a renewal of the sequencer's lease. Call it before a ReadIndex. Afterward, call
+// the returned function "end", and pass true if the ReadIndex succeeded. That function reports
+// whether another renewal is needed immediately. ok is false if there is nothing to renew.
 func (c *SequencerCore) Renewal() (end func(proven bool) (again bool), ok bool) {
 	r, ok := c.seq.RenewBegin()
 	return func(proven bool) bool { return c.seq.RenewEnd(r, proven) }, ok

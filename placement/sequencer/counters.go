@@ -6,8 +6,8 @@ import (
 
 // Counters holds a node's monotonically increasing metrics.
 type Counters struct {
-	// Claims counts this process's applied claims of the placement group's ownership. Rejected
-	// counts its failed proposals to change the ownership or the revision window.
+	// Claims counts how often this process has become the owner of the placement group. Rejected
+	// counts its failed proposals to change the owner or the number of reserved revisions.
 	Claims, Rejected atomic.Uint64
 	// Renewals and RenewalFailures count the successful and failed renewals of the sequencer's
 	// lease.

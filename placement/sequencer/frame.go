@@ -99,7 +99,8 @@ type Leave struct {
 	Incarnation uint64
 }
 
-// Take asks a member to take over the placement group, whose owner has released Epoch.
+// Take is a message that asks a member to become the leader of the placement group. Epoch is the
+// epoch of the sequencer that has given up its role.
 type Take struct{ Epoch uint64 }
 
 var ErrFrame = errors.New("malformed placement frame")

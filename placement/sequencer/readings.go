@@ -6,22 +6,25 @@ import (
 )
 
 // readings pipelines requests for the current revision to a remote sequencer. Each such message is
-// called a reading. Readings assign no revisions, so several can be in flight, and they need no
-// order among themselves or with the main lane (the client's ordered message stream). On the wire
-// they are probes: requests for the sequencer's clock, which normally use the client's second
-// message stream (the probe lane). Every kvd release answers a probe with the current revision too.
+// called a reading.
+//
+// The client also has two message streams (lanes) with one message in flight each. The main lane
+// requests revisions. The probe lane sends probes, which request the time on the sequencer's clock.
+// Readings are encoded as probes, because every kvd release includes the current revision in its
+// response to a probe. Readings assign no revisions, so they need no order among themselves or with
+// the main lane.
 //
 // Rules:
 //
-//  1. A response serves the callers of its own message and of all earlier messages. All of
-//     these callers were waiting when that message was sent.
-//  2. A message is sent once, and no number is reused. After any failure, all callers move
+//  1. A response serves the callers of its own message and of all earlier messages. All of these
+//     callers were waiting when that message was sent.
+//  2. A message is sent once, and no message number is reused. After any failure, all callers move
 //     to the main lane, because only the main lane retries and follows redirects.
-//  3. Readings go only to the sequencer that answered the last message of the main lane
-//     without a retry.
-//  4. Readings stop while the probe lane is busy. A sequencer of an older release queues
-//     only a member's latest probe, so the messages would displace each other. For the same reason,
-//     there are no readings with quorum reads, where the sequencer queues every request.
+//  3. Readings go only to the sequencer that answered the last message of the main lane without a
+//     retry.
+//  4. Readings stop while the probe lane is busy. A sequencer of an older release queues only a
+//     member's latest probe, so the messages would replace each other. For the same reason, there
+//     are no readings in quorum read mode, in which the sequencer queues every request.
 //
 // Client.mu guards all fields.
 type readings struct {
@@ -33,7 +36,7 @@ type readings struct {
 	// of messages sent so far.
 	inFlight []reading
 	count    uint64
-	// latency is the round trip of the last answered message.
+	// latency is the round-trip time of the last request that the sequencer answered.
 	latency time.Duration
 	timer   timer
 }
@@ -47,21 +50,22 @@ type reading struct {
 }
 
 const (
-	// firstReading is where the message numbers of pipelined current-revision requests start. On
-	// the wire, these requests look like requests for the sequencer's clock (probes). The high
-	// numbers tell the two kinds apart.
+	// firstReading is the start of the message numbers for pipelined requests for the current
+	// revision. These requests are encoded like requests for the sequencer's clock, so only the
+	// high message number distinguishes them.
 	firstReading = 1 << 62
-	// maxReadings limits the pipelined current-revision requests in flight. They are sent at even
-	// intervals over one round-trip time.
+	// maxReadings limits how many pipelined requests for the current revision may be in flight. The
+	// client spaces these requests evenly over one round-trip time.
 	maxReadings = 8
-	// minReadingInterval is the minimum time between two pipelined current-revision requests that
-	// are in flight together. It keeps batches large when round trips are short.
+	// minReadingInterval is the minimum time between two overlapping requests for the current
+	// revision. Without it, short round trips would lead to many requests that each serve only a
+	// few callers.
 	minReadingInterval = 500 * time.Microsecond
 )
 
-// slot returns the message's place in the sequencer's queue, which holds at most one request per
-// member and slot. Messages that one member can have in flight at the same time get different
-// slots, so that they do not replace each other.
+// slot returns a number that limits how many requests a member can have queued at the sequencer. A
+// new request replaces a queued request from the same member that has the same number. Messages
+// that a member may have in flight at the same time therefore get different numbers.
 func (a *Ask) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
 		return uint64(lanes) + a.Number%maxReadings
@@ -180,8 +184,8 @@ func (c *Client) answerReading(a *Answer) {
 	c.advanceReadings()
 }
 
-// stopReadings stops pipelining current-revision requests, and moves all their callers to the queue
-// of [MainLane] (see rule 2 at readings).
+// stopReadings stops pipelining requests for the current revision. It moves their callers to the
+// client's ordinary queue ([MainLane]), which can retry and follow redirects.
 func (c *Client) stopReadings() { c.stopReadingsIf(func(uint64, uint64) bool { return true }) }
 
 // stopReadingsIf is like stopReadings, but acts only if obsolete returns true for the sequencer
@@ -208,9 +212,9 @@ func (c *Client) stopReadingsIf(obsolete func(member, epoch uint64) bool) {
 	}
 }
 
-// allowReadingsLocked is called when a message on [MainLane] has been answered. If a remote
-// sequencer answered without a retry, allowReadingsLocked lets the client send that sequencer
-// several current-revision requests at a time. See rule 3 in the comment of type [readings].
+// allowReadingsLocked enables pipelining, so that several requests for the current revision may be
+// in flight at once. It is called after each response on [MainLane]. It acts only if the sequencer
+// is on another member and responded without a retry.
 func (c *Client) allowReadingsLocked() {
 	r, main := &c.mu.readings, &c.mu.lanes[MainLane]
 	if r.target == 0 && main.target != c.Me && !main.resent {

@@ -12,16 +12,16 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// DriftMargin is the extra time that a new sequencer waits after a predecessor's lease of the
-// default duration, because their clocks may run at different rates. The margin grows with the
-// lease.
+// DriftMargin is the extra time that a new sequencer waits after the previous sequencer's lease has
+// expired, because the two clocks may run at different rates. This value applies to a lease of the
+// default duration. A longer lease gets a larger margin.
 const DriftMargin = ownership.LeaseDuration / driftShare
 
 const driftShare = 8
 
-// maxRenewAfter is the age at which the next request renews the sequencer's lease, at the latest.
-// It must stay below one second, because package placement takes renewals as a sign that revisions
-// were assigned, and expects that sign within a second.
+// maxRenewAfter makes the sequencer renew its lease early: a request triggers a renewal if the
+// lease is at least this old. The value must stay below one second. Package placement uses renewals
+// to detect that revisions are being assigned, and must detect that within a second.
 const maxRenewAfter = 500 * time.Millisecond
 
 // Identity names one run of one member.
@@ -93,7 +93,7 @@ type Sequencer struct {
 		limit   int64
 		// inherited is the last revision that earlier sequencers may have assigned.
 		inherited int64
-		// used is true once the epoch has assigned a revision.
+		// used is true once the sequencer has assigned a revision in this epoch.
 		used bool
 		// leased is true if the sequencer has obtained a lease in this epoch. The fields "begin"
 		// and "lease" hold the lease's start time and duration.
@@ -109,11 +109,10 @@ type Sequencer struct {
 		extending bool
 
 		window window
-		// shrinking is true while a proposal to give back reserved revisions may still be applied.
-		// shrinkEnd is the proposed lower end of the reserved revisions, and shrinkSeq is the
-		// proposal's sequence number. Meanwhile, the sequencer assigns only revisions below
-		// shrinkEnd. The flag is set before proposing, and cleared when an entry with that sequence
-		// number is applied.
+		// These fields describe a pending proposal to reduce the number of reserved revisions.
+		// While the proposal is pending, the sequencer assigns only revisions below shrinkEnd, the
+		// proposed new limit. shrinkSeq is the proposal's sequence number. The flag "shrinking" is
+		// set before proposing, and is cleared when an entry with that sequence number is applied.
 		shrinking bool
 		shrinkSeq uint64
 		shrinkEnd int64
@@ -148,8 +147,8 @@ const (
 )
 
 // lastAnswer is the sequencer's last response to a member's request for revisions. It is kept so
-// that a retry gets the same revisions. If the field count is below the number of revisions that
-// the member requested, the request was refused.
+// that a retry gets the same revisions. A rejected request is recorded with a count that is lower
+// than the requested number of revisions.
 type lastAnswer struct {
 	incarnation, number uint64
 	first, count        int64
@@ -221,8 +220,9 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 // applied.
 func (s *Sequencer) claimedLocked(v *clusterstate.View, now time.Duration) {
 	own := v.Ownership
-	// If this process also owned the directly preceding epoch, it keeps its next revision and its
-	// recorded responses, because no other sequencer can have assigned revisions in between.
+	// Check whether this process was also the sequencer in the previous epoch. If so, no other
+	// sequencer can have assigned revisions in between. The process then keeps its next revision
+	// and the responses that it has saved for retries.
 	direct := s.mu.phase == Closed && own.Epoch == s.mu.epoch+1
 	if !direct {
 		s.mu.next, s.mu.inherited = v.WindowEnd, v.WindowEnd-1
@@ -298,9 +298,10 @@ func (s *Sequencer) Inherited() int64 {
 	return s.mu.inherited
 }
 
-// refusesLocked reports whether a request with the given auth version must be denied revisions.
-// That is the case on a standby. Unless the request is exempt from auth, it is also the case after
-// a migration's cutover or if the version is not the current version.
+// refusesLocked reports whether the sequencer must reject a request for revisions. auth is the
+// request's auth version. A standby rejects every request. Other clusters reject a request if its
+// auth version is not current, or if a migration has cut over to another cluster. These two checks
+// do not apply to ownership.AuthExempt.
 func (s *Sequencer) refusesLocked(auth uint64) bool {
 	return s.mu.standby || ((s.mu.cutOver || auth != s.mu.authVersion) && auth != ownership.AuthExempt)
 }
@@ -423,8 +424,9 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	return out, true
 }
 
-// parkLocked queues a request until it can be answered. To bound the queue, the request replaces
-// any older queued request from the same member that has the same slot number (see [Ask.slot]).
+// parkLocked queues a request until it can be answered. To bound the queue, each member has a fixed
+// number of places in it. The request replaces any older request in the same place (see
+// [Ask.slot]).
 func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	s.mu.arrivals++
 	i := slices.IndexFunc(s.mu.parked, func(p parked) bool { return p.from == from && p.ask.slot() == a.slot() })
@@ -466,9 +468,9 @@ func (s *Sequencer) needLocked() (n int64) {
 	return n
 }
 
-// serveLocked answers queued requests if the sequencer's lease is valid. It skips requests that
-// arrived after request number upTo. With quorum reads it does nothing, because in that mode a
-// request may be answered only after a ReadIndex (see RenewEnd).
+// serveLocked answers the queued requests if the sequencer's lease is valid. Requests are numbered
+// in order of arrival, and those with a number above upTo stay queued. In quorum read mode,
+// serveLocked does nothing, because every response must then wait for a ReadIndex (see RenewEnd).
 func (s *Sequencer) serveLocked(now time.Duration, upTo uint64) (out []outgoing) {
 	if len(s.mu.parked) == 0 || s.Quorum || !s.leasedLocked(now) {
 		return nil
@@ -510,7 +512,8 @@ func (s *Sequencer) send(out []outgoing) {
 type renewal struct {
 	epoch uint64
 	begin time.Duration
-	// upTo is the arrival number of the last request that was queued before the ReadIndex began.
+	// upTo identifies the queued requests that this renewal may answer. Requests are numbered in
+	// order of arrival, and upTo is the number of the last request before the ReadIndex began.
 	upTo uint64
 }
 
@@ -552,9 +555,9 @@ func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 		out = s.answerParkedLocked(now, upTo)
 	}
 	if s.Quorum {
-		// Request another ReadIndex only if a queued request still needs one: the request arrived
-		// after this ReadIndex began, or this ReadIndex failed. Other queued requests wait for more
-		// revisions to be reserved, and Sequencer.WindowEnd triggers their ReadIndex afterward.
+		// Start another ReadIndex if this ReadIndex failed, or if a queued request arrived after it
+		// began. Any other queued request is waiting for the sequencer to reserve more revisions.
+		// Sequencer.WindowEnd starts a ReadIndex for such requests once the reservation is done.
 		again = slices.ContainsFunc(s.mu.parked, func(p parked) bool { return p.arrival > r.upTo || !proven })
 	} else {
 		again = len(s.mu.parked) > 0 && !s.leasedLocked(now)
@@ -575,9 +578,10 @@ func (s *Sequencer) leaseLocked(begin time.Duration) {
 	}
 }
 
-// Proposed grants the sequencer a lease after one of its commands in the given epoch was applied.
-// The lease starts at begin, a time just before the command was proposed. Like a ReadIndex, the
-// applied command proves that no other ownership claim had been committed at that time.
+// Proposed renews the sequencer's lease without a ReadIndex. Call it after a command that the
+// sequencer proposed in the given epoch has been applied. The lease starts at begin, a time just
+// before the proposal. This is safe because the applied command proves that no other member had
+// taken over the sequencer role by that time.
 func (s *Sequencer) Proposed(epoch uint64, begin time.Duration) {
 	s.mu.Lock()
 	var out []outgoing

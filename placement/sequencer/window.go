@@ -12,7 +12,7 @@ const (
 	// load.
 	maxWindow = 1 << 20
 	// WindowIdle is how often the sequencer checks whether it has reserved more revisions than it
-	// needs, while its reservation is larger than the minimum.
+	// needs. The check runs only while more than the minimum number of revisions is reserved.
 	WindowIdle = 500 * time.Millisecond
 	// windowSpan is the period over which revision use is measured, and windowMarks is the number
 	// of samples in that period.
@@ -22,17 +22,23 @@ const (
 
 // window decides the size of the revision window, the range of revisions that the sequencer
 // reserves in advance. It bases the size on the number of revisions used in the last half second.
-// It is pure: the sequencer reports all events to it.
+// It reads no clock and does no I/O: the sequencer reports all events to it.
 //
-// A crash skips the unused part of the window. So the window never holds more than the largest of
-// these three: the recent use, MinWindow, and twice the number of revisions that callers are
-// waiting for. Predicting future use would skip more revisions whenever the prediction is wrong, as
-// after a burst or after several failovers in a row. The window is extended when half of it is
-// used, which leaves a quarter of a second for the extension. If use grows faster, callers wait for
-// a few extensions, each 50% larger than the last.
+// After a crash, the next sequencer skips the unused revisions of the window. To keep that gap
+// small, the size is at most the largest of these values:
+//   - the number of revisions used in the last half second;
+//   - MinWindow;
+//   - twice the number of revisions that callers are waiting for.
+//
+// The size is not based on predicted use, because a wrong prediction would skip more revisions.
+// That would happen after a burst, or after several failovers in a row.
+//
+// The window is extended when half of it is used, which leaves a quarter of a second for the
+// extension. If use grows faster, callers wait for a few extensions, each 50% larger than the last.
 type window struct {
 	size int64
-	// marks are samples of the next revision during the last windowSpan, oldest first.
+	// marks holds samples of the sequencer's revision counter, oldest first. They cover the last
+	// half second (windowSpan) and show how many revisions were used in that time.
 	marks []windowMark
 }
 
@@ -70,8 +76,9 @@ func (w *window) extend(now time.Duration, next, need int64) int64 {
 	return max(w.size, 2*need)
 }
 
-// shrink decides how many of the remaining reserved but unused revisions to keep. ok is false if
-// the window need not shrink.
+// shrink decides whether the sequencer has reserved too many revisions. remaining is the number of
+// reserved revisions that are still unused. If that is too many, shrink returns how many to keep,
+// and true.
 func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, ok bool) {
 	keep = min(max(w.used(now, next), MinWindow), maxWindow)
 	if remaining <= keep+keep/4 {
@@ -81,6 +88,6 @@ func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, o
 	return keep, true
 }
 
-// mayShrink reports whether so many reserved revisions remain that [window.shrink] would reduce
-// them if traffic stopped now.
+// mayShrink reports whether the number of unused reserved revisions (remaining) is more than an
+// idle sequencer would keep. If so, [window.shrink] reduces that number once traffic stops.
 func mayShrink(remaining int64) bool { return remaining > MinWindow+MinWindow/4 }

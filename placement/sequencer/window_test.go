@@ -8,9 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestReservedRevisionCountIsBoundedByRecentUse drives a window with random load, and checks its
-// size against a complete record of the revisions used.
-func TestReservedRevisionCountIsBoundedByRecentUse(t *testing.T) {
+// TestSequencerLimitsReservedRevisionsAccordingToRecentUse drives a window with random load, and
+// checks its size against a complete record of the revisions used.
+func TestSequencerLimitsReservedRevisionsAccordingToRecentUse(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type use struct {
 			at   time.Duration
