@@ -149,8 +149,8 @@ func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 		}
 	}
 	if d.Now != nil && string(d.Then.Value) == string(d.Now.Value) && (ended || d.Lease == d.Now.Lease) {
-		// The key was rewritten with the same value, so there is nothing to restore. If the old
-		// lease has expired and the key now has a new lease, keep the new lease.
+		// The key already has the value to restore, so leave it unchanged. This also applies if the
+		// key's old lease has expired: the key then keeps its current lease.
 		return false, nil
 	}
 	d.Left = d.then.managed()

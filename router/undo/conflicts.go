@@ -16,11 +16,11 @@ const (
 )
 
 // unchanged rereads a batch of keys after the transaction that writes them has failed a compare. It
-// returns the keys that have not changed since the revision Request.Until.
+// returns the keys that have not changed since Request.Until, the last revision to undo.
 //
-// A changed key is recorded as done if it already has the desired value, and otherwise as skipped.
-// If the parameter "lost" is true, an earlier attempt got no response and may have written that
-// value.
+// A changed key counts as restored if it already has the desired value. Otherwise it counts as
+// skipped. The parameter "lost" is true if an earlier attempt got no response, so that the undo
+// itself may have written the desired value.
 func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (same []*Difference, err error) {
 	heads, _, err := w.present(ctx, part, headsAtATime, true)
 	if err != nil {

@@ -19,8 +19,9 @@ const (
 	minDirectoryLines = 4
 )
 
-// directories counts the changed keys per directory (key prefix that ends in a separator). It uses
-// the deepest directory level that needs at most maxDirectories entries.
+// directories counts the changed keys per directory, which is a key prefix that ends in a
+// separator. If there are more than maxDirectories directories, it merges the deepest directories
+// into their parents.
 type directories struct {
 	counts map[string]*kvdpb.UndoCount
 	// depth is the maximum number of separators in a directory name.
@@ -98,9 +99,10 @@ func (t *directories) shallower() (map[string]*kvdpb.UndoCount, int) {
 	return counts, depth
 }
 
-// lines returns the per-directory counts for the plan: at most directoryLines entries, sorted by
-// name. It merges directories into their parents to fit. If merging would leave too few entries, it
-// instead returns the largest directories and one entry with the sum of the rest.
+// lines returns the per-directory counts that the undo plan shows: at most directoryLines entries,
+// sorted by name. To shorten the list, it merges directories into their parents. If that would
+// leave too few entries, it lists the largest directories instead, and sums up the rest in one
+// entry.
 func (t *directories) lines() []*kvdpb.UndoCount {
 	for len(t.counts) > directoryLines {
 		counts, depth := t.shallower()

@@ -37,7 +37,7 @@ type dependent struct {
 	key    string
 	owners []uint64
 	level  int
-	// back is set if the object is restored, not deleted.
+	// back is true if the undo restores the object, and false if the undo deletes it.
 	back bool
 }
 
@@ -88,7 +88,8 @@ func (f *ownerGraph) arrange() {
 		moved = false
 		for _, r := range f.owned {
 			for _, id := range r.owners {
-				// The cap at maxLevels also ends the loop for objects in an ownership cycle.
+				// Kubernetes owner references can form a cycle. The loop still ends in that case,
+				// because no level rises above maxLevels.
 				if owner := f.owned[id]; owner != nil && owner.level >= r.level && r.level < maxLevels {
 					r.level, moved = min(owner.level+1, maxLevels), true
 				}
@@ -103,8 +104,9 @@ func (f *ownerGraph) arrange() {
 	}
 }
 
-// level returns an object's position in the write order. It is 0 for objects without owners, except
-// for restored namespaces.
+// level returns a Kubernetes object's position in the order in which the undo writes objects.
+// Objects without owner references come first, at level 0. The exception is a restored namespace,
+// which comes last.
 func (f *ownerGraph) level(d *Difference) int {
 	if d.restoresNamespace() {
 		return f.last

@@ -58,12 +58,13 @@ func (w *writer) part(ctx context.Context, part []*Difference) error {
 }
 
 // notDeletedSince filters a batch of keys before its write is retried after a lost response. It
-// skips each key that the undo would recreate, if another client has deleted that key after the
+// drops the keys that the undo would recreate but that another client has deleted after the
 // revision Request.Until.
 //
-// The attempt whose response was lost may have recreated the key before the other client deleted
-// it. The key is then missing again, so the retry's compare would pass and the retry would revert
-// the other client's deletion.
+// This prevents the following race:
+//  1. The first attempt recreates a key, but its response is lost.
+//  2. Another client deletes the key.
+//  3. The retry finds the key missing as expected, recreates it, and so reverts that deletion.
 func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest []*Difference, err error) {
 	var deleted []*Difference
 	for _, d := range part {
@@ -76,8 +77,8 @@ func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest 
 				return nil, err
 			}
 		}
-		// Ignore deletions by the undo itself. Such a deletion is the first step of replacing a
-		// Kubernetes object that was recreated.
+		// Ignore deletions by the undo itself. The undo deletes a Kubernetes object before it
+		// restores an older object with the same key and a different UID.
 		if v.GetDeleted() && v.Moment.GetRevision() > w.req.Until && v.Writer.GetCause() != kvdpb.HistoryWriter_UNDO {
 			deleted = append(deleted, d)
 		} else {

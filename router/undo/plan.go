@@ -60,9 +60,10 @@ type survey struct {
 	*comparison
 	ownerGraph  *ownerGraph
 	directories *directories
-	// The fields "keys" and "bytes" hold the number and total size of the keys that are not
-	// Kubernetes objects. "parts" is the number of transactions that these keys need if they do not
-	// fit in one. "objects" is the number of Kubernetes objects, which get one revision each.
+	// These fields measure the size of the undo:
+	//   - keys and bytes: the number and total size of the keys that are not Kubernetes objects.
+	//   - parts: how many transactions those keys need, if they do not fit in one.
+	//   - objects: the number of Kubernetes objects, which get one revision each.
 	keys, bytes, parts, objects int64
 	last                        partSize
 	// values is the total size of the restored values.
@@ -152,8 +153,9 @@ func (s *survey) revisions() int64 {
 // partSize is the size of the batch of keys that is being collected for one transaction.
 type partSize struct{ keys, bytes int }
 
-// take counts a key toward the current batch, which may hold at most the given number of keys. If
-// the key does not fit, take starts a new batch with it and returns false.
+// take adds the key of d to the current batch and returns true. The parameter "keys" is the maximum
+// number of keys per batch. If the key does not fit or is the very first key, take starts a new
+// batch with it and returns false.
 func (r *partSize) take(d *Difference, keys int) (fits bool) {
 	fits = r.keys > 0 && r.keys < keys && r.bytes+d.size() <= wholeBytes
 	if !fits {

@@ -26,8 +26,8 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	if err != nil {
 		return err
 	}
-	// Do not read the keys at the current revision too (comparison.newest stays zero). The compares
-	// in each write transaction already detect the keys that have changed since req.Until.
+	// Leave comparison.newest unset, so that this pass does not check which keys have changed since
+	// req.Until. The compares in each write transaction detect those keys anyway.
 	s := newSurvey(&comparison{store: store, req: req})
 	if err := s.run(ctx); err != nil {
 		return err
@@ -135,8 +135,8 @@ func (w *writer) wrote(first, last int64, keys int) error {
 		p.First = first
 	}
 	p.Last = max(p.Last, last)
-	// Report the first revision immediately, so that the client can reverse a partial undo if the
-	// connection breaks.
+	// Report progress immediately after the first write. The client needs that write's revision to
+	// reverse a partial undo if the connection breaks.
 	due := p.Written > 0 && w.mu.told == 0 || p.Written-w.mu.told >= reportEvery
 	w.mu.Unlock()
 	if due {
