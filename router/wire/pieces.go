@@ -11,7 +11,8 @@ const pieceBytes = 64 << 10
 // pieces builds an encoded message as a list of byte slices.
 type pieces struct {
 	all [][]byte
-	// chunk is the buffer being filled. chunk[:begun] has already been added to all.
+	// chunk is the buffer being filled. Its first "begun" bytes have already been appended to the
+	// list in the field "all".
 	chunk []byte
 	begun int
 }
@@ -58,7 +59,8 @@ func (p *pieces) reserve(n int) {
 	}
 }
 
-// cut appends the bytes of p.chunk that have not been added yet to p.all, as one slice.
+// cut ends the current slice of the encoded message. It appends the bytes that were written to
+// p.chunk since the last cut to the list p.all.
 func (p *pieces) cut() {
 	if n := len(p.chunk); n > p.begun {
 		p.all = append(p.all, p.chunk[p.begun:n:n])

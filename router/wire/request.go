@@ -2,9 +2,11 @@ package wire
 
 import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-// AppendRequest appends a Range, Put, DeleteRange or Txn request. ok is false for nil and for any
-// other message. It omits unknown fields, which is safe because a client's request is forwarded in
-// its original encoding.
+// AppendRequest appends the encoding of a Range, Put, DeleteRange or Txn request to b. ok is false
+// for nil and for any other message.
+//
+// AppendRequest omits unknown protobuf fields. That is safe because the gateway forwards a client's
+// request in its original encoding, instead of encoding it again.
 func AppendRequest(b []byte, m any) (_ []byte, ok bool) {
 	switch r := m.(type) {
 	case *pb.RangeRequest:
