@@ -33,9 +33,9 @@ func (c *claimant) leaderChanged() {
 	c.checkOwnership.signal()
 }
 
-// termProposal is a pending proposal, together with the raft term in which this member proposed it
-// as the leader. After the term ends, the outcome may stay unknown for a long time, so
-// leaderChanged calls cancel to stop waiting.
+// termProposal is a pending proposal that this member made as the raft leader in the given term. If
+// the term ends, the proposal's outcome may stay unknown for a long time. So leaderChanged then
+// calls cancel, which stops the wait for the outcome.
 type termProposal struct {
 	term   uint64
 	cancel context.CancelFunc
@@ -47,8 +47,8 @@ type claimant struct {
 	*local
 	seq     *sequencer.Sequencer
 	leaving *leaving
-	// checkOwnership wakes runOwnership. checkYield wakes runYield, which checks whether a majority
-	// of the members is shutting down.
+	// checkOwnership wakes the loop that claims the sequencer role (runOwnership). checkYield wakes
+	// the loop that gives up the role if a majority of the members is shutting down (runYield).
 	checkOwnership, checkYield wake
 	// hold is true while this member must not claim ownership, because it is handing the sequencer
 	// role to another member or a majority of the members is shutting down.
@@ -68,13 +68,15 @@ type claimant struct {
 	}
 }
 
-// runOwnership makes this member the owner of the placement group whenever its replica is the raft
-// leader. It proposes an ownership claim, waits for the previous owner's lease to expire, and then
-// proposes the Serving entry.
+// runOwnership makes this member the owner of the placement group, and thus the sequencer, whenever
+// its replica is the raft leader. It proposes an ownership claim and waits for the previous owner's
+// lease to expire. It then proposes the Serving entry, which starts the sequencer.
 //
-// Each step rereads the applied state and the raft leader, so a step does not depend on earlier
-// steps. The loop therefore also handles a claim with an unknown outcome, a former leader's late
-// claim, and a claim that lost to another member's claim.
+// Each step rereads the applied state and the raft leader, instead of relying on earlier steps. So
+// the loop needs no special handling for these cases:
+//   - The outcome of this member's claim is unknown.
+//   - A former leader's claim is applied late.
+//   - Another member's claim is applied first.
 func (c *claimant) runOwnership() {
 	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
@@ -120,10 +122,10 @@ func (c *claimant) step() (time.Duration, error) {
 			if own.ReadLeaseMillis >= c.leaseMillis(v) || !c.mayClaim() {
 				return 0, nil
 			}
-			// The cluster's compatibility level now allows a longer read lease than this member
-			// declared in its ownership claim. To get the longer lease, stop serving and claim
-			// again. This process then succeeds itself, so it waits for no lease and skips no
-			// revision.
+			// The cluster's compatibility level has risen and now allows a longer read lease. The
+			// lease duration is fixed in the ownership claim, so stop serving and claim the
+			// ownership again. Because the previous sequencer is this same process, it need not
+			// wait for a lease to expire, and it skips no revision.
 			c.seq.Close()
 		case ph != sequencer.Closed:
 			return 0, nil
@@ -140,9 +142,10 @@ func (c *claimant) step() (time.Duration, error) {
 	case leader == c.cfg.Replica:
 		return 0, c.claim(v)
 	case own.Released && own.Epoch != 0 && c.takeOver.Load() == own.Epoch:
-		// The previous sequencer has asked this member to take over, so start an election. This
-		// member had to apply that sequencer's Release entry first, because Raft ignores a
-		// leadership transfer to a replica with unapplied entries.
+		// The previous sequencer has given up its role and asked this member to take over, so start
+		// an election. This replaces Raft's leadership transfer, which Raft ignores if the target
+		// has unapplied entries. By now, this member has applied the previous sequencer's Release
+		// entry.
 		if err := c.cfg.Raft.Campaign(); err != nil {
 			return 0, fmt.Errorf("campaign: %w", err)
 		}
@@ -165,10 +168,10 @@ func (c *claimant) leaseMillis(v *clusterstate.View) uint32 {
 }
 
 const (
-	// firstCampaign is how long to wait for the outcome of the first election attempt (campaign)
-	// during a sequencer handover. The wait is short, because that attempt may have no effect: Raft
-	// ignores a campaign until it knows that all committed entries are applied. Later attempts wait
-	// longer, because a new campaign would cancel one whose votes are still on their way.
+	// firstCampaign is how long a member that takes over the sequencer role waits for the outcome
+	// of its first raft election. The wait is short, because Raft does not start the election until
+	// it knows that all committed entries are applied. Later attempts wait longer, because a new
+	// election would discard votes that are still in flight.
 	firstCampaign = 3 * time.Millisecond
 	maxCampaigns  = 7
 )
@@ -214,7 +217,7 @@ func (c *claimant) claim(v *clusterstate.View) error {
 }
 
 // serve commits the Serving entry, which lets this member start working as the sequencer. The entry
-// reserves no revisions: the revision window stays empty until a caller requests a revision.
+// reserves no revisions. The sequencer reserves them only when a caller first requests a revision.
 func (c *claimant) serve(v *clusterstate.View) error {
 	begin := c.cfg.Clock()
 	out := c.proposeInTerm(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
@@ -244,7 +247,8 @@ func (c *claimant) proposeInTerm(cmd *kvdpb.PlacementCommand) Proposed {
 	_, term := c.cfg.Raft.Leader()
 	c.pending.Store(&termProposal{term, cancel})
 	defer c.pending.Store(nil)
-	// The term may have ended before pending was set, in which case leaderChanged missed it.
+	// Check the term again. If it ended just before c.pending was set, leaderChanged found no
+	// proposal to cancel.
 	if leader, now := c.cfg.Raft.Leader(); leader != c.cfg.Replica || now != term {
 		return Proposed{Fate: NotAppended, Err: errors.New("the term has ended")}
 	}

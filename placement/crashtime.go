@@ -23,9 +23,9 @@ import (
 // reported time is no earlier than any acknowledged write.
 
 // minOutage is the shortest period without a leader that a running member counts as an outage.
-// After an outage, the member reports the start of the outage as the time of its last write. An
-// ordinary failover is shorter than minOutage and needs no such report: its end is an accurate
-// enough timestamp for the revisions before it.
+// After an outage, the new sequencer needs a timestamp for the last revisions before it, so the
+// member reports when the outage began. A shorter period is an ordinary failover. The time after
+// such a failover is accurate enough as the timestamp.
 const minOutage = 5 * time.Second
 
 // outage describes the most recent period in which this member had no contact with a leader of the
@@ -35,7 +35,8 @@ type outage struct {
 	// that ended the outage, or 0 while the outage lasts.
 	began time.Time
 	term  uint64
-	// survived is set if the outage began while this process was running.
+	// survived is true if the outage began while this process was running, and false if it began
+	// before the process started.
 	survived bool
 }
 
@@ -48,9 +49,9 @@ func (o *outage) observe(led bool, term uint64, now time.Time) {
 	}
 }
 
-// lastWrite returns the latest time, in Unix milliseconds, at which the member may have stored a
-// write from before the given raft term. It returns 0 if the member cannot rule out a write up to
-// the present.
+// lastWrite returns an upper bound, in Unix milliseconds, on the time of the member's last write
+// before the given raft term. The bound is the start of the outage. lastWrite returns 0 if there is
+// no such bound, because the member may have been storing writes until now.
 func (o *outage) lastWrite(term uint64, now time.Time) int64 {
 	if o.began.IsZero() || o.term != 0 && o.term != term || o.survived && now.Sub(o.began) < minOutage {
 		return 0
@@ -69,9 +70,9 @@ func (w *leaderWatch) lastWrite(term uint64) int64 {
 	return w.outage.lastWrite(term, time.Now())
 }
 
-// timestampBeforeCrash handles the revisions that earlier sequencers left without a timestamp. If
-// an outage followed those revisions, it records the estimated time of the crash for them.
-// Otherwise [historyKeeper.keep] later records the current time for them.
+// timestampBeforeCrash records a timestamp for the last revisions of a crashed sequencer, which
+// have none yet. It uses the estimated time of the crash. It does so only if an outage followed the
+// crash. Otherwise [historyKeeper.keep] later gives those revisions the current time.
 func (h *historyKeeper) timestampBeforeCrash() {
 	v, inherited := h.View(), h.sequencing.seq.Inherited()
 	_, term := h.cfg.Raft.Leader()

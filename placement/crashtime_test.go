@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestCrashTimeEstimateNeedsReportsFromQuorumOfEachShard(t *testing.T) {
+func TestTimeOfCrashIsEstimatedOnlyIfQuorumOfEveryShardResponds(t *testing.T) {
 	shards := []*kvdpb.Descriptor{
 		{Replicas: []*kvdpb.Replica{{Member: 1}, {Member: 2}, {Member: 3}}},
 		{Replicas: []*kvdpb.Replica{{Member: 1}, {Member: 2, NonVoting: true}, {Member: 4}, {Member: 5}}},
@@ -19,7 +19,7 @@ func TestCrashTimeEstimateNeedsReportsFromQuorumOfEachShard(t *testing.T) {
 	require.Zero(t, crashTime(shards, map[uint64]int64{1: 10, 2: 30, 4: 20, 5: 0}), "member 5 had no outage")
 }
 
-func TestLastWriteTimeIsReportedOnlyAfterRestartOrLongOutage(t *testing.T) {
+func TestMemberReportsTimeOfLastWriteOnlyAfterRestartOrLongOutage(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	o := outage{began: at(10)}
 	o.observe(false, 6, at(11))

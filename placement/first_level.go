@@ -33,7 +33,8 @@ func (n *Node) AwaitFirstLevel(ctx context.Context) {
 }
 
 // aboutToRise reports whether the cluster is at compatibility level 0 and is expected to rise above
-// it soon. If assumeStarting is true, members that block the rise are assumed to be still starting.
+// it soon. A member that is disconnected or blocks the rise normally makes the result false. If
+// assumeStarting is true, aboutToRise instead assumes that such a member is still starting.
 func (n *Node) aboutToRise(ctx context.Context, assumeStarting bool) bool {
 	v := n.View()
 	if v.Level() > version.Level0 || n.cfg.RaiseTo == version.Level0 || !clusterstate.RaisesLevel(v.Settings) {

@@ -31,7 +31,8 @@ const (
 	// member is the owner and is being removed.
 	groupHandOver groupAction = "hand over"
 	groupForget   groupAction = "forget"
-	// groupRemovePlaceholder removes a leftover placeholder member (see spent_replica_ids.go).
+	// groupRemovePlaceholder removes a leftover dummy member, which was added only to use up a
+	// replica ID that raft would reject (see spent_replica_ids.go).
 	groupRemovePlaceholder groupAction = "dismiss"
 	// groupRefuse reports that a member cannot join, because its replica ID belonged to a removed
 	// replica.
@@ -44,8 +45,9 @@ type groupStep struct {
 }
 
 // nextGroupStep returns the next change to the placement group's raft membership, or nil if none is
-// possible now. waiting is true if there will be more to do once a member is ready. The function
-// ready is called only for members that would be promoted.
+// possible now. The result "waiting" is true if more changes will follow once a member has caught
+// up. ready(m) reports whether a member has caught up, and is called only for members that are due
+// to become voters.
 func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, ready func(*kvdpb.Member) bool) (step *groupStep, waiting bool) {
 	var refused *groupStep
 	for _, m := range v.Members {

@@ -46,9 +46,10 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// awaitReleased waits until the sequencer has committed the Release entry, with which it gives up
-// its role, or until no sequencer is serving. A member waits for this if stopping it would cost the
-// cluster its quorum. Without a quorum, the entry could no longer be committed.
+// awaitReleased waits until the sequencer has given up its role by committing a Release entry, or
+// until no sequencer is serving. A member calls it before it stops, if the cluster would lose
+// quorum without that member. The member must keep running until then, because committing the entry
+// needs a quorum.
 func (c *claimant) awaitReleased(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, 2*c.cfg.Election)
 	defer cancel()
@@ -105,9 +106,9 @@ func (c *claimant) release(ctx context.Context) error {
 		}
 		rel, ok := c.seq.Close()
 		if !ok {
-			// This process claimed the sequencer role but never started serving, so there is
-			// nothing to release. The successor has to wait for the earlier sequencer's lease to
-			// expire instead.
+			// This process claimed the sequencer role but never started serving, so it commits no
+			// Release entry. Without that entry, the next sequencer must wait until the previous
+			// sequencer's lease has expired.
 			return true, nil
 		}
 		out := c.proposeIn(ctx, clusterstate.Command(rel))
@@ -154,9 +155,10 @@ func (c *claimant) transferLeadership(ctx context.Context, to *kvdpb.Member) err
 		if leader, _ := c.cfg.Raft.Leader(); leader != c.cfg.Replica {
 			return true, nil
 		}
-		// Raft's leadership transfer is ignored if the target has unapplied committed entries,
-		// which is likely right after the release. So ask the target to campaign once it has
-		// applied them.
+		// Do not start with Raft's leadership transfer. Raft ignores a transfer if the target has
+		// not applied all committed entries, which is likely right after this member has given up
+		// the sequencer role. Instead, ask the target to start an election once it has applied
+		// those entries.
 		if err := c.cfg.Send(to.Id, sequencer.AppendTake(nil, sequencer.Take{Epoch: epoch})); err != nil {
 			return false, errors.Join(err, c.cfg.Raft.TransferLeader(to.Replica))
 		}

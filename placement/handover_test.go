@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestLeadershipSuccessorsAreOrderedWithNewestMemberLast(t *testing.T) {
+func TestNewestMemberIsLastChoiceForLeadershipTransfer(t *testing.T) {
 	members := []*kvdpb.Member{{Id: 1, Replica: 7}, {Id: 2, Replica: 2}, {Id: 3, Replica: 1}, {Id: 4, Replica: 5, Learner: true}, {Id: 5, Replica: 3}}
 	var order []uint64
 	for _, m := range successors(members, func(id uint64) bool { return id != 3 }) {

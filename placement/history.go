@@ -30,8 +30,8 @@ type historyKeeper struct {
 	// noted is when a revision timestamp was last proposed. forgotten is when the keeper last
 	// checked whether old history can be discarded.
 	noted, forgotten time.Time
-	// term is the raft term in which the keeper last looked for revisions that a crashed sequencer
-	// left without a timestamp (see timestampBeforeCrash).
+	// term is the raft term in which timestampBeforeCrash last ran. That method runs once per term,
+	// to add timestamps for the last revisions of a crashed sequencer.
 	term uint64
 }
 

@@ -66,8 +66,9 @@ func (l *leaving) recordAnnouncement(from uint64, m sequencer.Leave) {
 	l.changedLocked()
 }
 
-// alive is called when a member sends a sequencer request. If that member had announced a shutdown
-// under a different incarnation, it has restarted since, so alive clears the announcement.
+// alive is called when a member sends a request to the sequencer. If an earlier run (incarnation)
+// of that member announced a shutdown, the request shows that the member has restarted. alive then
+// clears the announcement.
 func (l *leaving) alive(from, incarnation uint64) {
 	if l.count.Load() == 0 {
 		return
@@ -185,8 +186,8 @@ func (n *Node) Release(ctx context.Context) error {
 	n.Stopping()
 	var errs []error
 	if n.owns(n.View().Ownership) {
-		// Other stopping members still need the sequencer to finish their work, so wait for them.
-		// Limit the wait, so that a member that hangs cannot prevent the release.
+		// Before giving up the sequencer role, wait for the other stopping members, which need the
+		// sequencer to finish their work. Limit the wait, in case one of those members hangs.
 		timeout := drainTimeout
 		if deadline, ok := ctx.Deadline(); ok {
 			timeout = time.Until(deadline) / 2
@@ -239,9 +240,9 @@ func (l *leaving) runGreeting() {
 		case <-l.ctx.Done():
 			return
 		case <-changed:
-			// The member list may have changed, so loop again and send the message to new members
-			// too. As a result, every pair of members has a connection and knows the age of that
-			// connection.
+			// The member list may have changed, so loop again and tell new members too that this
+			// member is running. As a side effect, every pair of members is connected, and both
+			// know since when.
 		case <-again:
 		}
 	}

@@ -31,8 +31,8 @@ import (
 // not support that level. So no member is ever below the cluster's level.
 
 // raiseEvery is how often the sequencer's member checks whether the cluster compatibility level can
-// rise. The first checks come sooner, starting after raiseFirst, because the members of a new
-// cluster wait for the first rise before they serve clients.
+// rise. After a start, the interval begins at raiseFirst and grows to raiseEvery. The early checks
+// are frequent because a new cluster serves clients only after its level has risen.
 const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
 
 const raiseOff = "the setting raise-level is off"
@@ -170,10 +170,10 @@ func (r *raiser) run() {
 	again := newRetryTimer(raiseFirst, raiseEvery)
 	defer again.stop()
 	held := ""
-	// due reports whether the loop has work to do. That is the case if the compatibility level has
-	// reached its target, or if this member is the sequencer and may raise the level. If the
-	// setting raise-level is off, due still allows one attempt, which logs why the level cannot
-	// rise.
+	// due reports whether the loop should stop waiting. The loop wakes to exit once the
+	// compatibility level has reached its target. It also wakes to raise the level while this
+	// member is the sequencer. If the setting raise-level is off, it makes only one attempt, in
+	// order to log why the level cannot rise.
 	due := func(v *clusterstate.View) bool {
 		if !r.Serving() {
 			held = ""

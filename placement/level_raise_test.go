@@ -111,7 +111,7 @@ func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 
 // If a data directory records an older compatibility level, for example after a restore from a disk
 // image, the new level is recorded there before any data of that level is written.
-func TestDataDirRecordsNewCompatibilityLevelBeforeStateIsWritten(t *testing.T) {
+func TestCompatibilityLevelIsRecordedOnDiskBeforeStateThatRequiresIt(t *testing.T) {
 	disk := newMemStorage()
 	m := NewMachine(disk.open, func(*clusterstate.View) {})
 	marked, broken := version.Level0, errors.New("disk is full")

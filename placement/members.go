@@ -66,9 +66,10 @@ func (u *updater) removeMember(ctx context.Context, id uint64, force bool) ([]*k
 	return members, nil
 }
 
-// changeMembers applies a membership change and returns the new member list. If an attempt was
-// applied but its response was lost, the retry is rejected. The parameter "satisfied" names that
-// expected rejection, and changeMembers treats it as success on a retry.
+// changeMembers applies a membership change and returns the new member list. If an attempt is
+// applied but its response is lost, the retry is rejected because the change is already made. The
+// parameter "satisfied" is the rejection code for that case. changeMembers treats it as success,
+// but only on a retry.
 func (u *updater) changeMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, cmd *kvdpb.PlacementCommand) ([]*kvdpb.Member, error) {
 	res, repeated, err := u.update(ctx, cmd)
 	return u.changedMembers(ctx, satisfied, res, repeated, err)

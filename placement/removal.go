@@ -26,8 +26,8 @@ type Refusal struct {
 }
 
 const (
-	// removalTimeout limits one attempt to remove a member. During the attempt, the members that
-	// the safety check queries may first have to catch up.
+	// removalTimeout limits one attempt to remove a member. It allows time for the safety check,
+	// which queries other members that may first have to catch up.
 	removalTimeout = 10 * time.Second
 	// removalRetry is the delay before retrying a member removal that was rejected for a temporary
 	// reason. Retries stop when only removalSpare remains before the caller's deadline.
@@ -68,9 +68,10 @@ func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementComma
 	if err != nil {
 		return nil, false, fmt.Errorf("find out whether member %016x is needed: %w", id, err)
 	}
-	// An earlier attempt may have removed the member while the safety check ran. Returning the
-	// check's rejection would then wrongly tell the caller that nothing has changed. In that case,
-	// propose the command anyway: its result reports that the member is gone.
+	// Return the safety check's rejection only if the member is still in the cluster. An earlier
+	// attempt may have removed the member during the check, and a rejection would then wrongly tell
+	// the caller that nothing has changed. In that case, propose the command anyway, so that its
+	// result reports that the member is gone.
 	if _, present := u.removes(cmd); present && refusal != nil {
 		kind := kvdpb.PlacementResult_INVALID
 		if refusal.Passing {

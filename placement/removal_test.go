@@ -80,7 +80,7 @@ func TestMemberRemovedDuringSafetyCheckIsReportedAsNotFound(t *testing.T) {
 
 // A sequencer of an older release does not check removals, so the member that receives the request
 // runs the check.
-func TestRequestingMemberChecksRemovalIfSequencerRunsOlderRelease(t *testing.T) {
+func TestGatewayChecksSafetyOfMemberRemovalIfSequencerIsTooOldToCheck(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)

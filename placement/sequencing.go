@@ -19,12 +19,12 @@ type sequencing struct {
 	*local
 	seq    *sequencer.Sequencer
 	client *sequencer.Client
-	// The sequencer signals renew when its lease needs renewal, and extend when it needs to reserve
-	// more revisions (extend the revision window).
+	// These channels carry the sequencer's requests. It signals "renew" when its lease needs
+	// renewal, and "extend" when it needs to reserve more revisions.
 	renew, extend wake
-	// renewed is signaled after each renewal of the sequencer's lease. The signal also indicates
-	// write activity, because the sequencer always renews a lease that is a second old when it
-	// assigns a revision.
+	// renewed is signaled after each renewal of the sequencer's lease. It also serves as a signal
+	// of write activity, because assigning a revision always renews a lease that is a second old or
+	// older.
 	renewed wake
 }
 
@@ -54,8 +54,8 @@ func newSequencing(l *local) *sequencing {
 }
 
 // Allocate implements ownership.Sequencer. It requests count new revisions, and waits until a
-// sequencer is serving. If ctx is canceled after the request was sent, the assigned revisions are
-// never used, so only a shard owner that has lost its ownership may cancel.
+// sequencer is serving. Canceling ctx after the request was sent leaves a gap, because the assigned
+// revisions are never used. So a shard owner may cancel only after it has lost its ownership.
 func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (ownership.Grant, error) {
 	if count <= 0 {
 		return ownership.Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
@@ -151,8 +151,8 @@ func (s *sequencing) runRenewal() {
 			err := s.readIndex()
 			if err != nil {
 				s.stats.RenewalFailures.Add(1)
-				// Limit the retry rate, because the next caller would trigger another attempt
-				// immediately.
+				// Back off before reporting the failed renewal. Otherwise the next request to the
+				// sequencer would trigger another ReadIndex immediately.
 				select {
 				case <-s.ctx.Done():
 					return

@@ -14,10 +14,12 @@ import (
 )
 
 // Raft never accepts the ID of a removed replica again, so a new member that is given such a
-// "spent" ID cannot join. Below compatibility level 1, the cluster state reuses the replica ID of a
-// fully removed member if that ID was the highest. The state machine's behavior at that level
-// cannot be changed. Instead, before a member is added, the spent IDs are used up by placeholders:
-// learners without a process, which are removed immediately.
+// "spent" ID cannot join. Below compatibility level 1, the cluster state does assign spent IDs: it
+// reuses a removed member's replica ID if that ID was the highest. This cannot be fixed in the
+// state machine, whose behavior at that level must never change.
+//
+// The workaround runs before a member is added. It uses up each spent ID by adding a placeholder, a
+// learner without a process, and removing it immediately.
 
 // placeholderURL is the prefix of the peer URL of a placeholder, a dummy member that uses up a
 // replica ID. Members never dial this URL scheme.
@@ -34,8 +36,9 @@ func isPlaceholder(m *kvdpb.Member) bool {
 	return len(m.PeerUrls) == 1 && strings.HasPrefix(m.PeerUrls[0], placeholderURL)
 }
 
-// spentStep returns the next command that skips the replica ID of a removed replica, by adding or
-// removing a placeholder member. It returns nil if raft will accept the next replica ID.
+// spentStep returns the next command that is needed to skip replica IDs that raft would reject,
+// because they belonged to removed replicas. The command adds or removes a dummy member that uses
+// up one ID. spentStep returns nil if no ID needs to be skipped.
 func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCommand {
 	if i := slices.IndexFunc(v.Members, isPlaceholder); i >= 0 {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: v.Members[i].Id}}}
@@ -58,8 +61,8 @@ func (u *updater) skipSpentIDs(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read the placement group's membership: %w", err)
 		}
-		// Raft.Group is a linearizable read, so the applied cluster state is now at least as recent
-		// as g.
+		// Raft.Group is a linearizable read. So the cluster state in u.View() is at least as recent
+		// as the raft membership g.
 		step := spentStep(u.View(), g)
 		if step == nil {
 			return nil

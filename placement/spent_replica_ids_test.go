@@ -65,7 +65,7 @@ func TestReplicaIDsAreNotReused(t *testing.T) {
 
 // The owner of the placement group removes a leftover placeholder member. A member that cannot
 // join, because its replica ID was used before, does not block other members from joining.
-func TestMemberWithReusedReplicaIDDoesNotBlockOtherJoins(t *testing.T) {
+func TestMemberWithReusedReplicaIDDoesNotBlockOthersFromJoining(t *testing.T) {
 	s := servingState(t, 3)
 	g := multiraft.Membership{Voters: map[uint64]uint64{1: 1, 2: 2}, Removed: map[uint64]struct{}{3: {}}}
 	step, _ := nextGroupStep(s.View(nil, 1), 1, g, nil)

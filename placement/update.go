@@ -59,9 +59,9 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
-// tryUntil calls once(ctx) until a call returns a result or ctx ends. A failed call also reports
-// whether it is ambiguous, that is, whether its command may still be applied. The result "repeated"
-// is true if any call before the last was ambiguous.
+// tryUntil retries the function "once" until it returns a result or ctx ends. A failed attempt is
+// ambiguous if its command may still be applied. The result "repeated" is true if any attempt
+// before the last was ambiguous.
 func (u *updater) tryUntil(ctx context.Context,
 	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	var ambiguous bool
@@ -192,7 +192,8 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	res, repeated, err := n.updates.update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))
 	if res.GetRejection() == kvdpb.PlacementResult_COMPACTED {
 		if repeated && res.GetCompactRevision() == revision {
-			// Most likely an earlier attempt of this call performed the compaction.
+			// An earlier attempt lost its response, and the cluster is now compacted at exactly
+			// this revision. That attempt most likely performed the compaction, so report success.
 			return g.First, nil
 		}
 		return 0, rpctypes.ErrGRPCCompacted
