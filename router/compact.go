@@ -28,9 +28,9 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	defer cancel()
 	current, err := r.cfg.Placement.Compact(wait, req.Revision)
 	if req.Physical && r.cfg.Forget != nil && errors.Is(clientError(err), rpctypes.ErrGRPCCompacted) {
-		// The revision is already compacted for clients, but replicas may still retain older
-		// history. In that case, treat the compaction as successful and continue with removing that
-		// history.
+		// The revision is already compacted for clients, but the replicas may still retain history
+		// below it. A physical compaction must remove that history too. So if there is any, ignore
+		// the "already compacted" error and continue.
 		if oldest, g, oerr := r.Oldest(wait); oerr == nil && oldest < req.Revision {
 			current, err = g.First, nil
 		}

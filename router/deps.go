@@ -42,7 +42,7 @@ type Replica interface {
 	Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
 	// Status returns the replica's status.
 	Status() *kvdpb.ReplicaStatus
-	// Brief is Status without sizes and the number of keys.
+	// Brief returns the replica's status without its sizes and its number of keys.
 	Brief() *kvdpb.ReplicaStatus
 }
 
@@ -156,8 +156,8 @@ type Config struct {
 	// nil.
 	Reclaim func(ctx context.Context) error
 	// Standby reports whether the cluster is a standby, according to this member's applied state.
-	// If the field is nil, the cluster is not a standby. A standby serves ranges at the revision
-	// that it has fully replicated, although some shards may be ahead.
+	// If the field is nil, the cluster is not a standby. A standby serves reads at the revision up
+	// to which all its shards have replicated the source, even if some shards are further ahead.
 	Standby func() bool
 	// Level returns the cluster compatibility level that this member has applied. If it is nil, the
 	// router uses the newest level of this build.

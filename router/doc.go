@@ -81,7 +81,7 @@
 // Assertions check that routes cover a span exactly once, that a cross-shard range keeps to its
 // revision and its limit, and that a commit follows all prepares (invariants.go). Only the owner
 // knows whether a write applied, so the retry rules are covered by
-// TestLostResponseRetriesOnlyReads, TestLostCommitIsRetriedOnlyIfProvenAborted and the simulator's
-// check that each write takes effect at most once. TestStaleRouteIsCorrected covers stale routes,
-// and TestStreamIsCutIntoChunks the size of streams.
+// TestLostResponseIsRetriedForReadsButNotWrites, TestLostCommitIsRetriedOnlyIfProvenAborted and the
+// simulator's check that each write takes effect at most once. TestStaleRouteIsCorrected covers
+// stale routes, and TestRangeStreamSendsChunksOfBoundedSize the size of streams.
 package router

@@ -75,11 +75,11 @@ func clientError(err error) error {
 	if errors.Is(err, errTimeout) {
 		return timeoutError(err)
 	}
-	// Return a gRPC status, such as an rpctypes error, without its wrapping. Clients compare the
-	// text.
+	// If err wraps a gRPC status, such as an rpctypes error, return only that status. etcd clients
+	// recognize errors by their exact text.
 	var st interface{ GRPCStatus() *status.Status }
-	// An ambiguous error may wrap a gRPC status, which must not be returned: it would tell the
-	// client that nothing was written.
+	// An AmbiguousError means that the write may have been applied. Do not return a gRPC status
+	// that it wraps, because that status would tell the client that nothing was written.
 	ambiguous := errors.As(err, new(*shard.AmbiguousError))
 	if errors.As(err, &st) && !errors.Is(err, ErrStaleView) && !ambiguous {
 		return st.GRPCStatus().Err()

@@ -39,9 +39,9 @@ const (
 	// leftMost is the longest time for which this member sends no requests to a peer that has
 	// announced its shutdown. It applies if the connections to the peer stay open.
 	leftMost = 20 * time.Second
-	// leftAfter is how long this member still avoids a peer that is shutting down, after one of the
-	// two connections to that peer has closed. A short time is enough, because the connection in
-	// the other direction closes at about the same time.
+	// leftAfter is how long this member still sends no requests to a peer that is shutting down,
+	// once a connection to that peer has closed. There is one connection per direction. Both close
+	// at about the same time, so a short time is enough.
 	leftAfter = 100 * time.Millisecond
 )
 
@@ -102,32 +102,32 @@ func (ls *links) farewell(ctx context.Context) error {
 func (l *link) idle() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// No reply can be missed between the two checks, because a request is counted in l.unsent
-	// before it is removed from l.mu.served.
+	// These two checks cannot miss a reply that is about to be sent. A finished request is added to
+	// l.unsent before it is removed from l.mu.served.
 	return len(l.mu.served) == 0 && l.unsent.Load() == 0
 }
 
-// accepted records that the peer has opened a new connection. Replies to the requests now in flight
-// may have been lost with the previous connection.
+// accepted records that the peer has opened a new connection, and remembers which requests were
+// sent before that. Replies to those requests may have been lost with the previous connection.
 func (l *link) accepted() {
 	l.mu.Lock()
 	l.mu.firstOnConn = l.mu.next
 	l.mu.Unlock()
 }
 
-// left handles the peer's announcement that it has drained and is shutting down (the farewell
-// frame).
+// left handles the peer's announcement that it has finished all accepted requests and is shutting
+// down (the farewell frame).
 //
-// Some requests to the peer may still have no reply. If such a request was sent after this member
-// accepted the peer's current connection, the peer did not execute it, so left fails it with a
-// retryable error. An older request may have been executed, and fails only when the connections
-// close.
+// It fails the unanswered requests that the peer certainly did not execute, with a retryable error.
+// These are the requests that were sent after this member accepted the peer's current connection.
+// An older request may have been executed, so it stays pending until the connections close.
 func (l *link) left() {
 	l.closedUntil.Store(monotime.After(leftMost))
 	var calls []*call
 	l.mu.Lock()
 	for id, c := range l.mu.calls {
-		// IDs start at l.first and may wrap around, so compare offsets.
+		// Select the requests that were sent since the peer's current connection was accepted.
+		// Request IDs may wrap around, so compare their distances from the first ID, l.first.
 		if id-l.first >= l.mu.firstOnConn-l.first {
 			calls = append(calls, c)
 			delete(l.mu.calls, id)

@@ -165,7 +165,7 @@ func TestUndeliveredWriteIsRetried(t *testing.T) {
 
 // A member that has dropped a reply must not send its shutdown announcement, because the
 // announcement tells the gateway that requests without a reply were not executed.
-func TestShutdownIsNotAnnouncedToPeerIfReplyToItWasDropped(t *testing.T) {
+func TestMemberDoesNotAnnounceShutdownToPeerAfterDroppingAReply(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	l := owner.router.links.to(2)

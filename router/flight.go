@@ -86,8 +86,8 @@ func (co *courier) putFlight(f *flight) {
 	f.waited = queue{}
 	f.call.res, f.call.partial, f.call.err = result{}, nil, nil
 	if invariants.Enabled {
-		// Detect use after release: a replica or link that completes the old call from now on
-		// causes a panic.
+		// Detect use after release. If a replica or a connection to another member still delivers a
+		// result for the old request, it panics.
 		invariants.RecycleChan(f.call.done)
 		invariants.Poison(f.buf)
 		f.call = newCall()
@@ -223,9 +223,9 @@ func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) 
 	return own, rep, here
 }
 
-// answered records that another member has responded as a shard's owner. The route cache normally
-// learns owners from redirects. But if the owner was found by trying the replicas one by one, there
-// was no redirect, and the cache would never be updated.
+// answered records in the route cache that another member has responded as a shard's owner. The
+// cache normally learns owners from redirects. This call covers an owner that was found by trying
+// the replicas one by one, which involves no redirect.
 func (co *courier) answered(shard, member uint64) {
 	if own, _, _ := co.owner(shard); own.member != member {
 		co.routes.learnAnswer(shard, member)
@@ -242,8 +242,8 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	case own.member == co.cfg.Member && here && attempt%2 == 0:
 		return rep, 0, nil
 	case own.member == co.cfg.Member:
-		// Ask another member. The local replica may have been removed, or may be lagging and
-		// wrongly believe that it is still the owner.
+		// This member is recorded as the owner, but ask another member anyway. The local replica
+		// may have been removed, or may lag and wrongly believe that it is still the owner.
 	case own.member != 0 && attempt%2 == 0 && !co.links.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
@@ -285,8 +285,9 @@ func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	return there
 }
 
-// ownerNext rounds attempt up to an odd number. The next attempt then has an even number, which
-// makes [courier.target] send it to the known owner.
+// ownerNext adjusts a request's attempt counter so that the next attempt goes to the shard's known
+// owner. [courier.target] sends even-numbered attempts to the owner, so ownerNext rounds the
+// counter up to an odd number.
 func ownerNext(attempt int) int { return attempt | 1 }
 
 func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
@@ -304,7 +305,7 @@ func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) 
 	default:
 	}
 	if err := co.await(ctx, f); err != nil {
-		// The replica may still complete the call, so it cannot be reused.
+		// The replica may still write its result to f.call, so use a new call for later attempts.
 		f.call = newCall()
 		return result{}, err
 	}
@@ -316,8 +317,8 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 	if q.write && co.level() >= version.Level3 {
 		frame.writer = auth.Writer(ctx)
 	}
-	// The gateway normally cancels the request at the owner when it times out. The timeout in the
-	// frame is only a fallback.
+	// When the request times out, the gateway normally sends the owner a cancellation. The timeout
+	// in the request frame is only a fallback.
 	frame.timeout = max(co.remaining(ctx, f), 0) + ownerGrace
 	if tracing.Sampled(ctx) {
 		frame.parent = tracing.AppendParent(nil, ctx)

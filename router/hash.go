@@ -23,10 +23,10 @@ const EmptySum = 1084519789
 // Hash is a checksum of the state of the whole key space at a revision.
 type Hash struct {
 	Sum uint32
-	// Revision is the hashed revision, and CompactRevision is the compaction revision. There is one
-	// exception: if Revision is the current compaction revision, CompactRevision is the previous
-	// compaction revision. So, as in etcd, compacting to a revision does not change the hash
-	// response for that revision.
+	// Revision is the revision that was hashed. CompactRevision is normally the cluster's
+	// compaction revision. If the cluster was compacted exactly at Revision, it is the previous
+	// compaction revision instead. This matches etcd, where compacting at a revision does not
+	// change the hash response for that revision.
 	Revision, CompactRevision int64
 	// Current is the cluster's revision.
 	Current int64

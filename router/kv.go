@@ -15,7 +15,7 @@ import (
 // Response is the result of a KV request. It holds either a message whose header contains only the
 // revision, or an encoded message without a header.
 type Response struct {
-	// Message is nil if Body is set.
+	// Message is the decoded response. It is nil if Body holds the encoded response instead.
 	Message proto.Message
 	// Body is the encoded response. The caller must free it.
 	Body mem.Buffer

@@ -39,7 +39,7 @@ func (a authAt) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{Stamp: ownership.Stamp{AuthVersion: a.version}}, true
 }
 
-func TestGatewayChecksAuthOfLeaseCallIfOwnerRunsOlderRelease(t *testing.T) {
+func TestGatewayChecksAuthForLeaseRequestIfShardOwnerIsTooOldToCheck(t *testing.T) {
 	call := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Revoke{Revoke: 7}, Auth: new(uint64)}
 	forward := func(owner *leaseOwner, current uint64) error {
 		r := &Router{courier: &courier{cfg: &Config{Placement: authAt{version: current}}}}

@@ -25,11 +25,11 @@ const (
 	maxServed = 1 << 16
 )
 
-// call is one pending attempt of a request. It is completed exactly once per attempt. For a local
-// attempt, the replica that accepted the request completes it. For a remote attempt, the goroutine
-// that removes the call from [link]'s table of pending calls completes it.
+// call receives the result of one attempt of a request. Exactly one goroutine delivers that result.
+// For a local attempt, the replica that accepted the request delivers it. For a remote attempt, the
+// goroutine that removes the call from [link]'s table of pending calls delivers it.
 type call struct {
-	// done holds one token once res or err is set.
+	// done receives one value once the result (res or err) is set.
 	done chan struct{}
 	res  result
 	err  error
@@ -81,9 +81,10 @@ type link struct {
 		// refuses is set once this member is draining for shutdown. The link then rejects the
 		// peer's new requests.
 		refuses bool
-		// firstOnConn is the ID of the first call that was sent after this member accepted the
-		// peer's current connection. If the peer replies to this call or a later call, the reply
-		// arrives before the peer's shutdown announcement (see farewell.go).
+		// firstOnConn is the ID of the first request that this member sent after it accepted the
+		// peer's current connection. Replies to requests from this ID on arrive before the peer's
+		// shutdown announcement. So if the announcement comes first, the request was not executed
+		// (see farewell.go).
 		firstOnConn uint64
 	}
 	// unsent counts the replies that are being sent. dropped is set once a reply was discarded.
@@ -152,8 +153,9 @@ func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) 
 		return id, nil
 	}
 	if l.take(id) == nil {
-		// The connection was lost concurrently, and link.lost has already removed the call and will
-		// complete it. Drain c.done, so that the call can be reused.
+		// The call is no longer pending, because the connection was lost at the same time. The
+		// handler for that (link.lost) will signal c.done. Consume the signal, so that the call can
+		// be reused.
 		<-c.done
 	}
 	return 0, err

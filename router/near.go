@@ -20,10 +20,10 @@ const (
 	nearCooldown = 5 * time.Second
 )
 
-// nearCopies chooses a replica in this member's zone from which to stream keys when the shard's
-// owner is in another zone. The only purpose is to save cross-zone traffic. The chosen replica
-// makes the same freshness checks as a local replica would. If the read from that replica fails, it
-// continues at the owner.
+// nearCopies saves cross-zone traffic. If a shard's owner is in another zone, it chooses a replica
+// in this member's zone from which to stream the keys. The chosen replica makes the same freshness
+// checks as a local replica would. If reading from that replica fails, the read continues at the
+// owner.
 type nearCopies struct {
 	cfg *Config
 	// failed maps a member ID (uint64) to the time.Time of its last failed read.

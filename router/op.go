@@ -23,7 +23,8 @@ type op struct {
 	put *pb.PutRequest
 	del *pb.DeleteRangeRequest
 	txn *pb.TxnRequest
-	// part is a step of a cross-shard transaction. The fields above it hold etcd's request types.
+	// part is one step of a cross-shard transaction, such as latch, prepare or commit. Unlike the
+	// other request types, it is internal to kvd.
 	part *kvdpb.PartRequest
 	// raw is the client's own encoding of the request, if it is known.
 	raw []byte
@@ -101,9 +102,10 @@ func subRange(req *pb.RangeRequest, span keyspace.Span) *pb.RangeRequest {
 	}
 }
 
-// result is a shard's response. If the owner is local, msg holds the response message, whose header
-// has the revision. If the owner is remote, body holds the encoded message without a header.
-// Neither holds data if the request only asked the owner to confirm a revision.
+// result is a shard's response. A local owner fills msg with the response message, whose header has
+// the revision. A remote owner fills body with the encoded message, without a header. Both are
+// empty if the request only asked the owner to confirm that all writes up to a revision are
+// applied.
 type result struct {
 	msg        proto.Message
 	body       mem.Buffer

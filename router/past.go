@@ -15,7 +15,7 @@ import (
 
 // PastQuery is a request for keys as of an earlier revision.
 type PastQuery struct {
-	// Key and RangeEnd name keys as in a RangeRequest.
+	// Key and RangeEnd select the keys to read, as in etcd's RangeRequest.
 	Key, RangeEnd []byte
 	// Revision is the revision to read at, or 0 for the current one.
 	Revision int64
@@ -28,11 +28,11 @@ type PastQuery struct {
 type PastPage struct {
 	// Revision is the revision that was read. Request further pages at the same revision.
 	Revision int64
-	// Kvs holds the page's keys in key order. The caller owns the slice. A page ends with the key
-	// that brings its size to about 512 KiB.
+	// Kvs holds the page's keys in key order. The caller owns the slice. A page ends once its size
+	// reaches about 512 KiB.
 	Kvs []*mvccpb.KeyValue
-	// Next is the Key for the query of the next page, or nil after the last page. The next page may
-	// be empty.
+	// Next is the key at which the next page starts, or nil after the last page. Pass it as
+	// PastQuery.Key to read that page, which may be empty.
 	Next []byte
 }
 

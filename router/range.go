@@ -130,8 +130,8 @@ func isCompacted(err error) bool {
 	return errors.Is(clientError(err), rpctypes.ErrGRPCCompacted)
 }
 
-// readPoint is the revision at which a cross-shard read reads all its shards. It also holds the
-// stamp from the sequencer's response, with the sequencer's epoch and clock time.
+// readPoint is the revision at which a cross-shard read reads all its shards. The field "stamp"
+// holds the sequencer's epoch and clock time from the response that supplied the current revision.
 type readPoint struct {
 	at    int64
 	stamp ownership.Stamp

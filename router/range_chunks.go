@@ -164,10 +164,12 @@ func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 	return near, spec.span, nil
 }
 
-// confirmed prepares the scan of the first shard that spec covers. It asks the shard's owner to
-// confirm that all writes up to the read revision are applied, and at which raft index. It returns
-// spec narrowed to that shard, and where to read: from the returned local replica or, if that is
-// nil, from the returned member, which is the owner.
+// confirmed prepares the scan of the first shard that spec covers. It asks the shard's owner for a
+// raft index by which all writes up to the read revision are applied.
+//
+// It returns spec, narrowed to that shard. If the returned Replica is not nil, the caller reads
+// from that local replica. Otherwise the caller reads from the owner, whose member ID is also
+// returned.
 func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
 	pieces, ok := r.courier.routes.split(spec.span)
 	if !ok {

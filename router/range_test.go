@@ -213,7 +213,7 @@ func (w *world) fill(n, size int) {
 	}
 }
 
-func TestStreamIsCutIntoChunks(t *testing.T) {
+func TestRangeStreamSendsChunksOfBoundedSize(t *testing.T) {
 	w := newWorld(t, 2, "k0040")
 	w.fill(100, 64<<10)
 	w.setOwner(101, 1)

@@ -52,9 +52,9 @@ func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, a
 	g.ask(shards, 0)
 	g.leave()
 	<-g.over
-	// Report an error for the shards that still have no result. This happens if a replica that has
-	// no descriptor yet runs an earlier kvd release, because that replica's response lacks the
-	// shard ID.
+	// Report an error for the shards that still have no result. This can happen with a member that
+	// runs an earlier kvd release. If that member's replica has no descriptor yet, its response
+	// lacks the shard ID and cannot be matched to the shard.
 	for id := range g.open {
 		answer(resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
 	}

@@ -47,8 +47,8 @@ const (
 	recentReadWindow = time.Minute
 	idleTicks        = 5
 	firstReadTimeout = 250 * time.Millisecond
-	// lastReadGranularity is the granularity of the recorded time of a shard's last read. Most
-	// reads therefore need no atomic store.
+	// lastReadGranularity is the minimum time between updates of a shard's last-read time. Skipping
+	// the updates in between saves an atomic store on most reads.
 	lastReadGranularity = time.Second
 )
 
@@ -91,8 +91,8 @@ func (t *resolvedTable) at(id uint64, v View) int64 {
 	return rev
 }
 
-// touch records a serializable read of the given shards. It updates the last-read time of the
-// shards that were already read within recentReadWindow, and returns the IDs of the other shards.
+// touch is called for each serializable read, and returns the IDs of the shards that have had no
+// such read within recentReadWindow. For the other shards, it updates the time of the last read.
 func (t *resolvedTable) touch(pieces []piece, now time.Time) (cold []uint64) {
 	at := int64(now.Sub(t.began))
 	t.mu.RLock()

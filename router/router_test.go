@@ -142,8 +142,9 @@ func TestRequestsWaitWhileTheirKeysMoveToAnotherShard(t *testing.T) {
 	require.Equal(t, 20, w.writes)
 }
 
-// TestLostResponseRetriesOnlyReads breaks the connection after requests were sent on it.
-func TestLostResponseRetriesOnlyReads(t *testing.T) {
+// TestLostResponseIsRetriedForReadsButNotWrites breaks the connection after requests were sent on
+// it.
+func TestLostResponseIsRetriedForReadsButNotWrites(t *testing.T) {
 	for _, delivered := range []bool{true, false} {
 		t.Run(fmt.Sprintf("delivered=%v", delivered), func(t *testing.T) {
 			w := newWorld(t, 2)
@@ -600,7 +601,7 @@ func TestListAndSplitShardsThroughAnyMember(t *testing.T) {
 	require.Equal(t, "of member 2", info.Status.Phase)
 }
 
-func TestHashIsEqualOnAllMembers(t *testing.T) {
+func TestHashKVReturnsSameHashOnAllMembers(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	for _, k := range []string{"a", "b", "x", "y"} {
 		put(t, w.member(1).router, k, k)
@@ -715,7 +716,7 @@ func TestDivergedLocalReplicaDoesNotServeReads(t *testing.T) {
 }
 
 // If a shard's owner is unreachable, a member without a replica reports another replica's status.
-func TestShardStatusFallsBackToFollower(t *testing.T) {
+func TestShardStatusComesFromFollowerIfOwnerIsUnreachable(t *testing.T) {
 	w := newWorld(t, 3)
 	asked := w.member(3)
 	asked.without[100] = true
@@ -740,7 +741,7 @@ func TestReplicaStatusIsRankedByEpochOwnershipAndAppliedIndex(t *testing.T) {
 }
 
 // Refreshing of resolved revisions is suspended until there is a write or a serializable read.
-func TestResolvedRevisionRefreshIsSuspendedWhileClusterIsIdle(t *testing.T) {
+func TestIdleClusterStopsRefreshingResolvedRevisions(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	gateway := w.member(2)
 	stale := gateway.router.stale

@@ -117,8 +117,9 @@ func (t *routes) learn(ds []*kvdpb.Descriptor) (news bool) {
 	defer t.mu.Unlock()
 	base, learned := t.base(), *t.learned.Load()
 	for _, d := range ds {
-		// Skip descriptors that are not live, empty or not newer. The child of an unfinished split
-		// is not live, because its keys are still routed to the parent.
+		// Skip a descriptor if its shard does not serve keys yet, if its key range is empty, or if
+		// it is not newer than the range map. The child shard of an unfinished split does not serve
+		// keys yet, because they are still routed to the parent.
 		if d == nil || d.Phase != kvdpb.Descriptor_LIVE || bytes.Compare(d.Start, d.End) >= 0 || !newer(base, d) {
 			continue
 		}

@@ -26,10 +26,10 @@ type staleReader struct {
 	table   *resolvedTable
 }
 
-// serializable serves a range from local replicas, at the highest revision up to which all of them
-// are known to be complete (the smallest of their resolved revisions). It contacts other members
-// only for the first read of an idle shard (see resolvedTable). It returns errNotResolved if a
-// shard has no local replica or if that revision is too old.
+// serializable serves a range from local replicas. By default, it reads at the highest revision up
+// to which all these replicas are known to have every write. It contacts other members only for the
+// first read of an idle shard (see resolvedTable). It returns errNotResolved if a shard has no
+// local replica, or if the replicas are too far behind.
 func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := keyspace.UserSpan(req.Key, req.RangeEnd)
 	if span.Empty() {

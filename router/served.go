@@ -45,8 +45,8 @@ type served struct {
 	kind opKind
 	ctx  remoteContext
 	req  shard.Request
-	// limit caps the size of the response. The field s.ctx.room points to it. Storing the limit in
-	// this struct saves an allocation.
+	// limit caps the size of the response. The request's context refers to it through the pointer
+	// s.ctx.room. It is stored in this struct to save an allocation.
 	limit room.Limit
 	// admitted tracks the request in admission control, and replica is the replica that executes
 	// the request. Both are set only for a tenant's request. Admission control may interrupt such a
@@ -142,8 +142,9 @@ func (s *served) decode(body []byte) error {
 func (s *served) limitResponse() {
 	s.limit.Bytes, s.limit.Err = maxTxnReply, errTooLarge
 	if level := s.l.cfg.Level; level != nil && level() < version.Level5 {
-		// A gateway of an earlier release would pass errTooLarge on to the client, so fail only
-		// responses that do not fit in a frame at all.
+		// The gateway may run an earlier release, which would return errTooLarge to the client
+		// instead of evaluating the request itself. So raise the limit to the largest frame that
+		// can be sent.
 		s.limit.Bytes = peer.MaxFrame
 	}
 	s.ctx.room = &s.limit
@@ -235,8 +236,8 @@ func (l *link) sendReply(frame []byte) {
 	})
 }
 
-// trySend makes one attempt to send a reply. It returns false if the attempt failed and a retry may
-// succeed. After a permanent failure, it drops the reply and returns true.
+// trySend makes one attempt to send a reply. It returns false if the caller should retry. It
+// returns true if the reply was sent, or was dropped because of a permanent failure.
 func (l *link) trySend(frame []byte) (over bool) {
 	switch err := l.cfg.Mesh.Send(l.member, peer.ChannelRequest, frame); {
 	case err == nil:

@@ -25,8 +25,8 @@ const (
 // Requests for moving keys have a separate queue. Otherwise every successful request for the
 // shard's remaining keys would wake them.
 type shardWaits struct {
-	// idle is the longest time that a waiting request sleeps before it retries. It does not apply
-	// to the one request per queue that retries at short intervals.
+	// idle is the longest time that a waiting request sleeps before it retries. One request in each
+	// queue is exempt: it retries at short intervals to detect when the shard is available again.
 	idle time.Duration
 	// waiting counts all waiters, so that a successful request can skip the lock if there are none.
 	waiting atomic.Int64

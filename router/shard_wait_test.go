@@ -43,7 +43,7 @@ func TestOnlyOneWaitingRequestPollsUnavailableShard(t *testing.T) {
 
 // Successful requests for keys that stay in the shard do not wake the requests for keys that are
 // moving.
-func TestRequestsForMovingKeysKeepWaitingWhenOtherRequestsSucceed(t *testing.T) {
+func TestSuccessOnOtherKeysDoesNotWakeRequestsWhoseKeysAreBeingMoved(t *testing.T) {
 	n := newShardWaits()
 	moving := queue{shard: 7, moving: true}
 	s, probe := n.enter(moving)

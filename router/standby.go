@@ -33,10 +33,12 @@ type History struct {
 	Events []*kvdpb.HistoryEvent
 }
 
-// WriteHistory sends a batch of the source cluster's events to the owners of their keys, and waits
-// until all events are written. It is safe to repeat after any result. A batch without events goes
-// to all shards and acts as a barrier: afterward, no write from an earlier replication session can
-// be applied. newest is the largest revision among the shards that were contacted.
+// WriteHistory writes a batch of the source cluster's events to this standby. It sends the events
+// to the owners of their keys, and waits until all are written. It is safe to repeat, whether it
+// succeeded or failed. newest is the largest revision among the shards that were contacted.
+//
+// A batch without events goes to all shards and acts as a barrier. Afterward, no write from an
+// earlier replication session can be applied.
 func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, err error) {
 	pieces, ok := r.courier.routes.split(keyspace.All())
 	if !ok {
@@ -77,9 +79,9 @@ func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.His
 	return some
 }
 
-// writePiece writes the events of a span that the caller found to be within one shard. If the shard
-// has been split since, each owner reports how much of the span it has written, and writePiece
-// sends the rest to the next owner.
+// writePiece writes the source cluster's events for a span that is expected to lie within one
+// shard. The shard may have been split in the meantime. Its owner then writes only the start of the
+// span, and writePiece sends the remaining events to the next shard's owner.
 func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.HistoryEvent, span keyspace.Span) (newest int64, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)

@@ -29,9 +29,9 @@ func eventBytes(e *kvdpb.HistoryEvent) int {
 	return len(e.GetKey()) + len(e.GetValue()) + eventOverhead
 }
 
-// nextRequest returns how many of the leading events go into the next request. A request holds
-// either a single revision of at least largeRevision bytes, or all revisions before the next such
-// revision.
+// nextRequest returns how many events, from the start of the list, go into the next request. A
+// large revision (at least largeRevision bytes) gets a request of its own. All consecutive smaller
+// revisions share one request.
 func nextRequest(events []*kvdpb.HistoryEvent) int {
 	for first := 0; first < len(events); {
 		end, size := first, 0

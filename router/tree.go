@@ -66,9 +66,9 @@ type tree struct {
 	resp *kvdpb.TreeResponse
 }
 
-// page fills t.resp with the children of the prefix, shard by shard. If the keys below a child
-// continue in further shards, page adds them to that child's totals and then resumes after the
-// child.
+// page fills t.resp with the children of the prefix, shard by shard. A child is like a
+// subdirectory, so its keys may span several shards. In that case, page counts the child's keys in
+// all those shards before it continues with the next child.
 func (t *tree) page(ctx context.Context) error {
 	whole := keyspace.Below(keyspace.User(t.req.Prefix))
 	rest := whole
@@ -121,8 +121,8 @@ func (t *tree) permitted(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{}
 }
 
-// complete adds the keys in span to the totals of a child node whose keys continue in further
-// shards. It reads those shards in parallel.
+// complete finishes the totals of a tree entry (node) whose keys span several shards. span covers
+// the entry's keys that are not counted yet. The shards are read in parallel.
 func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	var spans []keyspace.Span
 	for _, a := range t.allowed {
@@ -142,7 +142,8 @@ func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace
 	return group.Wait()
 }
 
-// add adds the keys of span, which must all belong to node, to node's totals.
+// add counts the keys in span toward the totals of one entry (node) of a tree listing. All keys in
+// span must belong to that entry.
 func (t *tree) add(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	for !span.Empty() {
 		if t.gaps() >= maxGaps {
@@ -216,8 +217,9 @@ func joinGaps(gaps []*kvdpb.TreeGap) []*kvdpb.TreeGap {
 	return joined
 }
 
-// children lists up to limit children of the prefix, from the first shard that overlaps span. It
-// also returns the portion of the span that it has covered. An error applies only to that portion.
+// children lists up to limit children of the prefix. It reads only the first shard that overlaps
+// span, and also returns the portion of span that it has covered. After an error, that portion is
+// the key range that could not be read.
 func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*kvdpb.TreeNode, keyspace.Span, error) {
 	patience := treeShardTimeout
 	if t.gaps() > 0 {

@@ -107,10 +107,10 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 		reply, err := a.x.inquire(ctx, record, true)
 		switch outcome := reply.GetOutcome(); {
 		case outcome == kvdpb.PartReply_ABORTED && (reply.Horizon == nil || reply.GetHorizon() > a.anchor().floor):
-			// The anchor (the shard that decides the commit) has no record of a commit, but may
-			// have discarded the record. So the outcome is unknown. Sending an abort is safe
-			// anyway: if the transaction committed, all participants have applied it and ignore the
-			// abort.
+			// The shard that decides the commit (the anchor) has no commit record. It may have
+			// discarded the record, so the outcome is unknown. Send an abort anyway, which is safe
+			// in both cases. If the transaction committed, all participants have already applied it
+			// and ignore the abort.
 			a.abort(record)
 			return nil, &shard.AmbiguousError{Cause: errors.Join(cause, errForgotten)}
 		case outcome != kvdpb.PartReply_PENDING:

@@ -48,8 +48,9 @@ type coordinator struct {
 	parts []*shardPart
 	// stopTouch stops the keepalives for the latches.
 	stopTouch func()
-	// mu guards the fields that the keepalive goroutine ([coordinator.touch]) reads: parts, and the
-	// latched and prepared flags of each part.
+	// mu guards the fields that [coordinator.touch] reads while it sends keepalives for the
+	// latches. These are the slice "parts", and the fields "latched" and "prepared" of its
+	// elements.
 	mu sync.Mutex
 }
 
@@ -60,13 +61,14 @@ type shardPart struct {
 	// covers them all.
 	extent keyspace.Span
 	spans  []*kvdpb.KeySpan
-	// reads and heads are the keys to prefetch in the response to the latch request. For reads, the
-	// owner returns the values. For heads, it returns only the metadata.
+	// These fields list the keys that the shard's owner returns when it grants the latches, which
+	// saves separate reads. The owner returns the keys in "reads" with their values, and the keys
+	// in "heads" with only their metadata.
 	reads, heads [][]byte
 	values       map[string]*kvdpb.PartValue
 	headOnly     map[string]bool
-	// leases lists the client leases that the transaction may attach keys to in this shard.
-	// attachable lists those of them that exist.
+	// leases lists the client leases to which the transaction may attach keys in this shard.
+	// attachable is the subset of these leases that exist.
 	leases, attachable []int64
 
 	epoch uint64
@@ -185,8 +187,9 @@ func (a *coordinator) plan() error {
 	return nil
 }
 
-// insert adds p to a.parts, which it keeps in key order. span may be any of p's spans: shards do
-// not overlap, so each span gives the same position.
+// insert adds p, the transaction's state for one shard, to a.parts, and keeps that list in key
+// order. span determines the position. It may be any of the transaction's spans in that shard,
+// because shards do not overlap.
 func (a *coordinator) insert(p *shardPart, span keyspace.Span) {
 	p.extent = span
 	at := len(a.parts)
@@ -207,8 +210,8 @@ func (p *shardPart) cover(span keyspace.Span) {
 	}
 }
 
-// request returns a request that addresses this transaction's state in the shard of p. The caller
-// sets its Step.
+// request returns a new request for one step of this transaction, such as latch or prepare, in the
+// shard that p describes. The caller must set the field Step.
 func (a *coordinator) request(p *shardPart) *kvdpb.PartRequest {
 	return &kvdpb.PartRequest{Txn: a.id, Epoch: p.epoch}
 }
@@ -333,8 +336,8 @@ func (a *coordinator) narrow() {
 	if len(used) > 0 {
 		a.parts = used
 	} else {
-		// The transaction read and wrote nothing. Keep the latches in one shard anyway, so that one
-		// owner can confirm the revision of the response (see coordinator.confirm).
+		// The transaction neither read nor wrote any key. Its response still needs a revision that
+		// a shard owner has confirmed (see coordinator.confirm), so keep the latches in one shard.
 		a.parts, unused = unused[:1], unused[1:]
 	}
 	a.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 const maxBackoff = 200 * time.Millisecond
 
 // backOff delays the retry of a transaction that is rejected repeatedly, for example by a shard
-// that lacks quorum or is blocked. The normal retry wait (courier.pause) is not enough, because any
-// successful request to the shard ends that wait early. Even the request that releases the
-// transaction's own latches would end it.
+// that lacks quorum or is blocked. The normal wait between retries (courier.pause) would be too
+// short, because it ends as soon as any request to the shard succeeds. That includes the
+// transaction's own request to release its latches.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
 		pause.For(ctx, backoff.Delay(minProbeDelay, maxBackoff, attempt))
@@ -43,8 +43,9 @@ func (a *coordinator) awaitOwners(ctx context.Context) error {
 		if crossshard.HasQuorum(co.cfg.Placement.Map().Lookup(p.extent.Start), connected) {
 			continue
 		}
-		// Probe the owner with a keepalive. A serving owner responds with ErrLatchLost, because the
-		// transaction holds no latches yet.
+		// Test whether the owner is serving by sending it a keepalive for the transaction's
+		// latches. The transaction holds no latches yet, so ErrLatchLost is the expected response
+		// of a serving owner.
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Touch{Touch: &kvdpb.PartTouch{}}
 		if _, err := a.x.sendStep(ctx, p.extent, m, false); err != nil && !errors.Is(err, shard.ErrLatchLost) {

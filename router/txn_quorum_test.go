@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-func TestRejectedTransactionBacksOff(t *testing.T) {
+func TestCrossShardTransactionBacksOffWhenRepeatedlyRejected(t *testing.T) {
 	w := newWorld(t, 1, "m")
 	var attempts atomic.Int64
 	reject := func(m *kvdpb.PartRequest) (*kvdpb.PartReply, error) {

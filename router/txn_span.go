@@ -64,8 +64,8 @@ func (h *txnSpan) add(key, rangeEnd []byte) {
 	h.any = true
 }
 
-// below reports whether the span ends before the given end. If isKey is true, that end is
-// inclusive.
+// below reports whether the span ends before another range does. The parameter "end" is the end of
+// that range. It is inclusive if isKey is true, and otherwise exclusive.
 func (h *txnSpan) below(end []byte, isKey bool) bool {
 	c := bytes.Compare(h.end, end)
 	if c == 0 {
