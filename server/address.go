@@ -12,13 +12,16 @@ import (
 )
 
 // A member's address can change, for example with a new DHCP lease or pod. A restarted member sends
-// its peer URLs in the handshake, and the others dial it there at once (multiraft/peer). The member
-// then updates the member list, so that restarted and joining members find it too:
+// its peer URLs in the handshake, and the other members dial these URLs at once (see package
+// multiraft/peer). The member then updates the member list, so that members that restart or join
+// later find it too. The update follows these rules:
 //
-// It updates the list only after it has rejoined the cluster, and only to URLs at which another
-// member has reached it. It leaves the list unchanged if its flags are those of its previous run,
-// or if the others reach it at the listed URLs, so that a restart never reverts `member update`. It
-// updates the list at most once per run, and not if the list has changed in the meantime.
+//   - The member must have rejoined the cluster, and another member must have reached it at the new
+//     URLs.
+//   - The list stays unchanged if the member's flags are the same as in its previous run, or if
+//     other members reach it at the listed URLs. A restart therefore never reverts `member update`.
+//   - The member updates the list at most once per run, and not if the list has changed in the
+//     meantime.
 
 const (
 	// unreachableTimeout is how long a starting member waits for its peers to connect before it
@@ -65,9 +68,9 @@ func (a *address) verdict() addressVerdict {
 }
 
 // confirmsList reports whether a peer's connection to url proves that the member list has the
-// correct URLs for this member. That is the case if url is in the member list. The exception is a
-// URL that is also in this member's changed flags: it works with both the old and the new URLs, so
-// it proves nothing.
+// correct URLs for this member. That is the case if url is in the member list, with one exception.
+// If this member's flags have changed and the new flags also contain url, the connection proves
+// nothing: it would succeed with both the old and the new URLs.
 func (a *address) confirmsList(url string) bool {
 	isNew := len(a.former) > 0 && slices.Contains(a.own, url)
 	return url == "" || slices.Contains(a.listed, url) && !isNew
@@ -110,8 +113,8 @@ func (m *Member) updatePeerURLs(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			// The most likely cause is that another member has also changed its address, and the
-			// member list still assigns this member's new URL to that member.
+			// The update has failed. Most likely, another member has changed its address too, and
+			// the member list still assigns this member's new URL to that member.
 			if !logged {
 				m.host.Log.Warn("this member has moved, but its peer URLs in the member list could not be updated yet",
 					zap.Strings("peer-urls", a.own), zap.Error(err))

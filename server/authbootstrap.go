@@ -24,8 +24,8 @@ const authBootstrapRetry = 100 * time.Millisecond
 // It must return before the client port is served.
 //
 // Several members may run it at once, and any of them may crash. It therefore chooses each step
-// only from the current state of users and roles. The cluster rejects its commands once
-// authentication is enabled, because they carry no auth version (the version is 0).
+// only from the current state of users and roles. A member that lags cannot change anything after
+// authentication is enabled: its commands have the auth version 0, which the cluster then rejects.
 func (m *Member) bootstrapAuth(ctx context.Context) error {
 	c := m.cluster
 	// Once authentication is enabled, an unusable password file must not keep a member from

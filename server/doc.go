@@ -26,8 +26,8 @@
 //  3. The member's shards are released to other replicas.
 //  4. The sequencer is released, after the shards of all members that are stopping at the same
 //     time. The shards are then released again, because a handover may have been in flight.
-//  5. The router says farewell to each other member (router/farewell.go). That member then knows
-//     that its unanswered requests were not executed.
+//  5. The router sends a final message to each of the other members (router/farewell.go). Each
+//     of them then knows that its unanswered requests were not executed.
 //  6. The replicas, Raft log, mesh, storage engine and data directory are closed.
 //
 // No data is lost if the process dies during shutdown. A graceful shutdown only saves the other
@@ -57,6 +57,7 @@
 //  8. multiraft/peer: a connection's pending buffer
 //
 // Apply runs on one goroutine per Raft worker and waits only for the disk. It publishes a batch to
-// the store (7), notifies the tenure (3, 4) and then the hub (6), releasing each lock before it
-// takes the next.
+// the store (7), notifies the shard owner's tenure (3, 4) and then the watch hub (6). The numbers
+// refer to the list of locks, and a tenure is the state of one period of ownership. Apply releases
+// each lock before it takes the next.
 package server

@@ -14,7 +14,7 @@ import (
 // kvd's first release parsed the cluster token 0123 in a configuration file as 83. Two members
 // bootstrap with the token 83. The third member, which reads the token as 0123, must be able to
 // join them later and to restart.
-func TestMemberJoinsClusterWhoseTokenOldReleaseParsedAsNumber(t *testing.T) {
+func TestMemberJoinsEvenIfOlderReleaseReadClusterTokenAsNumber(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer c.stop(0, 1, 2)

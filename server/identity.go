@@ -8,9 +8,9 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// verifyIdentity returns an error if the data directory belongs to another member. A changed --name
-// and outdated bootstrap flags are normal, so it concludes that directories were mixed up only if
-// the peer URLs have changed too.
+// verifyIdentity returns an error if the data directory belongs to another member. A different
+// --name and different bootstrap flags do not prove that, because members can be renamed and
+// bootstrap flags become outdated. It fails only if the peer URLs differ too.
 func (m *Member) verifyIdentity(ctx context.Context) error {
 	id, cfg := m.host.Identity, m.host.Config
 	if !id.Unverified {

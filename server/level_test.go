@@ -22,7 +22,7 @@ import (
 // The cluster's compatibility level rises once all members support the next level, unless the
 // raise-level setting is off. After that, members that run kvd's first release are rejected,
 // whether they are existing or joining members.
-func TestCompatibilityLevelRisesAndThenRejectsOldMembers(t *testing.T) {
+func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer func() {

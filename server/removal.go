@@ -18,8 +18,8 @@ const (
 	// minRemovalRetry and maxRemovalRetry bound the pause between checks for this member's removal.
 	minRemovalRetry = 100 * time.Millisecond
 	maxRemovalRetry = 5 * time.Second
-	// disconnectDelay is how long a removed member stays connected. It stops gracefully, and needs
-	// its peers for the last requests of its clients.
+	// disconnectDelay is how long the other members stay connected to a removed member. The removed
+	// member needs these connections to finish its clients' last requests while it shuts down.
 	disconnectDelay = 2 * serving.ClientGrace
 )
 
@@ -34,8 +34,8 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 		var again <-chan time.Time
 		if v.Departs(id.Member) {
 			if !m.hasShards() {
-				// Ask the peers whether the removal is complete. They reject the probe in either
-				// case, but the error is ErrRemoved only if the removal is complete.
+				// Probe the peers to learn whether the removal is complete. They always reject this
+				// member's probe, but they return ErrRemoved only once the removal is complete.
 				_, err := joining.ProbePeers(ctx, m.host.Config, id.Cluster, id.Member, joining.PeersOf(v.Members))
 				if errors.Is(err, joining.ErrRemoved) {
 					m.cluster.Membership.MarkRemoved()
