@@ -204,8 +204,9 @@ func (a *Archiver) run(ctx context.Context) {
 	for {
 		where := a.destination()
 		a.look()
-		// Record the configuration here too: enabling the host cluster's backup does not change a
-		// tenant's cluster state, so the tenant's watchState loop does not wake up.
+		// The watchState loop normally records the cluster's configuration, but it wakes up only
+		// when the cluster state changes. Enabling the host cluster's backup does not change a
+		// tenant's cluster state, so record the configuration here too.
 		a.observeConfig()
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
@@ -236,8 +237,8 @@ type destination struct {
 	// unencrypted backup.
 	undecided bool
 	// migrations is a copy of the counter Archiver.migrations, which rises when the cluster becomes
-	// the standby of a migration. The destination then compares as changed, so a backup job never
-	// continues across a migration.
+	// the standby of a migration. A migration therefore looks like a change of destination, which
+	// ends the current backup job.
 	migrations int64
 }
 

@@ -70,10 +70,10 @@ func (w *writer) baseDue() bool {
 // makeBase takes a base snapshot and stores it. The backup log was started earlier, so it has all
 // changes after the snapshot.
 //
-// Once the snapshot is stored, its point in time counts as restorable, but only log files contain
-// the cluster's configuration. So makeBase stores the configuration first, and again if it changes
-// while the snapshot is taken. An earlier copy of the configuration is not enough, because the
-// snapshot may be replacing a corrupt log file.
+// A snapshot does not contain the cluster's configuration, but a restore from the snapshot needs
+// it. makeBase therefore first writes the configuration to a log file, and writes it again if it
+// changes while the snapshot is taken. It cannot rely on a copy in an earlier log file, because the
+// snapshot may be taken precisely because that file is corrupt.
 func (w *writer) makeBase(ctx context.Context) error {
 	config := w.a.configs.observe(w.a.cfg.Configuration)
 	if !w.job.storeLog(ctx, flushRequest{config: true}) {

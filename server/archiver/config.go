@@ -19,7 +19,7 @@ import (
 const (
 	configBusy = time.Hour
 	configIdle = 12 * time.Hour
-	// maxConfigEntries bounds the configuration journal.
+	// maxConfigEntries limits how many recent cluster configurations a configJournal holds.
 	maxConfigEntries = 64
 )
 
@@ -30,7 +30,8 @@ type configJournal struct {
 	mu      sync.Mutex
 	entries []configEntry
 	number  int64
-	// paused is set while the cluster has no backup, and changes are not recorded.
+	// paused is set while backup is disabled. Configuration changes are not recorded during that
+	// time.
 	paused bool
 }
 
@@ -43,8 +44,9 @@ type configEntry struct {
 }
 
 // observe adds the current configuration to the journal, and returns that configuration. If several
-// changes happen within one second, the newest entry replaces the previous one. The previous entry
-// is kept, however, if it lists a tenant that the entries before and after it do not list.
+// changes happen within one second, the new entry replaces the previous one. The exception is a
+// previous entry with a tenant that neither neighboring entry has. That entry is kept, so that the
+// backup records even a short-lived tenant.
 func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 	if current == nil {
 		return nil

@@ -27,8 +27,8 @@ type file struct {
 	// is the sequence number of the last entry of lease changes that was added to the file.
 	lastAuth  authEntry
 	lastLease int64
-	// config is the last configuration in the file, if any. configBase is the base snapshot that
-	// was the newest when config was added.
+	// config is the last cluster configuration that was added to the file, if any. configBase is
+	// the backup's newest base snapshot (full copy of the store) at that time.
 	config     configEntry
 	configBase archive.Base
 }
@@ -106,8 +106,9 @@ func (w *writer) observed() bool {
 	return len(w.a.auth.due(w.auth.number, w.from, w.upto)) > 0 || len(w.job.leases.due(w.upto, nil)) > 0
 }
 
-// until returns the last time at which revision was the current revision. That is the next
-// timestamp that the cluster recorded for a later revision, or now if there is none.
+// until returns the time at which revision stopped being the cluster's current revision. That is
+// the earliest timestamp that the cluster has recorded for any later revision. If there is none,
+// until returns the current time.
 func (a *Archiver) until(revision int64) time.Time {
 	if a.cfg.Newest().Revision > revision {
 		if some := a.cfg.Moments(revision+1, math.MaxInt64); len(some) > 0 {

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// hashEvery is the minimum interval between state hashes. A hash reads all keys, so the
-	// interval is also at least hashShare times the duration of the last one.
+	// hashEvery is the minimum interval between two hashes of the cluster's data. Computing a hash
+	// reads all keys, so the interval is also at least hashShare times as long as the last hash
+	// took.
 	hashEvery = time.Minute
 	hashShare = 500
 )

@@ -23,9 +23,9 @@ type inventory struct {
 	// corrupt is the set of names of corrupt files. stateFiles is the set of names of log files
 	// that have no revisions, but have changes to users, roles or leases.
 	corrupt, stateFiles map[string]bool
-	// broken is when a state file (a log file with only user, role or lease changes) was last found
-	// to be missing or corrupt. The remaining file names do not reveal such a loss, and only a
-	// later base snapshot repairs it.
+	// broken is the last time that a log file with only user, role or lease changes was found to be
+	// missing or corrupt. Such a file has no revisions, so its loss leaves no gap in the names of
+	// the other files. Only a later base snapshot repairs the loss.
 	broken time.Time
 }
 

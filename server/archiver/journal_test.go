@@ -195,7 +195,7 @@ type lenient struct{ *storetest.Memory }
 
 func (lenient) LostState(error) error { return nil }
 
-func TestRestoreSkipsCorruptAuthAndLeaseFileOnlyIfAllowed(t *testing.T) {
+func TestRestoreSkipsCorruptFileWithoutRevisionsOnlyIfAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) {
@@ -219,7 +219,7 @@ func TestRestoreSkipsCorruptAuthAndLeaseFileOnlyIfAllowed(t *testing.T) {
 // After a failover, the cluster's revision is ahead of the archiver's watch until the next progress
 // notification. The new writer's first log file must wait for it, so that the file includes the
 // leases.
-func TestBackupAfterFailoverDelaysItsFirstFileUntilLeasesAreIncluded(t *testing.T) {
+func TestFirstBackupFileAfterFailoverWaitsForTheListOfLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) { time.Sleep(10 * time.Second) })

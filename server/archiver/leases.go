@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// listShare limits the time spent listing leases to 1/listShare of the total. The pause between
-	// two listings never exceeds maxListPause.
+	// The archiver pauses between two listings of all leases, so that it spends at most 1/listShare
+	// of its time on them. The pause never exceeds maxListPause.
 	listShare    = 20
 	maxListPause = time.Minute
 	// maxPendingLeases limits the number of lease changes that are kept in memory until they can be
@@ -187,9 +187,9 @@ func (j *leaseJournal) knows(ids map[int64]bool) bool {
 // due returns the pending lease changes that belong in a log file that ends at revision upto. The
 // parameter used holds the IDs of the leases that are attached to keys in that file.
 //
-// The grant of such a lease may have been observed only after revision upto. In that case, due
-// appends an extra entry with the TTLs of these leases. The revision of that entry is
-// math.MaxInt64.
+// The archiver may have noticed the grant of such a lease only after revision upto. The file still
+// needs the lease's TTL, so due appends one extra entry with these grants. That entry has the
+// revision math.MaxInt64.
 func (j *leaseJournal) due(upto int64, used map[int64]bool) (entries []leaseEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

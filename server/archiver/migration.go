@@ -17,8 +17,8 @@ const claimTimeout = 5 * time.Second
 var errMigrated = errors.New("the cluster has become the destination of a migration")
 
 // observeStandby ends the backup's current timeline when the cluster becomes the standby of a
-// migration. Every member does this, because any single member may be down. Each member increments
-// the timeline number, so some timeline numbers are never used.
+// migration. All members do this instead of just one, because that one might be down. Each of them
+// increments the timeline number, so some numbers are skipped.
 func (a *Archiver) observeStandby(ctx context.Context) {
 	if a.cfg.View().Standby() == nil {
 		a.timelineEnded = false

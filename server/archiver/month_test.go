@@ -409,7 +409,7 @@ func TestRestoreToARevisionReturnsTheUsersThatExistedThen(t *testing.T) {
 	})
 }
 
-func TestMissingAuthAndLeaseBackupFileIsReported(t *testing.T) {
+func TestLossOfBackupFileWithAuthOrLeaseChangesIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMonth(t, 0)
 		m.change(m.changeState)
@@ -464,7 +464,7 @@ func TestClustersWithSameIDKeepSeparateBackupsInOneTarget(t *testing.T) {
 
 // A cluster that was restored from an encrypted backup has lost the encryption keys. It must not
 // write an unencrypted backup to the same target unless the operator explicitly asks for that.
-func TestUnencryptedBackupNextToEncryptedOneNeedsOptIn(t *testing.T) {
+func TestUnencryptedBackupNeedsOptInIfTargetHoldsEncryptedBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root := &storetest.Memory{}
 		sealed := archive.Line{Cluster: 9}.Prefix() + archive.Base{Revision: 1, Time: time.Now(), Sealed: true}.Name()

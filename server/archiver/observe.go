@@ -19,7 +19,8 @@ const (
 	// observeTimeout limits the request for the current revision, which is recorded with an
 	// observed change to users, roles or leases.
 	observeTimeout = time.Second
-	// maxAuthEntries and maxAuthBytes bound the auth journal.
+	// maxAuthEntries and maxAuthBytes limit the number and the total size of the recent states of
+	// users and roles that an authJournal holds.
 	maxAuthEntries = 1024
 	maxAuthBytes   = 16 << 20
 	// maxAuthRate is how many changes per second get their own entry in the auth journal; faster
@@ -166,9 +167,11 @@ func (j *authJournal) add(e authEntry, reset bool) {
 }
 
 // due returns the states of users and roles that belong in a log file with the revisions [from,
-// upto]. The parameter told is the number of the last journal entry that is already in the backup,
-// or 0 if there is none. In that case, the result starts with the state that was in effect before
-// the file's first revision, or else with the oldest entry.
+// upto]. The parameter told is the number of the last journal entry that is already in the backup.
+//
+// If told is 0, the backup has no entry yet. The result then starts with the state that was in
+// effect before revision from. If the journal does not go back that far, the result starts with the
+// oldest entry.
 func (j *authJournal) due(told, from, upto int64) (entries []authEntry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// incidentLasts is how long lost or corrupt backup files are reported as a problem. A new base
-	// snapshot makes later points in time restorable again, but the status lists the gap until it
-	// leaves the retention period.
+	// incidentLasts is how long the loss or corruption of backup files is reported as a problem.
+	// After that, the status still lists the resulting gap until the gap is older than the
+	// retention period. Points in time after the next base snapshot are restorable again.
 	incidentLasts = 24 * time.Hour
 	// failuresTolerated is how many consecutive attempts to store a base snapshot, or to run
 	// maintenance, may fail before the status reports a problem.
@@ -37,7 +37,8 @@ type progress struct {
 	base, maintenance failures
 	// baseRequests counts the operator requests for a base snapshot that are still pending.
 	baseRequests int
-	// incident describes the files that were last found to be lost or corrupt, at incidentAt.
+	// incident describes the most recently discovered loss or corruption of backup files.
+	// incidentAt is the time of that discovery.
 	incident   string
 	incidentAt time.Time
 

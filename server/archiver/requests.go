@@ -97,9 +97,10 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 		writer := a.askWriter(ctx, flushTimeout+askTimeout, &kvdpb.ArchiverReportRequest{FlushRevision: revision})
 		switch {
 		case writer.GetRevision() >= revision:
-			// Record the progress now, because the writer records a file as stored only when it
-			// writes the next file. If history beyond the recorded revision were discarded, the
-			// cluster would assume that the backup has a gap and stop retaining history for it.
+			// Record in the cluster state that the revision is stored. The writer itself would do
+			// that only with its next file. If history beyond the recorded revision were discarded
+			// before then, the cluster would assume that the backup has a gap, and would stop
+			// retaining history for the backup.
 			if _, err := a.cfg.Note(ctx, writer.GetRevision(), 0); err != nil {
 				return fmt.Errorf("the continuous backup cannot record its progress (%w)", err)
 			}

@@ -18,7 +18,7 @@ import (
 
 // A physical compaction calls AwaitStored. On any member, it must wait for both of a tenant's
 // backups: the tenant's own, and its part of the host cluster's.
-func TestAwaitStoredWaitsForTenantsOwnBackupAndHostClusterBackup(t *testing.T) {
+func TestTenantWaitsUntilRevisionIsInBothItsOwnAndTheHostBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newMonth(t, 0)
 		host.createTenant("a", true)

@@ -62,9 +62,9 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	return w, nil
 }
 
-// claimLate records the backup ID and the timeline in the cluster state if the writer started below
-// compatibility level 5, which cannot record them, and the level has since been raised. The
-// tenants' backups need the ID.
+// claimLate records the backup ID and the timeline in the cluster state, unless that is already
+// done. A writer that starts below compatibility level 5 cannot record them at its start, so it
+// does so here once the level has been raised. The tenants' backups need the ID.
 func (w *writer) claimLate(ctx context.Context) error {
 	if w.claimed {
 		return nil
@@ -79,9 +79,10 @@ func (w *writer) claimLate(ctx context.Context) error {
 var errPlainText = errors.New("the target holds an encrypted backup, and this one would not be encrypted: " +
 	"start the backup with --encrypt-to KEY, or with --encrypt-to none to store plain text")
 
-// followsEncrypted reports whether this cluster has no base snapshot in s yet, while s holds an
-// encrypted backup of another cluster. This cluster may have been restored from that backup and
-// lost the encryption keys, which snapshots do not contain.
+// followsEncrypted reports whether the storage s holds another cluster's encrypted backup, but no
+// base snapshot of this cluster yet. In that situation, this cluster may have been restored from
+// the encrypted backup. It would then have lost its encryption settings, because snapshots do not
+// contain the keys.
 func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog) bool {
 	if slices.ContainsFunc(own, func(c *archive.Catalog) bool { return len(c.Bases) > 0 }) {
 		return false
@@ -94,9 +95,10 @@ func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog
 // within a second.
 const datingTimeout = 3 * time.Second
 
-// awaitDated waits until the cluster has recorded a timestamp for revision. Without this wait, the
-// first log file after a crash would wrongly state that the last stored revision was current until
-// now.
+// awaitDated waits until the cluster has recorded a timestamp for revision. A log file's time says
+// until when its last revision was current, and defaults to now if no later revision has a
+// timestamp. Without this wait, the first log file after a crash would therefore get the wrong
+// time.
 func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
 	ctx, cancel := context.WithTimeout(ctx, datingTimeout)
 	defer cancel()
@@ -108,8 +110,8 @@ func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
 }
 
 // awaitQuorum blocks while the cluster has no sequencer, so that no log file is written during such
-// an outage. The cluster may not have recorded the timestamps of the last revisions before the
-// outage yet, so a log file must not cover a time during the outage.
+// an outage. The last revisions before the outage may not have timestamps yet. A log file that was
+// written now could therefore state wrongly which revision was current at its time.
 func (a *Archiver) awaitQuorum(ctx context.Context) error {
 	if a.cfg.Sequencer() != 0 {
 		return nil
@@ -195,9 +197,9 @@ func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
 	for _, l := range c.Logs {
 		stored = max(stored, l.To)
 	}
-	// If there is no log to continue, start from the oldest base snapshot after which the cluster
-	// still has all history. Starting from a later snapshot would leave a gap between the
-	// snapshots.
+	// If there is no log to continue, start the log at a base snapshot. Choose the oldest snapshot
+	// whose later changes the cluster still has. Starting at a newer snapshot would leave the time
+	// between the snapshots unrestorable.
 	for _, b := range c.Bases {
 		if stored == 0 || stored+1 < oldest {
 			stored = max(stored, b.Revision)

@@ -12,7 +12,7 @@ import (
 
 // Members that start together each store a base snapshot, and may all stop before they have stored
 // a log file. The log must then resume from the oldest snapshot whose later history still exists.
-func TestBackupResumesFromOldestSnapshotWhoseLaterHistoryStillExists(t *testing.T) {
+func TestBackupResumesFromOldestSnapshotThatLeavesNoGap(t *testing.T) {
 	c := &archive.Catalog{Bases: []archive.Base{{Revision: 11}, {Revision: 20}, {Revision: 31}}}
 	for oldest, want := range map[int64]int64{0: 12, 12: 12, 13: 21, 32: 32} {
 		w := &writer{from: 100}
@@ -24,7 +24,7 @@ func TestBackupResumesFromOldestSnapshotWhoseLaterHistoryStillExists(t *testing.
 // Two successive writers that lag behind give their first log files the timestamp of the same
 // revision. The later file must get a later time, or a reader could mistake the older
 // configuration, and its keys, for the newest.
-func TestResumedBackupFileIsTimestampedAfterPreviousFiles(t *testing.T) {
+func TestFileTimestampsKeepIncreasingAfterBackupResumes(t *testing.T) {
 	next := archive.Moment{Revision: 3, Time: time.UnixMilli(5000).UTC()}
 	previous := archive.Log{From: 3, To: 2, Time: next.Time.Add(time.Millisecond), Run: 1}
 	a := New(Config{

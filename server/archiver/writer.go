@@ -54,9 +54,10 @@ type writer struct {
 
 	// file is the file that is being filled, or nil.
 	file *file
-	// auth is the last auth entry that is stored.
+	// auth is the last state of users and roles that was stored in the backup.
 	auth authEntry
-	// config is the configuration that was stored last, and configured is when.
+	// config is the last cluster configuration that was stored in the backup. configured is the
+	// time at which it was stored.
 	config     configEntry
 	configured time.Time
 	// configBase is the newest base snapshot at the time when config was stored.
@@ -67,9 +68,9 @@ type writer struct {
 	last      archive.Log
 	heartbeat bool
 	stored    time.Time
-	// stateMs identifies the last non-empty log file if that was a state file (one with only user,
-	// role or lease changes). It is the time in the file's name, in Unix milliseconds, and
-	// otherwise 0.
+	// stateMs is the time in the name of the last non-empty log file, in Unix milliseconds. It is
+	// set only if that file has nothing but user, role or lease changes (a "state file"). Otherwise
+	// it is 0.
 	stateMs int64
 
 	hashes hashes
@@ -154,12 +155,13 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 	}
 }
 
-// precedesFirstList reports whether the next log file must be delayed until it can include this
-// job's first listing of all leases. That is the case while the file would end before the revision
-// of that listing. A file that has reached its maximum size is never delayed.
+// precedesFirstList reports whether the next log file must wait for this job's first listing of all
+// leases. The file must wait while it would end before the revision of that listing, unless the
+// file has reached its maximum size.
 //
-// The previous writer may have left lease changes unstored. A file without the listing would make
-// more time restorable, although those changes are missing.
+// The member that wrote the backup before may have stopped without storing its last lease changes.
+// A file without the new listing would make later points in time restorable, but with the wrong
+// leases.
 func (w *writer) precedesFirstList(ctx context.Context) bool {
 	j := &w.job.leases
 	if j.firstRevision() == 0 {
@@ -226,9 +228,9 @@ func (w *writer) flush(ctx context.Context) error {
 		return err
 	}
 	// Record the backup's progress in the cluster state even if the file is empty, for two reasons.
-	// First, success proves that the cluster had quorum at the file's time. Second, the call writes
-	// to the Raft log. That matters after a crash, when the last revisions get the time of the last
-	// Raft log write as their timestamp.
+	// First, success proves that the cluster had quorum at the file's timestamp. Second, the call
+	// updates the time of the last Raft log write. After a crash, the cluster uses that time as the
+	// timestamp of its last revisions.
 	if _, err := w.a.cfg.Note(ctx, w.from-1, f.log.To); err != nil {
 		return fmt.Errorf("note the backup's progress: %w", err)
 	}
