@@ -9,8 +9,8 @@ type window struct {
 	samples                  []sample
 	// last is the time of the last compaction, or of the first sample if there has been none.
 	last time.Time
-	// begun is set after the first compaction. The first compaction waits for a full retention
-	// period (the field period). Each later one waits only for the field interval.
+	// begun is set after the first compaction. The first compaction waits for the full retention
+	// period, w.period. Later compactions run every w.interval.
 	begun bool
 }
 
