@@ -8,8 +8,8 @@ import (
 )
 
 // maxClockSkew is how far the wall clocks of two members may differ before the status reports it.
-// The clocks are read when the members make their status reports, so the readings are up to
-// gatherTimeout apart.
+// Each member reads its clock when it makes its status report, so even synchronized clocks can
+// appear to differ by up to gatherTimeout.
 const maxClockSkew = time.Minute
 
 // clocks reports the members whose wall clock differs from that of most members.

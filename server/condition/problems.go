@@ -285,8 +285,9 @@ const (
 	baseLate = 2 * 24 * 60 * 60
 )
 
-// backup checks the continuous backup. It uses the writer with the least lag, because a stuck
-// member is not a problem once another has taken over.
+// backup reports problems of the continuous backup. If several members are writing the backup, it
+// checks only the member with the least lag. A stuck member is not a problem once another member
+// has taken over.
 func (j *problemFinder) backup() {
 	var best *kvdpb.ArchiverReport
 	who := uint64(0)

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// clearShare is the fraction of the quota below which a store has enough space to disarm the
-	// alarm.
+	// If a store uses less than the fraction clearShare of its quota, the status advises simply
+	// disarming the quota alarm.
 	clearShare = 0.75
-	// worthShare is the minimum fraction of the quota that must be free after a compaction.
-	// Otherwise the status does not advise compacting.
+	// The status advises a compaction only if that would free at least the fraction worthShare of
+	// the quota, and leave at least that fraction unused.
 	worthShare = 0.05
 )
 

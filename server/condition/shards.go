@@ -26,7 +26,8 @@ type census struct {
 	// blocked lists the shards whose writes wait for the outcome of a cross-shard transaction.
 	// awaited lists the shards that must report that outcome.
 	blocked, awaited shardList
-	// shortage is set if no member is safe to stop although the cluster is large enough.
+	// shortage is set if no member is safe to stop, although the cluster has enough members to
+	// tolerate a failure.
 	shortage *safety.Shortage
 	// needed maps the ID of each member that must not be removed to advice on what to do instead.
 	needed map[uint64]string

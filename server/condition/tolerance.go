@@ -68,8 +68,7 @@ func lostQuorum(g safety.Group) bool {
 }
 
 // spareVoters returns how many members can fail before a Raft group stops accepting writes. It
-// assumes the worst case, in which the failed members hold the voters that currently count toward
-// quorum.
+// assumes the worst case: every member that fails is a healthy, up-to-date voter of the group.
 func spareVoters(g safety.Group) (n uint32) {
 	gone := safety.Members{}
 	for _, v := range g.Voters {
@@ -84,12 +83,12 @@ func spareVoters(g safety.Group) (n uint32) {
 	return n
 }
 
-// layout holds the member and voter counts that limit fault tolerance even while all members are
-// up.
+// layout holds the numbers of members and voters of a cluster. These numbers determine the highest
+// fault tolerance that the cluster can have, even with all members up.
 type layout struct {
 	view *clusterstate.View
-	// members counts the members that have a name and are not learners. In etcd, all of them would
-	// vote. voters counts those of them that vote in the placement group.
+	// members counts the members that would vote in etcd: those that have a name and are not
+	// learners. voters counts how many of these members vote in kvd's placement group.
 	members, voters int
 	// cluster is the number of voters in the cluster's smallest Raft group. tenants is the same for
 	// the smallest Raft group of any tenant.

@@ -44,7 +44,8 @@ func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
 
 // risk records why the loss of a zone would cost some Raft groups their quorum.
 type risk struct {
-	// absent is set if replicas in other zones are down or lagging.
+	// absent is set if a group that would lose quorum has a voter outside the lost zone that is
+	// down or lagging.
 	absent bool
 	// The flag voters is set if one zone has at least half of the placement group's voters. The
 	// flag shards is set if one zone has at least half of the voters of some shard.
@@ -77,8 +78,8 @@ func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command 
 			takers[m.Zone]++
 		}
 	}
-	// Count, in the variable fits, how many replicas of a shard can be placed if each zone may hold
-	// only fewer than half of the wanted replicas.
+	// fits is how many replicas of a shard can be placed without any zone holding half or more of
+	// the wanted number.
 	wanted, fits := safety.Wanted(v), takers[""]
 	for zone, n := range takers {
 		if zone != "" {
