@@ -69,8 +69,9 @@ func (c *Config) Complete() {
 	}
 }
 
-// reachable returns the URLs to advertise. If they still have their default value and the member
-// listens on all interfaces, it uses the machine's default address with the listen port.
+// reachable returns the URLs to advertise, which are normally those in advertised. The exception is
+// a member that listens on all interfaces and whose advertised URLs still equal their default
+// (untouched). It advertises the machine's default address with the listen port.
 func reachable(advertised types.URLs, untouched string, listening types.URLs) types.URLs {
 	if advertised.String() != untouched || len(listening) == 0 || listening[0].Hostname() != "0.0.0.0" {
 		return advertised

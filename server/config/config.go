@@ -48,8 +48,9 @@ const (
 	defaultProgressInterval = 10 * time.Minute
 )
 
-// Config holds all settings of a member. It comes from Parse, or from Default and assignments
-// followed by Complete and Validate. It must not be changed after the member has started.
+// Config holds all settings of a member. To get one, call Parse. Alternatively, call Default, set
+// the fields, and then call Complete and Validate. A Config must not be changed after the member
+// has started.
 type Config struct {
 	// Name is the member's human-readable name, and its key in InitialCluster.
 	Name string
@@ -64,7 +65,8 @@ type Config struct {
 	// SnapshotCatchUpEntries is the number of entries that a truncation keeps, so that slow
 	// replicas can catch up.
 	SnapshotCatchUpEntries uint64
-	// HeartbeatInterval is the raft tick; ElectionTimeout is a multiple of it, at least five.
+	// HeartbeatInterval is the duration of a Raft tick. ElectionTimeout is a multiple of
+	// HeartbeatInterval, and at least five times as long.
 	HeartbeatInterval, ElectionTimeout time.Duration
 	// InitialElectionTickAdvance makes the first election after startup happen early.
 	InitialElectionTickAdvance bool
@@ -337,7 +339,8 @@ func (c *Config) addDoubt(problem *Problem) {
 	c.doubts[c.Warnings[len(c.Warnings)-1]] = problem
 }
 
-// Doubt returns a problem if the warning is about an unknown key that looks like a security
-// setting, and otherwise nil. The member still starts, because earlier releases ignored such keys,
-// but `kvd check` fails.
+// Doubt returns the error that `kvd check` reports for a warning, or nil if the warning does not
+// fail that check. A warning fails the check if it is about an unknown key that looks like a
+// security setting. Such a key does not keep the member from starting, because earlier releases
+// ignored it.
 func (c *Config) Doubt(warning Warning) *Problem { return c.doubts[warning] }

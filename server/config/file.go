@@ -327,8 +327,8 @@ func (f *file) unknown(e entry) {
 	f.ignore(e, hint, secure)
 }
 
-// ignore warns about an unknown key. If secure is true, the key looks like a security setting, and
-// it also makes `kvd check` fail unless its value is empty.
+// ignore warns about an unknown key. The parameter secure is true if the key looks like a security
+// setting. Such a key also makes `kvd check` fail, unless its value is empty.
 func (f *file) ignore(e entry, hint string, secure bool) {
 	f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file%s", e.line, hint))
 	if secure && !empty(e.content) {

@@ -10,7 +10,7 @@ import (
 
 // The expected values are the data directory names that the first release's binary chose for these
 // member names.
-func TestDataDirIsKeptIfOldReleaseParsedNameDifferently(t *testing.T) {
+func TestMemberFindsDataDirIfOlderReleaseParsedItsNameDifferently(t *testing.T) {
 	for written, former := range map[string]string{
 		"007": "7", "0123": "83", "08": "8", "0x10": "16", "0o17": "15", "0b11": "3", "1_000": "1000", "+5": "5", ".5": "0.5",
 		"1.10": "1.1", "1e3": "1000", "9999999999999999999999": "1e+22", "yes": "true", "y": "true", "True": "true", "on": "true", "NO": "false",
@@ -38,7 +38,7 @@ func TestDataDirIsKeptIfOldReleaseParsedNameDifferently(t *testing.T) {
 	}
 }
 
-func TestUpgradeKeepsDirsAndClusterTokenThatYAMLOnceReadAsNumbers(t *testing.T) {
+func TestDirsAndTokenThatLookLikeNumbersStillWorkAfterUpgrade(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const text = "data-dir: 010\nwal-dir: 0x11\ninitial-cluster-token: 0123"
 	cfg, err := fromText(t, text)

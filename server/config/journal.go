@@ -55,7 +55,7 @@ func (w *journalWriter) Write(line []byte) (int, error) {
 	}
 	var entry bytes.Buffer
 	fmt.Fprintf(&entry, "PRIORITY=%d\nSYSLOG_IDENTIFIER=kvd\nCODE_FILE=%s\n", priority, head.Caller)
-	// A field that may hold line feeds is written with its length.
+	// The message may contain line feeds, so use journald's length-prefixed field format.
 	message := bytes.TrimRight(line, "\n")
 	entry.WriteString("MESSAGE\n")
 	entry.Write(binary.LittleEndian.AppendUint64(nil, uint64(len(message))))

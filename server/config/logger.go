@@ -67,7 +67,8 @@ func (c *Config) NewLogger() (*zap.Logger, zap.AtomicLevel, error) {
 		if err != nil {
 			return nil, adjustable, fmt.Errorf("opening the journal: %w", err)
 		}
-		// The journal's priority is parsed from the line, which is therefore always JSON.
+		// Always use the JSON encoder for journald, because the journal writer parses each line to
+		// find its priority.
 		return logqueue.NewLogger(encoder, adjustable, zapcore.AddSync(journal)).WithOptions(zap.AddCaller()), adjustable, nil
 	}
 	if format == "console" {

@@ -36,9 +36,9 @@ type option struct {
 	fileOnly bool
 }
 
-// guards reports whether the setting controls access, and so must not be ignored. The member's own
-// certificates and keys are exempt: without them the member does not serve TLS at all, and reports
-// that.
+// guards reports whether the setting controls access, so that silently ignoring it would be a
+// security risk. The member's own certificate and key files do not count. If they are ignored, the
+// member does not serve TLS at all and reports that.
 func (o *option) guards() bool {
 	return (o.group == groupSecurity || o.group == groupAuth) && !strings.HasSuffix(o.name, "cert-file") && !strings.HasSuffix(o.name, "key-file")
 }

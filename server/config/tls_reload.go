@@ -109,10 +109,11 @@ func parseRevoked(path string, content []byte) (map[string]bool, error) {
 	return serials, nil
 }
 
-// lastValidPair wraps a certificate callback from etcd's transport package, which reads a
-// certificate and its key, logs any failure, and ignores its argument. An operator cannot replace
-// both files at the same instant, so the wrapper keeps returning the last valid pair while the
-// files are missing, incomplete or mismatched.
+// lastValidPair wraps read, a callback from etcd's transport package that loads a certificate and
+// its key. The callback logs its own failures and ignores its argument.
+//
+// While the files are missing, incomplete or mismatched, the wrapper keeps returning the last valid
+// pair. This is needed because an operator cannot replace both files at the same instant.
 func lastValidPair[T any](read func(*T) (*tls.Certificate, error)) func(*T) (*tls.Certificate, error) {
 	if read == nil {
 		return nil
