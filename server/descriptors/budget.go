@@ -177,7 +177,9 @@ type reservations struct {
 	open int
 }
 
-// count returns the number of active reservations, given the number of open stores.
+// count returns how many shards still have file descriptors reserved. The parameter open is the
+// number of open stores. Each store that was opened since the last call ends the oldest
+// reservation, and expired reservations end too.
 func (p *reservations) count(open int) int {
 	came := max(open-p.open, 0)
 	p.open = open
