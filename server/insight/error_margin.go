@@ -3,10 +3,10 @@ package insight
 import "math"
 
 // spread estimates the sampling error of a size that is extrapolated from samples. The key range is
-// divided into consecutive parts, and only the first keys of each part are read. Neighboring parts
-// are similar, so the difference between their estimates approximates the error of each. A part
-// that is only partly filled with the keys being measured, such as those of one prefix, has a
-// larger error.
+// divided into consecutive subranges, called parts, and only the first keys of each part are read.
+// Neighboring parts hold similar data, so the difference between their estimated sizes approximates
+// the error of each estimate. The error is larger for a part in which only some keys belong to the
+// measured set, such as the keys of one prefix.
 type spread struct {
 	// variance is accumulated over the finished parts of the key range. here is the extrapolated
 	// size of the current part in bytes, and before is the size of the preceding part.
@@ -30,7 +30,8 @@ func (s *spread) add(part int, bytes float64) {
 	s.here += bytes
 }
 
-// end adds the difference between the current and the preceding part to the variance.
+// end finishes the current subrange of keys. It adds half the squared difference between the
+// estimated sizes of that subrange and the preceding one to the variance.
 func (s *spread) end() {
 	difference := s.here - s.before
 	s.variance += difference * difference / 2

@@ -57,7 +57,7 @@ func TestSampledSizeIsWithinItsErrorMargin(t *testing.T) {
 	require.Less(t, wide/float64(cases), 0.5, "a margin that holds everything says nothing")
 }
 
-func TestErrorMarginIsZeroIfExactAndCombinesAcrossMembers(t *testing.T) {
+func TestSamplingErrorIsZeroForFullScanAndIsCombinedAcrossMembers(t *testing.T) {
 	all := newUsage(10)
 	all.next()
 	for part := range 10 {

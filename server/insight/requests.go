@@ -74,8 +74,8 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	return resp, nil
 }
 
-// whole returns the latency category to which a successful request's entire duration is attributed
-// when no shard owner has reported a breakdown.
+// whole chooses the latency category for a successful request for which no shard owner has reported
+// a latency breakdown. The request's entire duration is counted in that category.
 func whole(s *kvdpb.SlowRequest) kvdpb.RequestPart_Kind {
 	switch {
 	case s.Shard != 0:

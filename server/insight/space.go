@@ -108,7 +108,8 @@ func (i *Insight) readable(shard uint64) *mvcc.Store {
 	return i.cfg.Store(shard)
 }
 
-// Space implements kvdpb.InsightsServer for the other members.
+// Space implements kvdpb.InsightsServer. Other members call it to get the space usage of this
+// member's replicas.
 func (s *service) Space(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kvdpb.SpaceResponse, error) {
 	if req.Limit == 0 || req.Limit > maxUses || req.Rows > surveyRows {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the survey exceeds the limit for requests between members")
@@ -180,7 +181,8 @@ func (i *Insight) parts(req *kvdpb.SpaceSurveyRequest) (all []part) {
 		if bytes.Equal(p.span.Start, whole.Start) && p.span.Equal(whole.Intersect(keyspace.Users())) {
 			p.size = store.Sizes().LiveBytes
 		} else {
-			// Ignore the error: with a size of 0, the span just gets the smallest sample.
+			// Ignore the error. The size is then 0, which only means that the minimum number of
+			// keys is sampled from this span.
 			p.size, _ = store.SpanBytes(p.span)
 		}
 		all = append(all, p)

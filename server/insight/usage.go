@@ -47,7 +47,8 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	if s.Live {
 		one.keys = weight
 	}
-	// The sampled key itself is exact. Only the extrapolated share contributes to the error.
+	// The sampled key stands for weight keys, but only its own size was measured. guessed is the
+	// extrapolated fraction of the estimate, and only that fraction adds to the sampling error.
 	guessed := 1 - 1/max(weight, 1)
 	into := func(sum *use) {
 		sum.add(&one)
@@ -62,9 +63,9 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	u.last = u.part + s.Part
 }
 
-// next must be called before the samples of another store are added. The sampled key ranges are
-// numbered, and the error estimate (type spread) compares ranges with consecutive numbers. next
-// skips one number, so that ranges of different stores are not compared.
+// next must be called before the samples of another store are added. The sampling error is
+// estimated by comparing sampled key ranges that have consecutive numbers. next leaves a gap in the
+// numbering, so that ranges of different stores are never compared.
 func (u *usage) next() { u.part = u.last + 2 }
 
 func (u *use) add(o *use) {
@@ -145,9 +146,10 @@ func sorted(all map[string]*use) []string {
 // maxName is how many bytes a reported key prefix may extend beyond the requested prefix.
 const maxName = 64
 
-// group returns the prefix under which key is counted in a space usage report. If the requested
-// prefix is empty, it uses the same grouping as the traffic statistics. Otherwise it extends the
-// requested prefix to the next slash or colon, or else to the first digit.
+// group returns the prefix under which key is counted in a space usage report. That is the
+// requested prefix, extended with the key's bytes up to the next slash or colon, or else up to the
+// first digit. If the requested prefix is empty, group returns busy.Prefix(key), as the traffic
+// statistics do.
 func group(prefix, key []byte) []byte {
 	if len(prefix) == 0 {
 		return busy.Prefix(key)

@@ -32,7 +32,7 @@ func TestKeysAreGroupedByPrefix(t *testing.T) {
 	}
 }
 
-func TestSpaceUsageKeepsLargestPrefixes(t *testing.T) {
+func TestSpaceUsageReportListsOnlyTheLargestPrefixes(t *testing.T) {
 	a, b := newUsage(10), newUsage(10)
 	for i := range 100 {
 		for j, u := range []*usage{a, b} {
