@@ -63,8 +63,8 @@ type Config struct {
 	// Conn connects to a member's peer port.
 	Conn   func(member uint64) (grpc.ClientConnInterface, error)
 	Alarms Alarms
-	// Compacted returns the compaction revision. If it is nil or returns 0, each replica uses its
-	// own compaction revision.
+	// Compacted returns the revision from which all replicas hash their history. If it is nil or
+	// returns 0, each replica starts at its own compaction revision.
 	Compacted func() int64
 	// Placement is this member's replica of the placement group. If it is nil, that group is not
 	// checked.

@@ -22,8 +22,9 @@ type comparison struct {
 	// ids maps member IDs to replica IDs.
 	ids    map[uint64]uint64
 	hashes hashes
-	// leases holds each member's hash of its lease records. It includes only the replicas whose
-	// shard state equals that of the local replica, because other lease hashes are not comparable.
+	// leases holds each member's hash of its lease records. Lease records have no revision, so two
+	// hashes are comparable only if both replicas report the same LeaseState checksum. Replicas
+	// whose checksum differs from the local replica's are left out.
 	leases hashes
 }
 
@@ -37,8 +38,9 @@ func hex(member uint64) string { return fmt.Sprintf("%016x", member) }
 func (c *comparison) add(member uint64, other, own *kvdpb.HashAnswer) {
 	c.hashes[member] = uint64(other.Hash)
 	if c.revision == 0 {
-		// The local replica has no write yet, so the key hashes are not comparable: for revision 0,
-		// the other replica hashes its newest state, which may have writes.
+		// The local replica has no writes yet, so treat the key hashes as equal. They cannot be
+		// compared: a request for revision 0 makes the other replica hash its newest state, which
+		// may already have writes.
 		c.hashes[member] = uint64(own.Hash)
 	}
 	if other.LeaseState == own.LeaseState {

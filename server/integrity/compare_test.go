@@ -9,7 +9,7 @@ import (
 )
 
 // A replica that has missed the first write of its shard is behind, not corrupt.
-func TestCorruptionCheckOfUnwrittenShardComparesOnlyLeases(t *testing.T) {
+func TestCorruptionCheckComparesOnlyLeasesIfShardHasNoWrites(t *testing.T) {
 	wrong := func(revision int64, other *kvdpb.HashAnswer) map[uint64]bool {
 		c, own := &comparison{revision: revision, own: 1, replicas: 3, hashes: hashes{}, leases: hashes{}}, &kvdpb.HashAnswer{}
 		c.add(1, own, own)

@@ -2,15 +2,15 @@
 //
 // # How it works
 //
-// A shard's owner hashes its own replica at some raft index. It asks every other replica, once that
-// replica has applied the index, for the hash of its history up to the highest revision that the
-// owner had at that index. Apply is deterministic and ordered by revision, so any difference
-// indicates a fault in a disk, in memory or in kvd. Hashes are compared only if the replicas have
-// the same generation and the same compaction revision. Otherwise the replica is checked again in
-// the next round.
+// A shard's owner hashes its own replica at some raft index. Every other replica waits until it has
+// applied that index too, and then hashes its history up to the same revision as the owner. Apply
+// is deterministic and ordered by revision, so any difference indicates a fault in a disk, in
+// memory or in kvd. Hashes are compared only if the replicas have the same generation and the same
+// compaction revision. Otherwise the replica is checked again in the next round.
 //
 // Lease records are compared too. They have no revision, so they are compared only if both replicas
-// have the same shard state, which counts the decisions about leases.
+// have the same shard state. That state includes a count of the lease decisions that the replica
+// has applied.
 //
 // A replica has diverged if it differs from a majority of all replicas. If no hash has a majority,
 // the replicas that differ from the owner have diverged. A difference counts only after two
