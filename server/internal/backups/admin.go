@@ -25,8 +25,9 @@ const (
 	// requests.
 	memberTimeout = 15 * time.Second
 	pollEvery     = 250 * time.Millisecond
-	// snapshotGrace is how long Snapshot keeps waiting although the member that writes the backup
-	// reports an error. That member keeps reporting a past error until it has stored another file.
+	// snapshotGrace is how long Snapshot ignores errors that the member that writes the backup
+	// reports. Such an error may be outdated, because that member keeps reporting it until it has
+	// stored another file.
 	snapshotGrace = 15 * time.Second
 	// recordTimeout limits each of the two waits that follow a snapshot: for this cluster's backup
 	// log to be stored, and then for the host cluster's backup log.
@@ -150,10 +151,10 @@ func (a admin) flushForTenant(ctx context.Context) error {
 	return err
 }
 
-// Snapshot implements kvdpb.BackupAdminServer by storing a new base snapshot. In a tenant, it does
-// so in both the tenant's own backup and its part of the host cluster's backup. It also stores what
-// a base snapshot lacks: the log up to that snapshot, the settings, and the host cluster's record
-// of a tenant.
+// Snapshot implements kvdpb.BackupAdminServer by storing a new base snapshot. A tenant stores the
+// snapshot both in its own backup and in the host cluster's backup. Snapshot also stores the data
+// that a base snapshot does not contain: the log up to the snapshot, the settings, and the tenant's
+// record in the host cluster.
 func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*kvdpb.BackupSnapshotResponse, error) {
 	if err := a.begin(ctx); err != nil {
 		return nil, err

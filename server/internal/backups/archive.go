@@ -131,7 +131,8 @@ func (b *Backups) openArchive(ctx context.Context, t target.Target) (store.Store
 			return nil, fmt.Errorf("the backup target %s is inside this member's data directory", t.Directory)
 		}
 		if archive.IsTenantTarget(t.String()) {
-			// Do not use MkdirAll: the host cluster's target directory must already exist.
+			// Create only the tenant's directory and its parent. MkdirAll would also create the
+			// host cluster's target directory, which must already exist.
 			for _, dir := range []string{filepath.Dir(t.Directory), t.Directory} {
 				if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 					return nil, err

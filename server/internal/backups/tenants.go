@@ -73,9 +73,9 @@ func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
 
-// tenantBackupSettings returns the settings for a tenant's part of the host cluster's backup. The
-// result has the encryption keys even after the target has been removed, so that the last changes
-// can still be stored.
+// tenantBackupSettings returns the settings with which the host cluster's backup stores a tenant's
+// data. The result includes the encryption keys even after the backup target has been unset,
+// because the keys are still needed to store the last pending changes.
 func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
 	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays}
 	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
@@ -125,9 +125,9 @@ func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*k
 // cluster's backup.
 const inclusionTimeout = 10 * time.Second
 
-// awaitInclusion waits until the host cluster has a backup ID and the tenant has reached
-// compatibility level 5. A new backup or a new tenant briefly lacks them, and that must not be
-// reported as a failure.
+// awaitInclusion waits until the tenant can be included in the host cluster's backup. That requires
+// the host cluster to have a backup ID, and the tenant to be at compatibility level 5. Both take a
+// moment for a new backup or a new tenant, and that delay must not be reported as a failure.
 func (b *Backups) awaitInclusion(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, inclusionTimeout)
 	defer cancel()
