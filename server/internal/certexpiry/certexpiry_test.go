@@ -29,7 +29,7 @@ func newCA(t *testing.T, name, issuer string, expires int) *x509.Certificate {
 	return c
 }
 
-func TestCertChainUsesEarliestExpiryAndCABundleUsesLatestIssuerExpiry(t *testing.T) {
+func TestChainExpiresWithFirstCertAndBundleWithLastIssuingCA(t *testing.T) {
 	root, middle := newCA(t, "root", "root", 2050), newCA(t, "middle", "root", 2040)
 	old, renewed := newCA(t, "issuing", "middle", 2030), newCA(t, "issuing 2", "middle", 2035)
 	for name, c := range map[string]struct {
