@@ -6,8 +6,9 @@ import (
 	"github.com/kvd-io/kvd/placement"
 )
 
-// hooks are the calls from the data path to components that are built after it. They are registered
-// before Start and before peers can connect, and are read without a lock afterward.
+// hooks holds the callbacks through which the cluster's data path calls components that are built
+// after it. The callbacks are registered before Start and before peers can connect, so they are
+// read without a lock.
 type hooks struct {
 	// accepts reports whether a member is fit to take over the sequencer.
 	accepts       func(ctx context.Context, member uint64) bool

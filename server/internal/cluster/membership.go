@@ -122,8 +122,8 @@ func (s *Membership) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Memb
 		return s.remove(ctx, id, s.placement.ForceRemoveMember)
 	}
 	if err := s.health(ctx).MayRemove(s.placement.Members(), id); err != nil {
-		// If shards still need the member's replicas, report that instead, because it is the more
-		// useful reason.
+		// The health check has rejected the removal. If shards also still need the member's
+		// replicas, return that reason instead, because it is more useful to the operator.
 		if refusal, failed := s.hooks.checkRemoval(ctx, id); failed == nil && refusal != nil {
 			err = status.Error(codes.FailedPrecondition, "kvd: "+refusal.Why)
 		}

@@ -40,7 +40,7 @@ type Options struct {
 	ClientCertAuth bool
 	QuotaBytes     int64
 
-	// The remaining fields are zero for the host cluster.
+	// The fields from here on apply only to tenants. They are zero for the host cluster.
 
 	// Tenant returns the newest record of the tenant.
 	Tenant func() *kvdpb.Tenant

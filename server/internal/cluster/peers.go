@@ -52,9 +52,9 @@ func (c *Cluster) endCalls(member uint64) {
 }
 
 // returned handles a frame that could not be delivered to a tenant member. head holds the frame's
-// first bytes. The router fails only the request in that frame, because the member may have
-// accepted the router's other requests. All pending sequencer requests and peer calls to the member
-// fail, as if the connection were lost.
+// first bytes. Of the router's pending requests to that member, only the one in the frame fails,
+// because the member may have accepted the others. All pending sequencer requests and peer calls to
+// the member fail, as if the connection were lost.
 func (c *Cluster) returned(member uint64, head []byte) {
 	c.Router.Undelivered(member, head)
 	c.endCalls(member)

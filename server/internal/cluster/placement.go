@@ -105,7 +105,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	return nil
 }
 
-// flushedMachine makes a state machine a multiraft.Flusher.
+// flushedMachine adds a Flush method to a state machine, so that it implements multiraft.Flusher.
 type flushedMachine struct {
 	multiraft.StateMachine
 	store *mvcc.Store
@@ -130,8 +130,9 @@ func (c *Cluster) placementReplica() (multiraft.ReplicaConfig, error) {
 		if _, votes := voters[rc.Replica]; votes {
 			rc.Initial = voters
 		} else {
-			// This initial member is not an initial voter. The voters add its replica as soon as
-			// there is a sequencer.
+			// This member is one of the cluster's initial members, but not one of the placement
+			// group's initial voters. The voters add its replica to the group as soon as there is a
+			// sequencer.
 			rc.Join, rc.NonVoting = true, true
 		}
 		// Start the first election early where that is harmless: a single member has no peer to

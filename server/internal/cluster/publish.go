@@ -15,8 +15,8 @@ func (c *Cluster) Join(ctx context.Context) error {
 	if _, err := c.Placement.Current(ctx); err != nil {
 		return fmt.Errorf("wait for the sequencer: %w", err)
 	}
-	// Catch up first: the cluster assumes that a published member has caught up, and may make it a
-	// voter.
+	// Catch up before publishing the name and URLs. The cluster takes their publication as a sign
+	// that the member has caught up, and may then make the member a voter.
 	if err := c.Placement.Barrier(ctx); err != nil {
 		return fmt.Errorf("catch up with the cluster: %w", err)
 	}
@@ -26,9 +26,9 @@ func (c *Cluster) Join(ctx context.Context) error {
 	return nil
 }
 
-// publish stores this member's name, client URLs and zone in the member list. A member that is
-// being removed publishes nothing. It keeps running while the cluster needs its replicas, because
-// they may be the last copies.
+// publish stores this member's name, client URLs and zone in the member list. If the member is
+// being removed, publish does nothing and still succeeds. Such a member must keep running while the
+// cluster needs its replicas, because they may be the last copies.
 func (c *Cluster) publish(ctx context.Context) error {
 	v := c.Placement.View()
 	if v.Departs(c.Identity.Member) {

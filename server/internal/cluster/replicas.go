@@ -94,8 +94,9 @@ func (t routerReplicas) Replica(id uint64) (router.Replica, bool) {
 	return nil, false
 }
 
-// The next three methods need no nil check for the manager: the router calls them only for
-// requests, which arrive after Open has returned.
+// Split implements router.Replicas. It assumes that the manager is set, as do the two methods below
+// it. The router calls them only for requests, and requests arrive only after Open has set the
+// manager.
 
 func (t routerReplicas) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	return t.manager.Load().Split(ctx, key)

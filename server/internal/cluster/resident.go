@@ -34,10 +34,12 @@ func (r *resident) Home(shard, replica uint64) (host uint64, known bool) {
 	return host, err == nil
 }
 
-// memberOf returns the member that holds the given replica of a shard. For a replica of the
-// placement group that v does not list, it always returns (0, false), never (0, true), which would
-// make Raft drop the message. The reason is that v may be outdated, and the unlisted replica may be
-// the only one that can bring this member up to date.
+// memberOf returns the member that holds the given replica of a shard. The result (0, false) means
+// that the member is unknown. The result (0, true) makes Raft drop the replica's messages.
+//
+// For a replica of the placement group, memberOf never returns (0, true). The cluster state v may
+// be outdated, and a replica that v does not list may be the only one that can bring this member up
+// to date.
 func (r *resident) memberOf(v *clusterstate.View, shard, replica uint64) (member uint64, known bool) {
 	if shard == placement.Shard {
 		members := v.Members

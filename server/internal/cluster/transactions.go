@@ -28,10 +28,10 @@ func (c *Cluster) HasQuorum(id uint64) bool {
 // Ledger implements crossshard.Member.
 func (c *Cluster) Ledger() *crossshard.Ledger { return &c.ledger }
 
-// ResolvedRevision implements crossshard.Member. It makes a serializable read of all keys, and
-// returns the revision at which the local replicas served that read. It returns 0 if the read
-// fails. It also returns 0 if the cluster has a sequencer, because other members may then have
-// served the read in place of the local replicas.
+// ResolvedRevision implements crossshard.Member. It returns the revision up to which the local
+// replicas have all writes, which it finds with a serializable read of all keys. It returns 0 if
+// the read fails. It also returns 0 if the cluster has a sequencer, because the read may then have
+// been served by other members' replicas.
 func (c *Cluster) ResolvedRevision(ctx context.Context) int64 {
 	ctx, cancel := context.WithTimeout(ctx, resolvedTimeout)
 	defer cancel()
