@@ -29,7 +29,8 @@ type Disk struct {
 	Election time.Duration
 
 	mu sync.Mutex
-	// writes and slowWrites are the totals at the last sample.
+	// writes and slowWrites count all Raft log writes and the slow ones, as of the last call of
+	// Observe.
 	writes, slowWrites uint64
 	streak             uint64
 	lastSlow           time.Time

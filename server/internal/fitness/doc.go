@@ -3,10 +3,11 @@
 //
 // A member is impaired if its Raft log syncs slowly ([Disk]) or if it has no direct connection to
 // the sequencer. An impaired member hands its shards over to a member that is clearly healthier
-// ([Member.Relieves]). Every other handover, whether to a preferred owner or toward the sequencer,
-// waits until the target is fit to accept it ([Member.Accepts]). Both decisions use the target's
-// own health report, so ownership never moves back and forth: a member that would give a shard away
-// does not accept it from a healthy member. If all members are impaired, no shard moves.
+// ([Member.Relieves]). Every other handover, such as one to a shard's preferred owner or to the
+// sequencer's member, waits until the target is healthy enough ([Member.Accepts]). Both decisions
+// use the target's own health report, so ownership never moves back and forth: a member that would
+// give a shard away does not accept it from a healthy member. If all members are impaired, no shard
+// moves.
 //
 // Correctness never depends on this package. It only chooses among safe owners.
 //

@@ -110,7 +110,7 @@ func TestShardOwnershipNeverMovesBackAndForthBetweenTwoMembers(t *testing.T) {
 	})
 }
 
-func TestMemberMayOwnShardsDuringBriefFailoverOrOnOldRelease(t *testing.T) {
+func TestBriefFailoverOrOlderReleaseDoesNotMakeAMemberUnhealthy(t *testing.T) {
 	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
 	began := time.Now()
 	m.Observe(began)

@@ -55,7 +55,8 @@ type Member struct {
 	cfg Config
 
 	mu sync.Mutex
-	// missingSince is when the sequencer was first found missing; zero while it is not.
+	// missingSince is the time since which this member has been unable to reach a sequencer. It is
+	// zero while a sequencer is reachable.
 	missingSince time.Time
 	linkImpaired bool
 	peers        map[uint64]*peer
