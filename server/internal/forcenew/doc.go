@@ -7,10 +7,11 @@
 //     Otherwise it fails, and nothing has changed.
 //  3. It appends to the Raft logs of these replicas in one synced write: the removal of all other
 //     replicas and, in the placement group, the command that leaves only this member. The write
-//     includes the tenants whose data is complete on this host. A crash leaves all or none of it.
+//     includes the tenants whose data is complete on this host. After a crash, either the whole
+//     write or none of it is on disk.
 //
 // A normal crash recovery follows. The logs are replayed, including the entries that now count as
-// committed. New owners wait out their predecessors' leases, and pending transactions are resolved
-// from their anchor records. If that will leave a cross-shard transaction partly applied, Run logs
-// the revision to return to.
+// committed. New owners wait until their predecessors' read leases have expired. Each pending
+// cross-shard transaction is resolved from the record in its anchor, the shard that stores its
+// outcome. If that will leave a transaction partly applied, Run logs the revision to roll back to.
 package forcenew

@@ -126,7 +126,8 @@ type plan struct {
 	// revision and compacted are the highest revision and the highest compaction revision found in
 	// the local shards.
 	revision, compacted int64
-	// emptyShard is set if the host cluster continues with an empty shard in place of its lost one.
+	// emptyShard is set if this member has no data of the host cluster's only shard, and the
+	// recovery replaces that shard with an empty one.
 	emptyShard bool
 	// audit finds partly committed cross-shard transactions. If auditErr is set, the audit is
 	// incomplete; the recovery continues anyway.
@@ -225,8 +226,8 @@ func (f *plan) surveyShards() error {
 			missing = append(missing, fmt.Sprint(d.Shard))
 			continue
 		}
-		// Reject a shard that has already been handed over to its left neighbor in a merge. It is
-		// no longer possible to check whether the neighbor's replica has the complete copy.
+		// Fail if a merge has already handed this shard's keys over to its left neighbor. There is
+		// then no way to check that the neighbor's local replica has received all of the keys.
 		if s.Surrendered || d.Merge.GetPhase() == kvdpb.Merge_SURRENDERED {
 			return fmt.Errorf("shard %d was in the middle of a merge that can no longer be canceled: restore a snapshot", d.Shard)
 		}
@@ -301,10 +302,10 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	// If the replica's store is still empty, the replica is usable only if its Raft log has all the
-	// data. That requires an untruncated log of a shard that started empty. It is not true for a
-	// replica that was created by a split or a restore, or that joined later: such a replica's
-	// initial data is copied into its store and is not in its log.
+	// A replica whose store is still empty is usable only if its Raft log has all of the shard's
+	// data. For that, the shard must have started empty and the log must be untruncated. A replica
+	// that was created by a split or a restore, or that joined later, does not qualify. Its initial
+	// data is copied directly into its store and is never in its log.
 	seeded := d.Parent != 0 || d.Restored
 	if !s.Begun && (seeded || !log.Whole) {
 		return nil, nil
@@ -313,9 +314,10 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 		f.survivors = append(f.survivors, multiraft.Survivor{Shard: groups.ID(f.cluster, d.Shard), Replica: replica})
 		return s, nil
 	}
-	// The replica has a store but no log. If it is an initial replica that was never started, it
-	// can start the Raft group from its store. If it was started, its log is lost, and the log may
-	// have held more than the store.
+	// The replica has a store but no Raft log. That is fine for one of the shard's initial replicas
+	// that was never started: it can start the Raft group from its store. A replica that was
+	// started has lost its log. It is unusable, because the log may have had writes that the store
+	// lacks.
 	started, err := manager.WasStarted(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
 	if err != nil || started || !began {
 		return nil, err

@@ -21,8 +21,8 @@ type txnAudit struct {
 	shards []*shardEnd
 	// txns holds what the logs and stores show of each transaction, by ID.
 	txns map[string]*txnTrace
-	// horizon is the highest revision for which a commit may be missing from the logs because a log
-	// was truncated.
+	// horizon is the highest revision whose commit entry may have been truncated from a Raft log.
+	// The audit can miss transactions up to that revision.
 	horizon int64
 }
 
@@ -176,8 +176,9 @@ func (a *txnAudit) apply(end *shardEnd, s txnSteps) {
 // --force-new-cluster.
 type partialTxns struct {
 	count int
-	// first is the lowest revision of any partial transaction. lastComplete is a revision at which
-	// no transaction is partial, including transactions that were truncated from a log.
+	// first is the lowest revision of any partly committed transaction. lastComplete is a revision
+	// at which all transactions are known to be complete. It also allows for transactions that the
+	// audit cannot see because a Raft log was truncated.
 	first, lastComplete int64
 }
 
@@ -209,9 +210,9 @@ func (a *txnAudit) result() (p partialTxns) {
 }
 
 // recoverable reports whether transaction recovery will find out that the given transaction has
-// committed. A shard in which the transaction is still only prepared depends on that. Recovery
-// queries other shards for their records of the transaction. If one of them has already removed its
-// record, recovery concludes that the transaction was aborted.
+// committed. Only then will a shard that has merely prepared the transaction commit it too.
+// Recovery queries other shards for their records of the transaction. If one of these shards has
+// already removed its record, recovery concludes that the transaction was aborted.
 func (a *txnAudit) recoverable(id string, t *txnTrace) bool {
 	if !t.staged {
 		return a.shardOf(t.Record.Anchor).recorded[id]

@@ -59,7 +59,7 @@ func anchorLogs(t *testing.T) (participant, anchor [][]byte) {
 	return [][]byte{prepare, decision(t, 9)}, [][]byte{commit.Encode(), step(t, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}})}
 }
 
-func TestPartlyCommittedTxnIsFoundWhereverEachShardsRaftLogEnds(t *testing.T) {
+func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 	stagedLog := func(key string) [][]byte {
 		return [][]byte{step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
 			Txn: txnID, Anchor: []byte(key), Participants: []*kvdpb.KeySpan{{Start: []byte("a")}, {Start: []byte("m")}},
@@ -93,7 +93,7 @@ func TestAbortedTxnIsNotReportedAsPartlyCommitted(t *testing.T) {
 	require.Zero(t, audit(t, [][]byte{participant[0], decision(t, 0)}, anchor[:1]))
 }
 
-func TestTruncatedRaftLogLowersLastRevisionKnownToHaveNoPartialTxn(t *testing.T) {
+func TestSuggestedRollbackRevisionIsLowerIfRaftLogWasTruncated(t *testing.T) {
 	_, anchor := anchorLogs(t)
 	var a txnAudit
 	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(), logOf(), false))
