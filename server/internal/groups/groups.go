@@ -14,7 +14,8 @@ import (
 const (
 	// HostCluster is the cluster number of the host cluster, which lists the hosts and the tenants.
 	HostCluster = 0
-	// MaxPlacementReplica limits the search for the ID of the local placement replica.
+	// MaxPlacementReplica is the highest replica ID that a member tries when it searches its Raft
+	// log for its replica of the placement group.
 	MaxPlacementReplica = 1024
 )
 
@@ -29,9 +30,9 @@ type Set struct {
 	Unattended func() bool
 }
 
-// ID returns the host-wide Raft group ID of a cluster's shard. The lower 32 bits select the Raft
-// worker. The cluster number is added to them, because the placement groups of all tenants would
-// otherwise share one worker.
+// ID returns the host-wide Raft group ID of a cluster's shard. The upper 32 bits are the cluster
+// number. The lower 32 bits, which select the Raft worker, are the shard ID plus the cluster
+// number. Without that addition, the placement groups of all tenants would run on the same worker.
 func ID(cluster uint32, shard uint64) uint64 {
 	return uint64(cluster)<<32 | uint64(cluster+uint32(shard))
 }
@@ -57,8 +58,8 @@ func (g Set) HostOf(member uint64) (uint64, error) {
 	return 0, fmt.Errorf("the host of member %016x is not known here yet", member)
 }
 
-// members converts the values of hosts, in place, from host IDs to the IDs of this cluster's
-// members on those hosts. A value becomes 0 if no member is known on that host.
+// members takes a map from replica ID to host ID. It replaces each host ID, in place, with the ID
+// of this cluster's member on that host, or with 0 if no such member is known.
 func (g Set) members(hosts map[uint64]uint64) map[uint64]uint64 {
 	if g.Record != nil {
 		for replica, host := range hosts {
