@@ -67,8 +67,8 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 func (h *Health) Feature() feature.Feature {
 	live := &liveness{replicas: h.c.Manager, raft: h.c.Host.Raft, disks: h.c.Host.Disks}
 	if h.c.Tenant != nil {
-		// A tenant gets a reduced feature: it must not see details of the host process, and package
-		// seat runs its readiness check.
+		// A tenant gets fewer checks and no background loops. It must not see details of the host
+		// process, and package seat already runs its readiness check.
 		f := status.New(status.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		return f

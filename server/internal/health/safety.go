@@ -30,7 +30,8 @@ func (h *Health) openSafety() {
 	h.c.CheckRemovalWith(h.Safety.Removal)
 }
 
-// stopCostTimeout limits the check in LogStopCost, which runs while the clients' requests finish.
+// stopCostTimeout limits how long a stopping member checks whether the cluster still needs it (see
+// LogStopCost). The check runs while the clients' last requests finish.
 const stopCostTimeout = time.Second
 
 // LogStopCost logs a warning if the cluster still needs this stopping member, unless other members
