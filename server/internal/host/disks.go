@@ -69,8 +69,8 @@ func (d *Disks) awaitSpace() bool {
 	return !d.gaveUp.Load()
 }
 
-// reserveBallast starts to maintain the ballast files. The directories must be known to belong to
-// this member.
+// reserveBallast starts to maintain the ballast files. Call it only after verifying that the
+// directories belong to this member.
 func (d *Disks) reserveBallast() {
 	for i, b := range d.ballasts {
 		b.Start(d.ballasts[:i]...)
@@ -124,8 +124,8 @@ func scarceFS(b *space.Ballast, files *descriptors.Budget) logstore.FS {
 	return scarce.New(nil, scarce.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 
-// logMemtableBytes returns the size limit for the Raft log's memtable. The limit matters because
-// the next startup needs the disk space to flush that data.
+// logMemtableBytes returns the size limit for the Raft log's memtable. The limit is lower on a
+// small disk, because the next startup needs enough free space to flush the memtable's data.
 func (d *Disks) logMemtableBytes() int64 {
 	return space.MemtableShare(d.Dirs[0], multiraft.MaxLogMemtable)
 }

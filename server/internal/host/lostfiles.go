@@ -50,7 +50,8 @@ func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 		dirs = append(dirs, filepath.Join(cfg.WALDir, "log"))
 		w.paths = append(w.paths, filepath.Join(cfg.Dir, "tie"), filepath.Join(cfg.WALDir, "log", "tie"))
 	}
-	// The inventory compares paths as strings, and multiraft opens the log by its absolute path.
+	// Make the paths absolute. Package multiraft opens the Raft log by its absolute path, and
+	// package inventory compares paths as strings.
 	for i := range dirs {
 		if dirs[i], err = filepath.Abs(dirs[i]); err != nil {
 			return nil, err
@@ -67,8 +68,8 @@ func (w *fileWatch) run(ctx context.Context) {
 			return
 		}
 	}
-	// Check once more at shutdown: a log rotation job may stop the member right after moving its
-	// files.
+	// Check once more at shutdown. A log rotation job may have moved the member's files and then
+	// stopped the member before the next periodic check.
 	w.host.LogError("find all files at shutdown", w.check())
 }
 
@@ -85,9 +86,9 @@ func (w *fileWatch) check() error {
 	if len(loss) == 0 {
 		return nil
 	}
-	// The loss of a *.log file (a write-ahead log file of the Raft log) is recoverable. A file that
-	// was already closed was only kept for reuse. The entries of a file that was open are still in
-	// memory, and w.rescue writes them to disk.
+	// The member can recover if only *.log files, the write-ahead log of the Raft log, are lost. A
+	// closed file held no needed data, because it was only kept for reuse. The entries of an open
+	// file are still in memory, and w.rescue writes them to disk.
 	spare := w.log.Closed(loss)
 	switch {
 	case !loss.Only(walExtension) || w.rescue() != nil:

@@ -77,8 +77,9 @@ func (r *residents) find(group uint64) (_ Resident, shard uint64) {
 	return nil, 0
 }
 
-// home implements multiraft.Config.Home. For a cluster that is not attached, it returns (0, true),
-// which makes Raft drop the message.
+// home implements multiraft.Config.Home: it returns the ID of the host that runs a replica. If the
+// replica's cluster is not registered with Host.Attach, home returns (0, true), which makes Raft
+// drop that replica's messages.
 func (r *residents) home(group, replica uint64) (host uint64, known bool) {
 	if c, shard := r.find(group); c != nil {
 		return c.Home(shard, replica)

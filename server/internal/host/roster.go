@@ -37,7 +37,8 @@ func newRoster(cfg *config.Config, id *joining.Identity) *Roster {
 	return r
 }
 
-// Confirm records that this member has caught up, so that the member list is current. Call it once.
+// Confirm records that this member has caught up with the cluster state, which means that its
+// member list is up to date. It must be called only once.
 func (r *Roster) Confirm() {
 	if r.lineage != nil {
 		r.lineage.Joined()
@@ -117,8 +118,9 @@ func (r *Roster) peerCount() int {
 	return max(n, 0)
 }
 
-// certificateHolders returns the function that lists the members and their URLs for the mesh's
-// certificate check. It returns nil with --peer-skip-client-san-verification.
+// certificateHolders returns a function that lists all members and their peer URLs. The peer mesh
+// checks the certificates of connecting peers against that list. With
+// --peer-skip-client-san-verification, certificateHolders returns nil.
 func (r *Roster) certificateHolders() func() iter.Seq2[uint64, []string] {
 	if r.cfg.PeerTLS.SkipClientSANVerify {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConcurrentSnapshotsAreLimitedAndAHangingOneLosesItsSlot(t *testing.T) {
+func TestHangingSnapshotStopsCountingTowardTheConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slots SnapshotSlots
 		began := time.Now()
