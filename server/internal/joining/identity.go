@@ -52,7 +52,8 @@ func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if err != nil {
 		return nil, err
 	}
-	// The stores are created after the Raft log, so they show whether the log has been used.
+	// The stores are created after the Raft log. If a store exists, the Raft log has therefore been
+	// used before.
 	stores, err := Exists(dir.Join(PlacementDir))
 	started, startedErr := manager.AnyStarted(dir.Join(manager.Dir))
 	log, logErr := Exists(dir.Join(RaftDir))

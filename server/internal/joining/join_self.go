@@ -79,10 +79,10 @@ func hasMemberAt(members []*kvdpb.Member, urls []string) bool {
 	return slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return SharesURL(m.PeerUrls, urls) })
 }
 
-// joinIfRunning is called for an initial member with a new data directory. It checks whether the
-// cluster is already running at the --join URLs, and returns nil if not. If it is, a member that
-// merely starts late keeps its initial identity, and a member that was removed after losing its
-// directory joins with a new identity.
+// joinIfRunning is called for an initial member with a new data directory. It returns nil if the
+// cluster is not yet running at the --join URLs. Otherwise it joins the cluster in one of two ways:
+//   - A member that is merely starting late keeps its initial identity.
+//   - A member that was removed after losing its data directory gets a new identity.
 func joinIfRunning(ctx context.Context, cfg *config.Config) (*runningCluster, error) {
 	urls := joinURLs(cfg)
 	if len(urls) == 0 {
