@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Stack is a list of shutdown steps. Only the goroutine that starts and stops the owner may add or
-// run steps.
+// Stack is a list of shutdown steps for a host or a cluster. Only the goroutine that starts and
+// stops that host or cluster may add or run steps.
 type Stack struct {
 	Log   *zap.Logger
 	steps []func()
