@@ -21,8 +21,9 @@ type Health struct {
 	standby *kvdpb.Standby
 	// copying is set during the initial copy, until the standby follows the source's live changes.
 	copying bool
-	// silence is the age of the last progress report, and lag the time since the standby was last
-	// known to be current. Both are 0 before the first report.
+	// silence is the time since the migration tool last reported its progress. lag is the time
+	// since the standby was last known to be up to date with its source. Both are 0 before the
+	// first report.
 	silence, lag time.Duration
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestStandbyHealthReportsLagStallsAndDivergence(t *testing.T) {
+func TestStandbyIsUnhealthyIfItLagsOrStallsOrDiverges(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	report := func(phase string, age, elapsed time.Duration) *kvdpb.Standby {
 		return &kvdpb.Standby{Progress: &kvdpb.StandbyProgress{Phase: phase, AtMs: now.Add(-age).UnixMilli(), ElapsedMs: elapsed.Milliseconds()}}

@@ -17,14 +17,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// renewalTimeout is how long a lease keep-alive waits while the migration's cutover alarm is
-// active, before it fails. The wait gives a proxy time to send the keep-alive to the new cluster,
-// and gives a failed cutover time to disarm the alarm.
+// renewalTimeout is how long a lease keep-alive waits before it fails, while a migration is cutting
+// over to the new cluster (the cutover alarm is active). During the wait, a proxy can send the
+// keep-alive to the new cluster instead, or a failed cutover can disarm the alarm.
 const renewalTimeout = 3 * time.Second
 
-// alarmsMaxAge is how long this member trusts its last check that the cluster is not fenced for a
-// migration. A migration raises the cutover alarm 8 seconds after the fence alarm. alarmsMaxAge is
-// shorter, so that this member notices the fence before the cutover.
+// alarmsMaxAge is how long this member relies on its last check of the migration alarms. A
+// migration first raises the fence alarm, which blocks writes, and raises the cutover alarm 8
+// seconds later. alarmsMaxAge is shorter than that, so this member always notices the fence before
+// the cutover.
 const alarmsMaxAge = 6 * time.Second
 
 // barrierTimeout limits how long a request waits for this member to catch up.
@@ -68,9 +69,10 @@ func (l *Leases) Revoke(ctx context.Context, id int64) (revision int64, err erro
 	return l.Manager.Revoke(ctx, id)
 }
 
-// checkFence fails if the cluster is fenced for a migration. It first catches up in case this
-// member has missed the fence alarm. Lease grants and revocations need this check because they take
-// no revision, so the sequencer cannot reject them.
+// checkFence fails if a migration has blocked this cluster's writes with the fence alarm. It first
+// catches up with the cluster state, in case this member has missed the alarm. The sequencer
+// rejects other writes when they request a revision. Lease grants and revocations request none, so
+// they need this check.
 func (l *Leases) checkFence(ctx context.Context) error {
 	if err := l.refreshAlarms(ctx); err != nil || !l.active(alarmid.Fence) {
 		return err

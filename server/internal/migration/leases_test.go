@@ -54,7 +54,7 @@ func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T)
 	})
 }
 
-func TestLaggingMemberRejectsLeaseChangesUnderMigrationFence(t *testing.T) {
+func TestLaggingMemberRejectsLeaseChangesWhileMigrationBlocksWrites(t *testing.T) {
 	fenced := func() *Leases {
 		return &Leases{Placement: &laggingAlarms{committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}}
 	}
