@@ -41,8 +41,8 @@ func sequencerSuccessor(c *cluster.Cluster) uint64 {
 func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
 	ctx, cancel := context.WithTimeout(ctx, c.Config.RequestTimeout())
 	defer cancel()
-	// Ask the successor directly whether it has caught up. placement.Ready would need a quorum
-	// round, which would wait for this member's slow disk.
+	// Ask the successor directly whether it has caught up. Do not use placement.Ready: it needs a
+	// response from a quorum, and would wait for this member's slow disk.
 	question := &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{c.Placement.View().Index}}
 	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, question); err != nil || len(reached.Behind) > 0 {
 		return

@@ -17,8 +17,9 @@ import (
 const inodeCheckInterval = time.Second
 
 // watchInodes marks this member as unfit to own shards while its disk is out of inodes, so that
-// other members take over its shards. Reporting the disk as full would stop all writes, so that
-// happens only while some Raft group has no quorum without this member.
+// other members take over its shards. It avoids reporting the disk as full, because that would stop
+// all writes in the cluster. The disk is reported as full only while some Raft group needs this
+// member for quorum.
 func (m *Monitor) watchInodes(ctx context.Context) {
 	disks, log := m.hostCluster.Host.Disks, m.hostCluster.Log
 	for pause.For(ctx, inodeCheckInterval) {

@@ -17,10 +17,12 @@ import (
 const (
 	// sampleInterval is how often the disk and the links to the sequencers are sampled.
 	sampleInterval = 500 * time.Millisecond
-	// calmSamples reduces the sampling of tenants, of which there may be thousands. While the disk
-	// and all links are healthy, only one sample in calmSamples includes them.
+	// calmSamples makes the monitor check the tenants less often, because there may be thousands.
+	// While the disk and all network links are healthy, it checks them only once every calmSamples
+	// sampling intervals.
 	calmSamples = 4
-	// probeInterval is how often the monitor checks whether a slow disk needs a probe.
+	// probeInterval is how often the monitor checks whether a slow disk needs a test write, which
+	// shows whether the disk has recovered.
 	probeInterval = 2 * time.Second
 	// cutCheckInterval is how often the monitor checks for a partial network partition, by asking
 	// other members whether they can reach the members that this member cannot.
@@ -66,9 +68,9 @@ func (m *Monitor) all(yield func(*serving.Server) bool) {
 	}
 }
 
-// sample checks the disk and the links to the sequencers. In each cluster in which this member is
-// unfit to own shards, it triggers the handover of the shards and, if the disk is slow, of the
-// sequencer.
+// sample checks this member's disk, and its connection to each cluster's sequencer. If the member
+// is not healthy enough to own shards in a cluster, sample triggers the handover of its shards to
+// other members. If the disk is slow, it also hands over the sequencer.
 func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 	h := m.hostCluster.Host
 	h.Disks.Health.Observe(h.Raft.LogLatency(), now)
@@ -120,9 +122,9 @@ func (m *Monitor) linksAreDirect() bool {
 	return true
 }
 
-// watchCuts detects partial network partitions: hosts that are running but that this member cannot
-// reach, even through a relay. In each cluster that has a shard owner on such a host, it makes this
-// member fail its health checks and close its watch streams.
+// watchCuts detects partial network partitions, in which a host is running but this member cannot
+// reach it, even through a relay. If such a host owns one of a cluster's shards, this member fails
+// its health checks for that cluster and closes that cluster's watch streams.
 func (m *Monitor) watchCuts(ctx context.Context) {
 	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
 	for pause.For(ctx, cutCheckInterval) {
@@ -134,7 +136,8 @@ func (m *Monitor) watchCuts(ctx context.Context) {
 }
 
 // reachedByOthersOnly returns the hosts that are connected to another host but not to this one. It
-// uses the status report, which older releases without relays also provide.
+// gets that information from the other hosts' status reports, because even releases that do not
+// support relays provide these reports.
 func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 	c := m.hostCluster
 	var witnesses, unreachable []uint64
