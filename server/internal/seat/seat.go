@@ -144,9 +144,9 @@ func markPermanent(err error) error {
 	return err
 }
 
-// hostLevel implements cluster.LevelMark for a tenant. It keeps the tenant's compatibility level
-// from exceeding the host cluster's, because only the host cluster records the level in the data
-// directory.
+// hostLevel implements cluster.LevelMark for a tenant. Only the host cluster records its
+// compatibility level in the data directory. A tenant must not use newer formats than the directory
+// records, so hostLevel rejects a level above the host cluster's.
 type hostLevel struct{ *datadir.Dir }
 
 func (m hostLevel) Raise(level version.Level) error {
