@@ -119,7 +119,8 @@ func (p seatPlacement) StandingAlarms() []*kvdpb.Alarm {
 	return append(slices.Clip(p.Node.StandingAlarms()), p.s.hostAlarms()...)
 }
 
-// ClearAlarm fails if the alarm stays active because a host's disk is full.
+// ClearAlarm disarms one of the tenant's alarms. It fails if the alarm stays active anyway because
+// a host's disk is full.
 func (p seatPlacement) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error {
 	imposed := slices.ContainsFunc(p.s.hostAlarms(), func(h *kvdpb.Alarm) bool { return h.Member == a.Member && h.Type == a.Type })
 	if err := p.Node.ClearAlarm(ctx, a, anyCause); err != nil || !imposed || !anyCause {
