@@ -13,15 +13,16 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// After a failed attempt, the eraser waits firstEraseRetry, and twice as long each further time.
-// The retries span about an hour.
+// After the first failed attempt, the eraser waits for firstEraseRetry. It doubles the wait after
+// each further failure. The maxEraseRetries retries span about an hour.
 const (
 	firstEraseRetry = time.Second
 	maxEraseRetries = 12
 )
 
-// While a Defragment client waits, erasing is retried for at most obstacleTimeout. The first retry
-// comes after firstObstacleRetry.
+// If erasing fails while a client is waiting for Defragment, it is retried for at most
+// obstacleTimeout before the client gets a response. The first retry comes after
+// firstObstacleRetry.
 const (
 	obstacleTimeout    = 10 * time.Second
 	firstObstacleRetry = 100 * time.Millisecond
@@ -55,10 +56,12 @@ func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
 	return e
 }
 
-// start begins to erase discarded history, and returns nil once an attempt has succeeded. If a
-// temporary obstacle such as a shard split makes the attempt fail, start retries briefly and then
-// returns the error. It returns errStillErasing shortly before the client's deadline, because
-// routine defragmentation must not fail when the store is large or another member hangs. In all
+// start begins to erase discarded history, and returns nil once an attempt has succeeded. If an
+// attempt fails for a temporary reason such as a shard split, start retries briefly and then
+// returns the error.
+//
+// Shortly before the client's deadline, start stops waiting and returns errStillErasing. That lets
+// a routine defragmentation succeed even if the store is large or another member hangs. In all
 // cases, erasing continues in the background.
 func (e *eraser) start(ctx context.Context) error {
 	retryFor := obstacleTimeout

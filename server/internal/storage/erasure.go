@@ -30,10 +30,10 @@ const (
 // retry or another defragmentation repeats no finished work. One attempt runs at a time.
 type erasure struct {
 	c *cluster.Cluster
-	// floorKnown is set once the field floor has been read from the cluster state. Each
-	// defragmentation clears floorKnown, so that floor is read again. Retries do not read it again:
-	// the cluster's oldest retained revision may rise every minute, so they would chase a moving
-	// target.
+	// floorKnown is set once e.floor, the oldest retained revision, has been read from the cluster
+	// state. Each defragmentation clears floorKnown, so that the revision is read again. Retries
+	// keep the same revision, because it may rise every minute and they might never catch up with
+	// it.
 	floorKnown atomic.Bool
 	// floor is the oldest retained revision; everything older is to be erased. stores holds the
 	// replicas whose stores have been erased up to floor.
@@ -65,7 +65,8 @@ func (e *erasure) attempt(ctx context.Context) error {
 	if first != nil {
 		return first
 	}
-	// A tenant must not be able to make the member rewrite the logs of all other tenants.
+	// Only the host cluster rewrites the Raft log files. All clusters on a host share these files,
+	// so a tenant must not be able to trigger a rewrite.
 	if e.c.Tenant == nil && (e.floor > 0 || e.c.Placement.View().LastTenant() > 0) {
 		if err := e.c.Host.Raft.EraseLogs(ctx); err != nil {
 			return fmt.Errorf("raft log: %w", err)
@@ -75,9 +76,9 @@ func (e *erasure) attempt(ctx context.Context) error {
 	return nil
 }
 
-// updateFloor catches up with the cluster state and reads the oldest retained revision, once per
-// defragmentation. It fails if it cannot catch up, because this member may then have missed a
-// compaction that another member served.
+// updateFloor reads the oldest retained revision from the newest cluster state, once per
+// defragmentation. It fails if this member cannot get the newest state. The member may then have
+// missed a compaction that was requested through another member.
 func (e *erasure) updateFloor(ctx context.Context) error {
 	if e.floorKnown.Swap(true) {
 		return nil

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// floorTimeout limits the wait for this member's replicas to apply a discard of history.
-	// Applying it needs quorum, but defragmentation must also work without quorum.
+	// floorTimeout limits the wait for this member's replicas to drop the history that the cluster
+	// has discarded. The replicas need a quorum for that, but defragmentation must also work
+	// without a quorum.
 	floorTimeout = 2 * time.Second
 	floorPoll    = 10 * time.Millisecond
 	// guardTimeout limits how long the quota check waits for disk space to be reclaimed, because a
@@ -80,8 +81,8 @@ func (s *Storage) withGuardTimeout(free func(context.Context) error) func() {
 	}
 }
 
-// shrink makes the store as small as it can be: it also flushes the memtables, which compresses
-// their rows.
+// shrink makes the stores as small as possible. It flushes the memtables, which compresses their
+// data, and then frees the space of compacted history.
 func (s *Storage) shrink(ctx context.Context) error {
 	for _, store := range s.c.Stores() {
 		if err := store.Flush(); err != nil && !errors.Is(err, mvcc.ErrClosed) {

@@ -23,23 +23,25 @@ func (s *Storage) Report() api.Storage {
 	sum.Revision = max(sum.Revision, remote.revision)
 	sum.Applied += remote.applied
 	if len(s.c.Stores()) == 0 {
-		// This member has no replicas, so report the size of the fullest member, because the quota
-		// applies per member. Never report zero: etcd never does, and maintenance jobs divide by
-		// the size.
+		// This member has no replicas. The quota applies per member, so report the size of the
+		// member that stores the most data. Never report zero: etcd never does, and maintenance
+		// jobs divide by the size.
 		sum.LiveBytes = max(sum.LiveBytes, remote.fullest, s.clusterStateBytes())
 		sum.DiskBytes = max(sum.DiskBytes, sum.LiveBytes)
 	}
 	return sum
 }
 
-// EngineStats returns the statistics of the local stores, with the number of keys in all shards.
+// EngineStats returns the statistics of the local stores. The key count is an exception: it also
+// includes the shards that have no replica on this member.
 func (s *Storage) EngineStats() mvcc.EngineStats {
 	stats := s.c.Host.Engine.Stats()
 	stats.Keys += s.remoteSum().keys
 	return stats
 }
 
-// HoldsKey reports whether the range map assigns a replica of a user key to this member.
+// HoldsKey reports whether this member has a voting replica of the shard that contains the given
+// user key, according to the cluster state.
 func (s *Storage) HoldsKey(key []byte) bool {
 	return s.c.Placement.Map().Lookup(keyspace.User(key)).VoterOn(s.c.Identity.Member) != nil
 }
@@ -49,8 +51,7 @@ func (s *Storage) HoldsKey(key []byte) bool {
 type shardSum struct {
 	revision, keys int64
 	applied        uint64
-	// fullest is how many bytes of these shards are stored on the member that stores the most of
-	// them.
+	// fullest is the largest number of bytes that any single member stores for these shards.
 	fullest int64
 }
 

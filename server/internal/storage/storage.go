@@ -19,7 +19,8 @@ type Storage struct {
 	// Guard enforces the quota and the disk reserve.
 	Guard *space.Guard
 	c     *cluster.Cluster
-	// shown is the largest size reported since the last defragmentation.
+	// shown is the largest database size that was reported to clients since the last
+	// defragmentation.
 	shown   atomic.Int64
 	history historyMeter
 	remote  *remoteShards
