@@ -41,7 +41,7 @@ func missingIssuer(text []byte) string {
 	return ""
 }
 
-// trust is the set of CAs that the members or one tenant accept.
+// trust is the set of CAs that the host cluster, or one tenant, accepts certificates from.
 type trust struct {
 	// tenant is nil if the CAs are those that the host cluster's members trust.
 	tenant *kvdpb.Tenant
@@ -93,9 +93,8 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 }
 
 // checkAccess rejects the tenant record t if it would let the tenant's clients access another
-// cluster. If t replaces another tenant, the parameter replaced is that tenant's number, and the
-// check ignores that tenant. Otherwise it is 0. The parameter given holds the settings in the
-// request.
+// cluster. The parameter replaced is the number of the tenant that t replaces, or 0. The check
+// ignores that tenant. The parameter given holds the settings in the request.
 func (c *Config) checkAccess(
 	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
 ) error {
@@ -106,11 +105,13 @@ func (c *Config) checkAccess(
 }
 
 // checkCA rejects a tenant's client CA if it overlaps with the CAs of the host cluster or of
-// another tenant, because one certificate for the user root would then be valid in both clusters.
+// another tenant. With such an overlap, one certificate for the user root would be valid in both
+// clusters.
 //
-// If the request does not set the CA, only an identical certificate is rejected. An older release
-// may have accepted that CA, and undeleting or restoring its tenant must keep working, so the
-// status reports any other overlap instead.
+// The check is weaker if the request keeps the tenant's existing CA: it then rejects only a CA
+// certificate that another cluster also has. An older release may have accepted an overlapping CA,
+// and undeleting or restoring such a tenant must keep working. The cluster's status reports these
+// overlaps instead.
 func (c *Config) checkCA(
 	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
 ) error {

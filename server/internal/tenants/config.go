@@ -58,8 +58,8 @@ type Seat interface {
 	// Join returns once the tenant member has caught up with its cluster state and can accept
 	// connections.
 	Join(ctx context.Context) error
-	// CaughtUp returns a channel that is closed once the tenant member's shard replicas have caught
-	// up too.
+	// CaughtUp returns a channel that is closed once the tenant member has caught up with both its
+	// cluster state and its shards.
 	CaughtUp() <-chan struct{}
 	// Follow applies the limits and client URLs in the tenant's newest record.
 	Follow(ctx context.Context) error
@@ -120,8 +120,8 @@ type Runtime struct {
 	CheckSpace func(bytes int64) error
 }
 
-// Register completes the construction and registers the service for other hosts. It must be called
-// before Start and before peers can connect.
+// Register supplies the dependencies that New could not take, and registers the gRPC service that
+// other hosts call. It must be called before Start and before peers can connect.
 func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
 	t.supervisor.runtime = runtime
 	kvdpb.RegisterSeatsServer(r, &seatsServer{supervisor: t.supervisor, door: t.Door})

@@ -29,7 +29,7 @@ func (g *clientConn) Close() error {
 	return g.Conn.Close()
 }
 
-// admission is the result of admit.
+// admission says whether clientConns.admit accepted a connection, and if not, why.
 type admission uint8
 
 const (
@@ -40,7 +40,9 @@ const (
 	overLimit
 )
 
-// admit counts a connection unless the limit is reached. A limit of 0 means no limit.
+// admit registers a new client connection. It rejects the connection if the tenant's access
+// settings have changed since doorVersion, or if limit connections are already open. A limit of 0
+// means no limit.
 func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64) (net.Conn, admission) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -58,7 +60,9 @@ func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64) (net.Conn,
 	return one, admitted
 }
 
-// admitUnder sets the version of the tenant's access settings. A change closes all connections.
+// admitUnder sets the current version of the tenant's access settings (name, state, port and CA).
+// If the version has changed, it closes all open connections, because they were admitted under the
+// old settings.
 func (g *clientConns) admitUnder(doorVersion uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

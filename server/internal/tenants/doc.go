@@ -24,16 +24,19 @@
 // # Invariants
 //
 //   - A connection belongs to one tenant, and only that tenant's servers read its requests. It is
-//     admitted under one door_version of the record, and is closed when the seat sees another.
+//     closed when the seat sees a change of the tenant's access settings (the record's
+//     door_version).
 //   - The host cluster never serves a name below the tenant domain of any member that it knows of.
 //   - A certificate identifies a user only if the tenant's own CA has signed it.
 //   - A host stores at most one seat of a tenant. It deletes the data only when the record no
-//     longer has that seat, in a view at least as new as any that the host has acted on. It deletes
-//     the raft logs first, so that the directory shows what remains to be done.
+//     longer has that seat, and never based on an older cluster state than it has already acted on.
+//     It deletes the Raft logs before the directory, so that a leftover directory shows that the
+//     deletion is unfinished.
 //   - A seat is marked as gone only after the tenant has removed the member and all its replicas.
 //   - A restored tenant serves only after all its initial members have loaded the snapshot.
 //   - A deleted tenant is purged automatically only if a majority of the hosts' wall clocks show
-//     that its retention has ended, and the sequencer's has shown that for purgeGrace.
+//     that its retention has ended, and the sequencer's clock has shown that for the duration
+//     purgeGrace.
 //   - A port that a tenant has given up is assigned again only if the caller selects it.
 //
 // # Constraints
@@ -57,10 +60,12 @@
 //     the same steps as any cluster. The record drops a member only after the tenant has. A member
 //     ID is the tenant's cluster ID plus the member's position in the record, so no coordination is
 //     needed to assign it.
-//   - A move does not wait for the new member's vote. With three zones, the zone rule withholds a
-//     fourth vote, so the old member is removed once the new one has caught up as a non-voter.
+//   - A move does not wait for the new member to become a voter. With three zones, a fourth voter
+//     would unbalance the zones and is never added. The old member is therefore removed once the
+//     new one has caught up as a non-voter.
 //   - A running tenant does not depend on the host cluster, apart from its record, of which each
 //     host has a copy.
-//   - A deleted tenant keeps running without clients. A stopped tenant could not follow its hosts,
-//     so replacing them within the week would lose the tenant or be blocked by it.
+//   - A deleted tenant keeps running without clients. A stopped tenant could not move its members
+//     to other hosts. Replacing hosts during the week in which the tenant can be undeleted would
+//     then either lose the tenant's data or be blocked.
 package tenants

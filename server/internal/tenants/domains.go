@@ -29,7 +29,8 @@ func (c *Config) facts() *kvdpb.HostFacts {
 // host starts, when a tenant changes, and on every status request.
 type domains struct {
 	mu sync.Mutex
-	// byHost is replaced, never modified, because every request to the host cluster reads it.
+	// byHost maps host IDs to domains. Every request to the host cluster reads the map without a
+	// lock, so updates replace the map instead of modifying it.
 	byHost atomic.Pointer[map[uint64]string]
 }
 
@@ -54,10 +55,13 @@ func (d *domains) learn(h *kvdpb.HostFacts) {
 	d.byHost.Store(&next)
 }
 
-// BelowOtherDomain reports whether a host name looks like a tenant's although this member cannot
-// route it: the name is under another member's --tenant-domain, or it names a tenant under one of
-// this member's former domains. The host cluster must not serve such a name, or the clients of all
-// tenants would share the host cluster's keys.
+// BelowOtherDomain reports whether a DNS name looks like a tenant's address that this member cannot
+// route. There are two cases:
+//   - The name is under another member's --tenant-domain.
+//   - The name is that of a tenant, under a domain that this member used in an earlier run.
+//
+// The host cluster must not serve such a name. Otherwise the clients of all tenants would share the
+// host cluster's keys.
 func (t *Tenants) BelowOtherDomain(name string) bool {
 	cfg, other := t.supervisor.cfg, false
 	for host, domain := range t.supervisor.domains.all() {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestExpiryWarningNamesIssuingCAThatExpiresBeforeRoot(t *testing.T) {
+func TestExpiryWarningNamesIntermediateCAIfItExpiresBeforeRootCA(t *testing.T) {
 	root := issue(t, "root", 1, nil, true)
 	issuing := issue(t, "issuing", 2, root, true)
 	issuing.cert.NotAfter = issuedAt.AddDate(0, 1, 0)

@@ -90,8 +90,8 @@ func (d *Door) localSeatStarting(t *kvdpb.Tenant) bool {
 	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
 }
 
-// serveLocally passes a connection to the tenant's member on this host. It returns false if the
-// caller still owns the connection.
+// serveLocally passes a connection to the tenant's member on this host. It returns false if that
+// member cannot take the connection now. The caller then remains responsible for the connection.
 func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 	l := d.supervisor.seat(head.Number)
 	if l == nil {
@@ -175,8 +175,9 @@ func (s *seatsServer) Carry(stream grpc.BidiStreamingServer[kvdpb.SeatsCarryRequ
 	})
 }
 
-// serveCarried turns a forwarding stream into a connection, passes the connection to take, and
-// copies bytes until one side closes.
+// serveCarried serves a client connection that is forwarded over a gRPC stream. It creates a
+// net.Conn for the stream and passes it to the function take. It then copies bytes between the
+// stream and the net.Conn until one side closes.
 func serveCarried[Q any, M interface {
 	*Q
 	GetData() []byte

@@ -12,18 +12,19 @@ import (
 const (
 	// maxTransfersPerTick limits the leadership transfers that a host starts in one tick.
 	maxTransfersPerTick = 4
-	// leadSlack is the tolerated imbalance of tenant leaders between two hosts. Among the tenants
-	// that have a member on both hosts, one host may lead this many more than the other host. If a
-	// fifth of the tenants that the host leads is a larger number, that number applies instead. The
-	// tolerance lets a few leaders stay where an operator has put them.
+	// leadSlack is how many more tenants one host may lead than another host before leaderships are
+	// transferred. Only tenants with a member on both hosts count. A host that leads many tenants
+	// gets a larger tolerance: a fifth of the number that it leads. The tolerance lets a few
+	// leaders stay where an operator has put them.
 	leadSlack = 4
 )
 
-// spreadLeaders transfers tenant leaderships from this host to hosts that lead few tenants. A
-// restarted host leads none, and the leader does most of a tenant's work. Two hosts are compared
-// only by the tenants that have a member on both, because both hosts know those tenants' leaders.
+// spreadLeaders transfers tenant leaderships from this host to hosts that lead few tenants, such as
+// a host that has just restarted. This balances the load, because a tenant's leader does most of
+// the tenant's work. When it compares two hosts, it counts only the tenants that have a member on
+// both, because both hosts know those tenants' leaders.
 //
-// Nothing is transferred while tenant members are waiting to start, because the counts are not
+// Nothing is transferred while tenant members are waiting to start, because their leaders are not
 // known yet. Nothing is transferred while Raft is overloaded, because each failed transfer pauses
 // its tenant.
 func (k *supervisor) spreadLeaders(all []*localSeat) {

@@ -55,8 +55,8 @@ type localSeat struct {
 
 	mu struct {
 		sync.Mutex
-		// run is nil unless the tenant member is serving. failure says why it is not; it is nil
-		// while the member is starting.
+		// The field run is nil unless the tenant member is serving. failure is the reason why the
+		// member is not serving. Both are nil while the member is starting.
 		run     *run
 		failure error
 		// changed is closed and replaced when run or failure changes.

@@ -84,8 +84,8 @@ func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Nod
 		_, err = own.RemoveMember(ctx, id)
 		return err
 	}
-	// Catch up first: this member may have lost the sequencer role and missed the last membership
-	// change.
+	// Catch up with the tenant's cluster state first. This member may no longer be the sequencer,
+	// and may then have missed the last membership change.
 	if err := own.Barrier(ctx); err != nil {
 		return err
 	}

@@ -48,7 +48,8 @@ func (r *rejecter) take(conn net.Conn, grpc bool) {
 		to = r.calls
 	}
 	r.mu.Unlock()
-	// The wrapper makes net/http treat connections with and without TLS alike.
+	// Wrap the connection, so that net/http does not see a *tls.Conn and treats connections with
+	// and without TLS alike.
 	if to == nil || !to.Hand(&clientport.Vouched{Conn: conn, From: conn.RemoteAddr()}) {
 		_ = conn.Close()
 	}

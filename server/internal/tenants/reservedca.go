@@ -31,8 +31,9 @@ func keyDigest(c *x509.Certificate) []byte {
 	return sum[:]
 }
 
-// keysToReserve returns the value of a tenant's reserved_ca_keys field for a new client CA: the
-// digests of the CA's public keys, which other clusters then reject as intermediates.
+// keysToReserve returns the digests of the public keys in a tenant's new client CA. They are stored
+// in the tenant's reserved_ca_keys field. Other clusters then reject a certificate chain that has
+// one of these keys in an intermediate CA.
 func keysToReserve(v *clusterstate.View, ca []byte) (keys [][]byte) {
 	if v.Level() < version.Level5 {
 		return nil
@@ -51,8 +52,9 @@ func intermediates(chain []*x509.Certificate) []*x509.Certificate {
 	return chain[1 : len(chain)-1]
 }
 
-// checkChains rejects a client if each of its verified chains passes through a tenant's CA. A
-// tenant's own clients pass, because one of their chains ends at that CA.
+// checkChains rejects a client if every one of its verified certificate chains has a tenant's CA as
+// an intermediate. A tenant still accepts its own clients, because one of their chains has the
+// tenant's CA as the root.
 func checkChains(tenants []*kvdpb.Tenant, chains [][]*x509.Certificate) (err error) {
 	for _, chain := range chains {
 		owner := reservedBy(tenants, intermediates(chain))

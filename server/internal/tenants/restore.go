@@ -37,7 +37,8 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 	}
 	var quota uint64
 	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
-		// Fail early if the last step of the restore would be rejected.
+		// Build the tenant's final record now, as a dry run. If that record would be rejected at
+		// the end of the restore, the restore fails before the snapshot is uploaded.
 		final, _, err := a.servingRecord(ctx, v, t, req, 0)
 		quota = final.GetLimits().GetBytes()
 		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(restoreExpiry).Unix()

@@ -28,7 +28,9 @@ type Door struct {
 	cfg        *Config
 	supervisor *supervisor
 	ports      *ports
-	// unknown and overLimit respond to rejected clients with the reason.
+	// The rejecters unknown and overLimit send an error to rejected clients. unknown is for a
+	// client whose tenant does not exist or does not admit it. overLimit is for a tenant that has
+	// reached its connection limit.
 	unknown, overLimit *rejecter
 
 	// Canceling ctx closes the connections that are forwarded to other hosts.

@@ -111,9 +111,9 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 			mu.Lock()
 			defer mu.Unlock()
 			for _, g := range groups {
-				// As the group's intended number of voters, report at least the number of members
-				// that every tenant gets. g.Wanted is based only on the tenant's current members,
-				// but the tenant may be about to get more.
+				// Report a wanted voter count of at least the minimum size of a tenant. g.Wanted
+				// alone may be too low: it is based on the tenant's current members, and the tenant
+				// may be about to get more.
 				one := &kvdpb.SeatsLookResponse_Group{Number: t.Number, Id: g.ID, Wanted: uint32(max(g.Wanted, wanted))}
 				for _, v := range g.Voters {
 					one.Voters = append(one.Voters, &kvdpb.SeatsLookResponse_Voter{
@@ -185,10 +185,11 @@ func (k *supervisor) awaits(number uint32, needsData bool) bool {
 	return needsData && r != nil && lacksShard(l.record.Load(), r.Placement().View(), l.member)
 }
 
-// lacksShard reports whether the given tenant member has yet to receive a replica of some shard. If
-// a shard already has three replicas on members that stay, the given member waits for a replica
-// only if one is being added right now. The reason is that the shard may never get a fourth or
-// fifth replica.
+// lacksShard reports whether the given tenant member has yet to receive a replica of some shard.
+// That is the case if the member's replica is still being added. It is also the case if the member
+// has no replica of a shard that has fewer than three replicas on members that are neither joining
+// nor leaving. A shard with three such replicas may never get more, so the member does not wait for
+// it.
 func lacksShard(t *kvdpb.Tenant, v *clusterstate.View, member uint64) bool {
 	for _, d := range v.Map.Live() {
 		staying := 0

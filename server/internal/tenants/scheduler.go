@@ -107,8 +107,8 @@ func majorityOfClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) 
 }
 
 // holdsRemovedHost reports whether tenant t is still being restored and has a member on a host that
-// was removed. The scheduler cancels such a restore. The tenant's member cannot be moved to another
-// host, so the removed host would keep its vote for as long as the tenant exists.
+// was removed. The scheduler cancels such a restore, because a member of an unfinished restore
+// cannot be moved. The removed host would otherwise keep its vote for as long as the tenant exists.
 func holdsRemovedHost(v *clusterstate.View, t *kvdpb.Tenant) bool {
 	return t.State == kvdpb.Tenant_RESTORING &&
 		slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return v.Member(s.Host) == nil })

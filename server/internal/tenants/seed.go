@@ -66,8 +66,9 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	if err := receiveFile(path, l.upload.watch(file), int64(head.FileBytes)); err != nil {
 		return 0, err
 	}
-	// Wait for a restore slot only after the file has arrived. All hosts receive the file in
-	// lockstep, so waiting earlier could deadlock two concurrent restores.
+	// Wait for a slot in k.seedSlots, which limits concurrent restores, only after the whole file
+	// has arrived. All hosts receive the file at the same pace, so a waiting host would stall the
+	// others. Two restores could then deadlock, each holding a slot that the other needs.
 	select {
 	case k.seedSlots <- struct{}{}:
 		defer func() { <-k.seedSlots }()

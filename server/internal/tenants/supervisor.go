@@ -24,14 +24,14 @@ const (
 	tickInterval = time.Second
 	// startsPerCore limits how many tenant members start concurrently, per CPU core. A starting
 	// member mostly waits for an election, and counts toward the limit for at most
-	// startSlotTimeout. opensPerCore limits the additional members that are opened out of turn
-	// because a client or a peer is waiting for them.
+	// startSlotTimeout. A member that a client or a peer is waiting for may skip the queue;
+	// opensPerCore limits these additional starts, per CPU core.
 	startsPerCore    = 12
 	startSlotTimeout = 10 * time.Second
 	opensPerCore     = 2
-	// While Raft is overloaded, a starting tenant member counts toward the limit on concurrent
-	// starts for up to overloadFactor times startSlotTimeout. Starting more tenant members then
-	// would keep those that have already started from catching up.
+	// overloadFactor slows down the starts of tenant members while Raft is overloaded, so that the
+	// members that have already started can catch up. A starting member then counts toward the
+	// limit on concurrent starts for up to overloadFactor times startSlotTimeout.
 	overloadFactor = 6
 	// maxStops limits how many tenant members stop concurrently. It is high because stopping mostly
 	// consists of waiting.
@@ -47,7 +47,8 @@ const (
 // host.
 type supervisor struct {
 	cfg *Config
-	// runtime and ports depend on the supervisor. They are registered before it starts.
+	// runtime and ports are set after the supervisor is constructed, because they depend on it.
+	// They must be set before the supervisor starts.
 	runtime Runtime
 	ports   *ports
 
@@ -136,8 +137,9 @@ func (k *supervisor) start() error {
 }
 
 // yieldToHostCluster keeps tenant members from starting until the host cluster serves, so that the
-// host cluster's elections do not compete with thousands of tenant elections. It does so by taking
-// all start slots. A member that a client or peer is waiting for can still start.
+// host cluster's elections do not compete with thousands of tenant elections. It fills the
+// semaphore k.startSlots, which limits concurrent starts. A tenant member that a client or peer is
+// waiting for can still start.
 func (k *supervisor) yieldToHostCluster() {
 	for range cap(k.startSlots) {
 		k.startSlots <- struct{}{}
