@@ -64,7 +64,8 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 	return <-ended
 }
 
-// Client returns a gRPC client for a member that uses the mesh's connection to the member's host.
+// Client returns a gRPC client for another member of the tenant. The client's calls go over the
+// mesh's connection to that member's host.
 func (t *Tunnel) Client(to uint64) (grpc.ClientConnInterface, error) { return client{t, to}, nil }
 
 type client struct {
@@ -101,7 +102,8 @@ func (c client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method str
 	return conn.NewStream(ctx, desc, method, opts...)
 }
 
-// Conn is like Client, for callers that need a *grpc.ClientConn. The result never dials.
+// Conn is like Client, for callers that need a *grpc.ClientConn. The result never opens a network
+// connection of its own: interceptors send its calls through the tunnel.
 func (t *Tunnel) Conn(to uint64) (*grpc.ClientConn, error) {
 	if t.ctx.Err() != nil {
 		return nil, peer.ErrClosed

@@ -13,8 +13,9 @@
 //   - As in the mesh, no frame is lost silently. If the receiver is not running, the frame is
 //     returned, provided that the sender's host is reachable. The sender then knows that the frame
 //     was not processed. When a tenant member stops, the tenant's other members are told that the
-//     connection is down, which covers the frames that it had accepted. In both cases the member
-//     counts as down until it sends again or the connection to its host breaks.
+//     connection is down. They then know that frames that it had already accepted may be lost. In
+//     both cases the member counts as down until it sends again or the connection to its host
+//     breaks.
 //   - Hosts of older releases report the connection as down instead of returning frames. For
 //     compatibility with them, each returned frame is followed by that report too. Newer hosts
 //     ignore the report after a returned frame.

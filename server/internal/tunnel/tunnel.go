@@ -27,7 +27,8 @@ const (
 	noReceiver = 0
 	// returnedBytes is how much of a frame is returned, enough to identify the request.
 	returnedBytes = 512
-	// dialTimeout limits the wait for the connection on which a frame is returned.
+	// dialTimeout limits the wait for an outgoing connection to another host, when an undeliverable
+	// frame must be returned to that host.
 	dialTimeout = time.Second
 )
 
@@ -47,13 +48,14 @@ type Set struct {
 	missed func(member uint64)
 	// open maps the ID of each listening tenant member to its *Tunnel.
 	open sync.Map
-	// opening serializes Listen with sending "not running" notices, so that an outdated notice
-	// cannot arrive after a tenant member's first frame.
+	// opening is held by Listen, and while a host tells a peer that a tenant member is not running.
+	// An outdated "not running" notice therefore cannot arrive after that member's first frame.
 	opening sync.Mutex
 }
 
-// NewSet returns an empty Set. The caller must route the mesh's tunnel frames to Receive and its
-// unknown calls to Serve. missed must not block.
+// NewSet returns an empty Set. The caller must pass the mesh's tunnel frames to Set.Receive, and
+// gRPC calls for unknown services to Set.Serve. The function missed is called when a frame arrives
+// for a tenant member that is not running on this host. It must not block.
 func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	s := &Set{mesh: mesh, missed: missed}
 	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
@@ -79,8 +81,8 @@ func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
 	}
 }
 
-// with calls use with a member's tunnel, and blocks Close meanwhile. It returns false if the member
-// has no open tunnel.
+// with passes a tenant member's tunnel to the function use. The tunnel cannot be closed while use
+// runs. with returns false if the member has no open tunnel.
 func (s *Set) with(member uint64, use func(*Tunnel)) bool {
 	found, ok := s.open.Load(member)
 	if !ok {
@@ -154,8 +156,9 @@ type Tunnel struct {
 	// conns maps members to their *grpc.ClientConn.
 	conns sync.Map
 	// absent is the set of tenant members that were reported as not running. returned is the set of
-	// tenant members for which a frame has come back as undeliverable. A "not running" notice
-	// follows each such frame, and removes the member from that second set.
+	// tenant members for which a frame has come back as undeliverable. The other host sends a "not
+	// running" notice after each such frame, and that notice removes the member from the returned
+	// set.
 	absent, returned sync.Map
 
 	ctx    context.Context

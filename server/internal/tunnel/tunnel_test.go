@@ -97,7 +97,7 @@ func TestFramesToStoppedTenantMemberAreReturnedToSender(t *testing.T) {
 }
 
 // Hosts of older releases neither return undeliverable frames nor understand returned frames.
-func TestSenderOnOlderReleaseIsToldThatStoppedTenantMemberIsDown(t *testing.T) {
+func TestOlderReleaseIsNotifiedWhenItSendsToAStoppedTenantMember(t *testing.T) {
 	a, _ := twoHosts(t, func(frame []byte) bool { return [8]byte(frame[9:]) == [8]byte{} })
 	first, hears := seatOn(t, a, 101)
 	require.NoError(t, first.Send(102, peer.ChannelRequest, []byte("one")))
