@@ -48,14 +48,14 @@ type Limits struct {
 	imposed atomic.Pointer[kvdpb.Limit]
 }
 
-// New returns the limits. The caller must pass views to Changed, call Run, and register the Limits
-// service.
+// New returns a Limits. The caller must pass each new cluster state to Changed, call Run, and
+// register the Limits gRPC service.
 func New(cfg Config) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
 
 // Limiter returns the limiter for this member's client requests.
 func (l *Limits) Limiter() *limit.Limiter { return l.limiter }
 
-// Changed applies the rate limits of a new view.
+// Changed applies the rate limits in v. Call it whenever the cluster state changes.
 func (l *Limits) Changed(v *clusterstate.View) {
 	l.telling.Lock()
 	defer l.telling.Unlock()
@@ -105,9 +105,10 @@ func (l *Limits) Run(ctx context.Context) {
 	}
 }
 
-// round reports this member's demand to the sequencer's member once, and applies the shares of the
-// rate limits that it gets back. It returns true if no further request is needed until clients use
-// a limit again.
+// round sends one request to the member that runs the sequencer. The request reports this member's
+// demand, and the response assigns this member its portion of each cluster-wide rate limit. round
+// returns true if no further request is needed until a client's request counts against a rate limit
+// again.
 func (l *Limits) round(ctx context.Context) (rests bool) {
 	needs, rests := l.limiter.Measure(time.Now())
 	if ctx.Err() != nil {
