@@ -14,8 +14,9 @@ type Collector struct {
 	sources Sources
 	// tenant hides the metrics of resources that all clusters on a host share.
 	tenant bool
-	// committed and applied are the highest sums of Raft indexes that have been exported so far. A
-	// sum drops when a shard leaves this member, but a counter must never decrease.
+	// committed and applied are the highest values exported so far for the sum of the local
+	// replicas' committed, and applied, Raft indexes. The real sums drop when a replica leaves this
+	// member, but the exported metrics must never decrease.
 	committed, applied atomic.Uint64
 }
 
@@ -34,7 +35,8 @@ type scalar struct {
 	value      func(*snapshot) float64
 }
 
-// vector is a metric with labels. Its function values calls show once per series.
+// vector is a metric with labels. To export it, the collector calls the field values, which calls
+// show once for each combination of label values.
 type vector struct {
 	name, help string
 	kind       prometheus.ValueType
@@ -101,7 +103,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	collectRTTs(s, ch)
-	// Applied entries are committed, even if the log store has not recorded that yet.
+	// Report at least as many committed entries as applied ones. The log store's committed index
+	// may lag, but every applied entry is committed.
 	all := max(s.raft.Log.Committed, s.replicas.applied)
 	ch <- prometheus.MustNewConstMetric(committed.desc(), gauge, float64(raise(&c.committed, all)))
 	ch <- prometheus.MustNewConstMetric(applied.desc(), gauge, float64(raise(&c.applied, s.replicas.applied)))

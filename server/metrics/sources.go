@@ -90,8 +90,8 @@ func (s Sources) takeSnapshot() *snapshot {
 	snap := &snapshot{
 		Sources: s, raft: s.Raft(), stores: s.Stores(), peers: s.Peers(), links: s.Links(), watches: s.Watches(), view: s.View(),
 	}
-	// The mesh remembers every member that it has dialed. A removed member must not look like one
-	// that is down.
+	// Omit members that were removed. The peer mesh remembers every member that it has dialed, so
+	// the metrics would otherwise show them as down.
 	snap.peers = slices.DeleteFunc(snap.peers, func(p peer.Status) bool { return !p.Connected && snap.view.Member(p.Member) == nil })
 	if s.Ranges != nil {
 		snap.ranges = s.Ranges()
