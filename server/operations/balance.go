@@ -73,9 +73,10 @@ func (b *Balancer) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		if b.o.placement.Serving() {
-			// Detect whether the cluster is in use. Every read and write needs the sequencer to
-			// hold its lease. The sequencer gets that lease by renewing it (Renewals) or by
-			// reserving more revisions (Windows), so these counters rise while there are requests.
+			// Use the sequencer's counters to detect whether the cluster is in use. To serve any
+			// read or write, the sequencer must keep its read lease valid. It extends that lease
+			// either by an explicit renewal (Renewals) or by reserving more revisions (Windows).
+			// The sum of the two counters therefore rises while there are requests.
 			c := b.o.placement.Counters()
 			if idle.due(time.Now(), b.o.placement.View(), c.Renewals.Load()+c.Windows.Load()) {
 				b.pass(ctx)

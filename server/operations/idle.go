@@ -6,19 +6,18 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// idleAfter is how long a cluster must be idle before the balancer slows its polling of the
-// members. It is also the interval of that slower polling. The balancer reacts only to load that
-// has lasted for a while (less than idleAfter), so the slower polling delays only decisions that
-// are slow anyway.
+// idleAfter is how long a cluster must be idle before the balancer polls the members less often.
+// The balancer then polls only once per idleAfter. That delay is acceptable, because the balancer
+// acts only on load that has lasted for a while anyway. The required duration is shorter than
+// idleAfter.
 const idleAfter = time.Minute
 
 // idleBackoff keeps the balancer from polling the members of an idle cluster every few seconds.
 type idleBackoff struct {
 	view *clusterstate.View
 	uses uint64
-	// since is the time of the last activity, which is a change of the cluster state (view) or of
-	// the sequencer's usage counter (uses). looked is the last time that idleBackoff.due allowed
-	// the balancer to poll the members.
+	// since is the last time that the cluster was active, which means that the field view or uses
+	// changed. looked is the last time that the balancer was allowed to poll the members.
 	since, looked time.Time
 }
 

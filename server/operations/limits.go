@@ -59,10 +59,10 @@ func (o *Operations) changeLimit(ctx context.Context, name string, next func(bef
 		if after, err = next(before); err != nil {
 			return nil, err
 		}
-		// The cluster accepts a resent ChangeLimit command as long as the limit still has the
-		// command's new value. If it rejects a resent command as stale, a different change has been
-		// applied. The cluster state does not show whether an earlier attempt of this command was
-		// applied before that change, so the outcome is unknown.
+		// If a response is lost, the command is resent. The cluster accepts the resent command as
+		// long as the limit still has the command's new value, so a rejection means that a
+		// different change came in between. The cluster state does not show whether the first
+		// attempt was applied before that change. Report the outcome as unknown in that case.
 		unknown := func(*clusterstate.View) placement.Fate { return placement.Unknown }
 		if stale, err := o.compareAndSet(ctx, clusterstate.Command(&kvdpb.ChangeLimit{Before: before, After: after}), unknown); !stale {
 			return after, err

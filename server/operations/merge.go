@@ -38,8 +38,9 @@ func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (
 }
 
 // beginMerge moves the right shard's replicas to the left shard's members, and then starts the
-// merge. These are ordinary moves, so an interrupted call leaves no merge behind and resumes when
-// it is repeated.
+// merge. The moves are ordinary replica moves and are not part of the merge. A call that is
+// interrupted during the moves therefore leaves no merge in progress, and a repeated call continues
+// with the remaining moves.
 func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
 	for moved := false; ; {
 		merge, err := o.stepTowardMerge(ctx, id, rightID)
@@ -50,8 +51,9 @@ func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb
 		if err == nil {
 			continue
 		}
-		// Retry a conflict if this call has already moved a replica, because the scheduler may
-		// immediately have started to undo that move to balance the members.
+		// Retry after a conflict with another shard operation, but only if this call has already
+		// moved a replica. The scheduler may then be moving that replica back to balance the
+		// members.
 		if c := status.Code(err); !moved || (c != codes.FailedPrecondition && c != codes.Aborted) {
 			return nil, err
 		}
@@ -148,8 +150,9 @@ func unmatchedMembers(a, b *kvdpb.Descriptor) (members []uint64) {
 	return members
 }
 
-// nextMove chooses a source from givers and a target from takers, so that after the move the fewest
-// replicas of d share a zone. A result is 0 if its list is empty.
+// nextMove chooses the next replica move for shard d: the source member from givers, and the target
+// member from takers. It picks the move that leaves the fewest replicas of d in the same zone. from
+// is 0 if givers is empty, and to is 0 if takers is empty.
 func nextMove(v *clusterstate.View, d *kvdpb.Descriptor, givers, takers []uint64) (from, to uint64) {
 	if len(givers) > 0 {
 		from = givers[0]
@@ -157,7 +160,8 @@ func nextMove(v *clusterstate.View, d *kvdpb.Descriptor, givers, takers []uint64
 	if len(takers) > 0 {
 		to = takers[0]
 	}
-	// added is how many more pairs of replicas share a zone after a move.
+	// added returns by how much a move increases the number of replica pairs that are in the same
+	// zone.
 	added := func(from, to uint64) int {
 		if v.Zone(from) == v.Zone(to) {
 			return 0

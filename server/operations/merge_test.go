@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestMovesBeforeMergeKeepReplicasInDifferentZones(t *testing.T) {
+func TestReplicasStayInDifferentZonesWhenMovedForAShardMerge(t *testing.T) {
 	v := &clusterstate.View{}
 	for i, zone := range strings.Split("abcbac", "") {
 		v.Members = append(v.Members, &kvdpb.Member{Id: uint64(i) + 1, Zone: zone})

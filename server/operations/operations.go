@@ -63,21 +63,22 @@ type Config struct {
 	Placement *placement.Node
 	Router    *router.Router
 	Manager   *manager.Manager
-	// Conn returns a connection to another member. Nil means Mesh.Conn.
+	// Conn returns a connection to another member. If it is nil, Mesh.Conn is used.
 	Conn func(member uint64) (*grpc.ClientConn, error)
 	Mesh *peer.Mesh
 	// Alive reports whether a member is connected.
 	Alive func(member uint64) bool
 	// AskReplica requests the status of a shard's replica from another member.
 	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// Room returns an error that names a member without capacity for another shard.
+	// Room returns an error if one of the members has no capacity for another shard. The error
+	// names that member.
 	Room func(ctx context.Context, members []uint64) error
 	// Tenant is set for a tenant. Its balancer ignores CPU usage, because the process is shared.
 	Tenant bool
 	Logger *zap.Logger
 }
 
-// New returns the operations. The caller must run the balancer.
+// New returns an Operations. The caller must run the balancer, by calling Balancer().Run.
 func New(cfg Config) *Operations {
 	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router, conn: cfg.Conn}
 	if o.conn == nil {
