@@ -167,7 +167,7 @@ func TestStoppingPodLeavesClusterOnlyWhenScaledDown(t *testing.T) {
 	})
 }
 
-func TestLongAbsentMembersOfScaledDownPodsAreRemoved(t *testing.T) {
+func TestMembersThatStayDownAfterAScaleDownAreRemoved(t *testing.T) {
 	long, short := time.Now().Add(-time.Hour), time.Now()
 	var removed []uint64
 	refuse := false

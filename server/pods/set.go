@@ -23,7 +23,8 @@ const (
 	accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 	// requestTimeout limits one request to the Kubernetes API.
 	requestTimeout = 5 * time.Second
-	// maxResponseBytes limits the size of a response. etcd's limit for an object is 1.5 MiB.
+	// maxResponseBytes limits the size of a response from the Kubernetes API. That is enough for
+	// any object, because Kubernetes stores objects in etcd, whose limit is 1.5 MiB.
 	maxResponseBytes = 4 << 20
 )
 
