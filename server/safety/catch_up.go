@@ -52,8 +52,9 @@ func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 	return Current
 }
 
-// placementReaches is like reaches, but for the placement group. That group's applied index can
-// advance without a notification, so it uses a barrier instead of waiting for the index.
+// placementReaches returns Current if the local replica of the placement group has applied index or
+// catches up before ctx ends, and otherwise Behind. It catches up with a Barrier call instead of
+// waiting for the index, because that group's applied index can advance without a notification.
 func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 	if s.cfg.Placement.View().Index >= index || s.cfg.Placement.Barrier(ctx) == nil {
 		return Current

@@ -22,8 +22,8 @@ type Voter struct {
 	Standing Standing
 	// Moving is set while the replica is being added or removed, so it may or may not have a vote.
 	Moving bool
-	// relayed is set if the voter was downgraded to Behind only because its direct link to another
-	// voter is broken.
+	// relayed is set if the voter is up to date, but counts as Behind because it can reach another
+	// voter only through a relay.
 	relayed bool
 }
 
@@ -120,9 +120,9 @@ func Judge(groups []Group, gone Members) (c Cost) {
 // removal. The parameter leaving holds the members that were removed earlier and are still leaving.
 // They may be stopped at any time, so they count as gone.
 //
-// A cluster of one or two members is a special case: its groups tolerate no failure, so they need a
-// member until its replica has been removed. Such a member may still be removed if it is running
-// and has all data, and if the group has a quorum without the members that are already leaving.
+// In a cluster of one or two members, every voter is needed for quorum, so the usual rule would
+// forbid every removal. In such a cluster, a member may be removed if it is running and has all
+// data. The group must also have a quorum without the members that are already leaving.
 func JudgeRemoval(groups []Group, member uint64, leaving Members) (needed []*Group) {
 	for i := range groups {
 		if groups[i].needs(member, leaving) {

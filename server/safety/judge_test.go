@@ -128,7 +128,7 @@ func TestMembersAreSafeToStopOnlyIfQuorumRemains(t *testing.T) {
 
 // A member that is told to stop waits for the other replicas of a Raft group only if their recovery
 // would let the group keep its quorum without this member.
-func TestShutdownWaitsOnlyIfOtherReplicasCanRecover(t *testing.T) {
+func TestShutdownIsDelayedOnlyIfWaitingCanPreserveQuorum(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		group Group

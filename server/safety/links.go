@@ -38,9 +38,9 @@ func (p *Picture) discountOutOfInodes() {
 	}
 }
 
-// discountBrokenLinks counts only one end of each broken link toward a group's quorum. The two ends
-// reach each other only through a relay, and the member that is about to stop may be their only
-// relay.
+// discountBrokenLinks handles pairs of voters that reach each other only through a relay. It lets
+// only one voter of each pair count toward a group's quorum, because the member that is about to
+// stop may be their only relay.
 func (p *Picture) discountBrokenLinks() {
 	for _, l := range p.brokenLinks() {
 		for i := range p.Groups {

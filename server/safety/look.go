@@ -28,8 +28,8 @@ const (
 	catchUpTimeout = time.Second
 	// responseTimeout is how long a member may take to respond, in addition to catchUpTimeout.
 	responseTimeout = 500 * time.Millisecond
-	// barrierTimeout limits the wait for the newest placement state, which never comes without a
-	// quorum.
+	// barrierTimeout limits the wait for this member to catch up with the cluster state. Without a
+	// quorum, that wait would never end.
 	barrierTimeout = time.Second
 	// describeInterval is how often a member of an older release is polled for its progress.
 	describeInterval = 100 * time.Millisecond
@@ -65,7 +65,8 @@ type Config struct {
 	Replicas  Replicas
 	// Voters returns the placement group's known voters, as a map from replica ID to member ID.
 	Voters func() (map[uint64]uint64, error)
-	// Shards describes all shards with their owners' reports, without sizes.
+	// Shards returns all shards, each with the status that its owner reports. It does not compute
+	// shard sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
 	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
@@ -73,7 +74,8 @@ type Config struct {
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Leads reports whether this member is the sequencer.
 	Leads func() bool
-	// Fitness returns the members' reports on their disks and links; nil for none.
+	// Fitness returns each member's report on the health of its disk and network links. The field
+	// may be nil.
 	Fitness func(ctx context.Context) map[uint64]*kvdpb.FitnessResponse
 	// Election is Raft's election timeout, with which the protocol's timeouts are scaled. Zero
 	// means the default.
@@ -320,5 +322,5 @@ func askOlderRelease(ctx context.Context, conn grpc.ClientConnInterface, q *kvdp
 	}
 }
 
-// maxDescribed is how many shards a member of an older release describes in one call.
+// maxDescribed limits the shards in one Describe request to a member of an older release.
 const maxDescribed = 1000

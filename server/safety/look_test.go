@@ -58,7 +58,7 @@ func newTestSafety(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus)
 
 // Member 4 is about to become the fourth voter while member 3 is down. If member 4 were lost just
 // after that, only two of four voters would remain.
-func TestSafeToStopCountsMemberAboutToBePromotedAsVoter(t *testing.T) {
+func TestSafetyCheckTreatsMemberAsVoterWhileItsPromotionIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		current := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
 		s := newTestSafety(map[uint64]testconn.Func{2: current, 3: nil, 4: current}, nil)

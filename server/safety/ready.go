@@ -28,9 +28,9 @@ const (
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
-// readiness tracks whether this member is ready, which means that a rolling restart may go on to
-// stop the next member. Once ready, a member stays ready. If it lags later, that is no reason to
-// send its clients elsewhere, and SafeToStop reports the lag.
+// readiness tracks whether this member is ready, which means that a rolling restart may continue
+// with the next member. Once ready, a member stays ready even if it lags later, because lag is no
+// reason to send its clients to other members. SafeToStop reports such lag instead.
 type readiness struct {
 	// why is nil once the member is ready.
 	why atomic.Pointer[error]
@@ -66,15 +66,17 @@ func (s *Safety) RecheckWhenPromoted(ctx context.Context) {
 	}
 }
 
-// BecomeReady returns once this member is ready, or ctx ends. It is ready when
+// BecomeReady returns once this member is ready, or ctx ends. The member is ready when all of the
+// following hold:
 //
-//   - its replicas have caught up, including those that are being added;
-//   - no shard is missing a replica that this member could hold, so that a replacement member has
-//     received the lost member's data;
-//   - the same is true for the tenants that have, or should have, a member on this host;
+//   - Its replicas have caught up, including those that are being added.
+//   - No shard is missing a replica that this member could hold. A replacement member has therefore
+//     received the lost member's data.
+//   - The same is true for the tenants that have, or should have, a member on this host.
 //
-// or when no other member is ready either, because then no member could serve better. Shards
-// without a quorum are no reason to wait, because they cannot replicate to this member.
+// Shards without a quorum are ignored, because they cannot replicate to this member. The member
+// also counts as ready if no other member is ready, because no other member could then serve
+// clients better.
 func (s *Safety) BecomeReady(ctx context.Context) {
 	began, told, said := time.Now(), time.Now(), false
 	delay := backoff.New(readyPollFirst, readyPollMax)
@@ -153,9 +155,10 @@ func (s *Safety) lacks(ctx context.Context) error {
 // awaitedReplicas returns how many replicas each shard must have before this member is ready. That
 // is normally the cluster's replica count.
 //
-// If the "replicas" setting is not set, the default count may be above three, but a sequencer of an
-// earlier release never adds a fourth replica. In that case, the result exceeds three only while
-// some shard's replicas are being changed.
+// If the "replicas" setting is not set, the default count may be above three. However, a sequencer
+// of an earlier release never adds a fourth replica, so this member could wait forever. With the
+// default count, the result therefore exceeds three only while some shard's replicas are being
+// changed.
 func awaitedReplicas(v *clusterstate.View) int {
 	if v.Settings.Replicas != nil {
 		return Wanted(v)

@@ -145,9 +145,9 @@ func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 			staying++
 		}
 	}
-	// The voters that stay are all healthy, so none of them can improve by catching up. The group
-	// can do without the given members only if it is still due to get more replicas, and those
-	// would make a quorum with the voters that stay.
+	// All remaining voters are healthy, so waiting for them to catch up would not help. Only new
+	// replicas can help. The group must have fewer voters than it should, and the missing voters
+	// together with the remaining ones must form a quorum.
 	return g.Wanted > len(g.Voters) && staying+g.Wanted-len(g.Voters) > g.Wanted/2
 }
 

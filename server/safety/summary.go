@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/placement"
 )
 
-// MemberCost counts the groups that depend on one member.
+// MemberCost describes the impact of losing one member, as counts of the affected Raft groups.
 type MemberCost struct {
 	// Stalled counts the groups that cannot accept writes while the member is down. Lost counts the
 	// groups that lose quorum permanently if it never returns.
@@ -51,8 +51,9 @@ func (p *Picture) leaving() Members {
 	return leaving
 }
 
-// StopCost describes what the cluster loses while this member is down. It is empty if nothing is
-// lost, or if the cluster is too small to avoid the loss.
+// StopCost returns a message that names the Raft groups that cannot accept writes while this member
+// is down. It omits groups that are meant to have at most two voters, because they never tolerate a
+// failure. The message is empty if no group is affected.
 func (s *Safety) StopCost(ctx context.Context) string {
 	return s.stopCost(ctx, func(*Picture, *Group) bool { return true })
 }
@@ -64,7 +65,8 @@ func (s *Safety) Awaited(ctx context.Context) string {
 	return s.stopCost(ctx, func(p *Picture, g *Group) bool { return p.awaits(g, s.cfg.Member) })
 }
 
-// awaits reports whether a writable group needs a member now, but may soon stop needing it.
+// awaits reports whether it is worth delaying member's shutdown for Raft group g. That is the case
+// if g accepts writes and needs the member for quorum now, but may soon have a quorum without it.
 func (p *Picture) awaits(g *Group, member uint64) bool {
 	gone := Of(member)
 	return g.holds(Current, nil) && !g.holds(Current, gone) && p.mayRecover(g, gone, Current)
