@@ -31,11 +31,12 @@ const (
 	// of the disk is free.
 	maxEnough   = 4 << 20
 	enoughShare = 256
-	// spacePollInterval is how often a write that must not fail checks for free space. noSpacePause
-	// is how long any other write pauses.
+	// These intervals apply while the disk is full. spacePollInterval is how often a write that
+	// must not fail checks for free space. noSpacePause is how long any other write pauses.
 	spacePollInterval = 100 * time.Millisecond
 	noSpacePause      = time.Second
-	// quotaPause is the delay between attempts to restore the ballast under a file system quota.
+	// quotaPause is the delay between attempts to grow the ballast file back to its full size after
+	// a file system quota was hit.
 	quotaPause = 5 * time.Second
 )
 
@@ -70,7 +71,8 @@ type Ballast struct {
 	size int64
 	// allocate is the package function allocate. Tests replace it.
 	allocate func(f *os.File, held, size int64) error
-	// again is the earliest time for the next attempt to restore the ballast under a quota.
+	// again is the earliest time for the next attempt to grow the ballast file back to its full
+	// size after a file system quota was hit.
 	again time.Time
 
 	ctx    context.Context
@@ -115,13 +117,15 @@ func (b *Ballast) Start(before ...*Ballast) {
 // GiveUp stops all waiting for disk space, so the waiting writes fail.
 func (b *Ballast) GiveUp() { b.cancel() }
 
-// Close fails all waits and returns once the file is no longer in use.
+// Close makes all writes that are waiting for disk space fail. It returns once the goroutine that
+// maintains the ballast file has stopped.
 func (b *Ballast) Close() {
 	b.GiveUp()
 	b.wg.Wait()
 }
 
-// RoomWith is like [Room] for the ballasts' disks, but counts the ballast as free.
+// RoomWith returns the size and the free space of each ballast's disk. Unlike [Room], it counts the
+// ballast file as free space.
 func RoomWith(ballasts []*Ballast) ([]Disk, error) {
 	var disks []Disk
 	for _, b := range ballasts {
@@ -263,7 +267,8 @@ func (b *Ballast) file() string { return filepath.Join(b.dir, datadir.BallastNam
 // ballastFor returns the ballast size for a disk of the given size.
 func ballastFor(total int64) int64 { return min(maxBallast, total/ballastShare) }
 
-// give releases one step of the ballast. It returns false if nothing could be released.
+// give frees disk space by shrinking the ballast file by 1/ballastSteps of its full size. It
+// returns false if nothing could be freed.
 func (b *Ballast) give() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -283,8 +288,9 @@ func (b *Ballast) give() bool {
 	return true
 }
 
-// cut truncates the file, or removes it if truncating fails, as it can under a quota. It then syncs
-// the disk, because some file systems reuse freed blocks only after a sync.
+// cut truncates the ballast file to size. Truncating can fail under a file system quota, and cut
+// then removes the file instead. Afterward it syncs the disk, because some file systems reuse freed
+// blocks only after a sync.
 func (b *Ballast) cut(size int64) (left int64, err error) {
 	err = os.Truncate(b.file(), size)
 	if errors.Is(err, fs.ErrNotExist) {

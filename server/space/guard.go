@@ -19,8 +19,9 @@ import (
 const (
 	// interval is how often the store size and the free disk space are checked.
 	interval = time.Second
-	// clearGrace is how long after a quota alarm was cleared this member raises no new one, because
-	// its replicas may still be collecting garbage. The period restarts while the store shrinks.
+	// clearGrace is the grace period after a quota alarm was cleared. During it, this member raises
+	// no new quota alarm, because its replicas may still be collecting garbage. The period is
+	// extended while the store keeps shrinking.
 	clearGrace = 5 * time.Second
 	// raiseTimeout limits one attempt to raise or clear an alarm.
 	raiseTimeout = 5 * time.Second
@@ -44,17 +45,19 @@ type Disk struct{ Total, Free int64 }
 type Config struct {
 	// Member is this member's id.
 	Member uint64
-	// Quota limits the size of the rows, in bytes. 0 or less means no limit.
+	// Quota limits the size of the data in this member's replicas, in bytes. 0 or less means no
+	// limit.
 	Quota int64
 	// Reserve is the free space in bytes that each disk must keep. 0 means the smaller of 1 GiB and
 	// 5% of the disk. A negative value disables it.
 	Reserve int64
-	// Disks returns the disks that the member writes to. It is nil if another guard watches them.
+	// Disks returns the disks that the member writes to. It is nil for a tenant, because the host
+	// cluster's Guard checks the disks.
 	Disks func() ([]Disk, error)
-	// Size returns the size of the rows in this member's replicas, in bytes.
+	// Size returns the size of the data in this member's replicas, in bytes.
 	Size func() int64
-	// Reclaim makes Size as small as it can be. It is called while an alarm is active, and when one
-	// is disarmed.
+	// Reclaim frees as much space as possible, to lower the result of Size. It is called while an
+	// alarm is active, and when an alarm is disarmed.
 	Reclaim func()
 	// FreeGarbage, which may be nil, frees the space of rows that are already deleted. It is called
 	// before an alarm is raised for the quota.
@@ -74,7 +77,8 @@ type Guard struct {
 	quota atomic.Int64
 	// full means that a disk has less free space than the reserve.
 	full atomic.Bool
-	// headroom counts down the bytes that the store may grow before its size is measured again.
+	// headroom is how many more bytes may be written before the store's size must be measured again
+	// and compared with the quota. Each write subtracts its size.
 	headroom atomic.Int64
 	// capacity is the current store size plus the free disk space above the reserve. Quota returns
 	// it if no quota is set.
