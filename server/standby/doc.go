@@ -9,28 +9,30 @@
 //     session and the revision reached. The sequencer reports that revision to every read, and
 //     assigns no new revisions.
 //   - The shard owners write their part of the history under the source's revisions (History in
-//     shard.Replica). A shard's last revision shows how much it has.
+//     shard.Replica). A shard's last revision shows how much of the history the shard has written.
 //
 // # Rounds
 //
-// A round is everything that the tool has sent by the time the previous round ends. Its leases are
-// written first, and then its events go to all shards in parallel. When every shard has written its
-// part, the placement group advances to the round's last revision. Only then do reads see any of
-// it, so each revision becomes visible atomically. A lost round is sent again, and has no effect on
-// shards that already have it.
+// The standby writes the history in batches, called rounds. A round holds everything that the tool
+// has sent by the time the previous round ends. Its leases are written first, and then its events
+// go to all shards in parallel. When every shard has written its part, the placement group advances
+// to the round's last revision. Only then do reads see any of it, so each revision becomes visible
+// atomically. A lost round is sent again, and has no effect on shards that already have it.
 //
 // # Initial copy
 //
-// The rows of a snapshot, in revision order, are also a history, with gaps up to the source's
-// compaction revision. The standby cannot serve reads until it has reached that revision. The same
-// applies if a standby has fallen so far behind that the source has compacted the next revisions.
-// In that case the tool also deletes the keys that the source no longer has.
+// The initial copy is written in the same way: the tool sends the key versions in a snapshot of the
+// source, in revision order. That history has gaps up to the source's compaction revision. The
+// standby cannot serve reads until it has reached that revision. The same applies if a standby has
+// fallen so far behind that the source has compacted the next revisions. In that case the tool also
+// deletes the keys that the source no longer has.
 //
 // # Opening
 //
-// A new session starts, so that nothing from the previous session is accepted anymore. Each shard
-// confirms that it has no writes of that session in flight. The placement group then ends standby
-// mode, and the sequencer continues after the source's last revision.
+// At the cutover, a new replication session starts, so that nothing from the previous session is
+// accepted anymore. Each shard confirms that it has no writes of that session in flight. The
+// placement group then ends standby mode, and the sequencer continues after the source's last
+// revision.
 //
 // # What it must never do
 //

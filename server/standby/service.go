@@ -66,13 +66,15 @@ const (
 	roundTimeout  = 10 * time.Second
 	// maxKeysPerPage is the maximum number of keys in one response of Keys.
 	maxKeysPerPage = 10000
-	// maxText limits the descriptive texts in the standby's record.
+	// maxText is the maximum length, in bytes, of a text that the migration tool stores in the
+	// standby's record, such as the source's name.
 	maxText = 4096
 )
 
 // change applies a standby command in the placement group, and returns the resulting status.
 func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
-	// A member of an older release would exit on a command that it does not know.
+	// Standby commands need compatibility level 2. Below that level, a member may run an older
+	// release, which would exit when it applied the unknown command.
 	if level := s.cfg.Placement.View().Level(); level < version.Level2 {
 		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a standby needs level %d: "+
 			"upgrade all members, and see `kvctl cluster versions`", level, version.Level2)
@@ -237,10 +239,10 @@ func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvd
 		return nil, err
 	}
 	b := s.cfg.Placement.View().Standby()
-	// Start a new replication session, so that the standby rejects any further writes of the
-	// caller's session. With Again set, the new session starts only if the current one belongs to
-	// the same client. So a session that another client has begun in the meantime, perhaps to abort
-	// the migration, stays in force.
+	// Start a new replication session, so that the standby rejects any further writes from the
+	// caller's session. The Again flag makes this conditional: the current session must still
+	// belong to the same client. If another client has begun a session in the meantime, perhaps to
+	// abort the migration, its session stays active.
 	fenced, err := s.Follow(ctx, &kvdpb.StandbyFollow{Source: b.GetSource(), Name: b.GetName(), Feeder: b.GetFeeder(), Again: true})
 	if err != nil {
 		return nil, err

@@ -46,7 +46,7 @@ func TestLaggingMemberAcceptsNewReplicationSession(t *testing.T) {
 	}
 }
 
-func TestStartingReplicationReturnsOwnSessionEvenIfANewerOneBegan(t *testing.T) {
+func TestConcurrentReplicationClientsEachGetTheirOwnSession(t *testing.T) {
 	f := newFake(t)
 	m, s := newLaggingMember(f)
 	var other uint64
@@ -57,7 +57,7 @@ func TestStartingReplicationReturnsOwnSessionEvenIfANewerOneBegan(t *testing.T) 
 
 // When a cutover gives up, it begins a new replication session and then reopens the source cluster.
 // A delayed Open request from the old session must then fail.
-func TestDelayedCutoverFailsIfNewerSessionHasBegun(t *testing.T) {
+func TestCutoverFailsIfANewerReplicationSessionHasBegun(t *testing.T) {
 	f := newFake(t)
 	session := beginSession(t, f.service(), 1)
 	_, lagging := newLaggingMember(f)

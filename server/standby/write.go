@@ -244,8 +244,8 @@ func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context
 		err := do(try, s.cfg.Placement.View())
 		old := auth.IsOld(err)
 		if old {
-			// The local view is stale, because this session or a newer one has changed the standby.
-			// Catch up and retry.
+			// The write was based on an outdated copy of the cluster state: this replication
+			// session or a newer one has changed the standby since. Catch up and retry.
 			err = s.cfg.Placement.Barrier(try)
 		}
 		cancel()

@@ -128,7 +128,7 @@ func at(revisions ...int64) (events []*kvdpb.HistoryEvent) {
 
 // For each batch of changes, the standby grants leases, writes events, advances the revision and
 // revokes leases, in that order. Temporary failures are retried.
-func TestStandbyAppliesLeasesEventsAndRevisionInOrder(t *testing.T) {
+func TestStandbyWritesLeasesAndEventsBeforeAdvancingItsRevision(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	now, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
@@ -243,7 +243,7 @@ func TestStandbyProgressReportsAreValidated(t *testing.T) {
 	require.EqualValues(t, 3, now.Standby.Comparison.Keys)
 }
 
-func TestStandbyCompactsWithItsSource(t *testing.T) {
+func TestStandbyAppliesCompactionsOfItsSourceCluster(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
