@@ -23,7 +23,8 @@ func New(cfg clientv3.Config) (*clientv3.Client, error) {
 	return clientv3.New(cfg)
 }
 
-// request is one attempt of a request, shared with the picker. One goroutine at a time uses it.
+// request is the state of one attempt to send a client request. The interceptor passes it to the
+// gRPC picker, which chooses the connection. One goroutine at a time uses it.
 type request struct {
 	routes *routes
 	// route is the cached route for the request's smallest key, or nil if unknown. whole means that

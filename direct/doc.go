@@ -4,9 +4,9 @@
 //	client, err := direct.New(clientv3.Config{Endpoints: endpoints})
 //
 // Everything that uses the client then takes the direct route: its KV interface, and packages built
-// on it, such as etcd's concurrency and namespace. Watches and leases are routed as before, because
-// a member receives a shard's events only once for all its watchers, and keep-alives are
-// infrequent.
+// on it, such as etcd's concurrency and namespace. Watches and leases still use the stock client's
+// round-robin order. They would gain little: a member receives a shard's events only once for all
+// its watchers, and keep-alives are infrequent.
 //
 // # Guarantees
 //

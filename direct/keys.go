@@ -20,8 +20,9 @@ type keys struct {
 	endless bool
 }
 
-// keysOf returns the keys of a request, or false if it is not one that a shard's owner serves.
-// Requests other than transactions are recognized by their getters, whatever their Go type.
+// keysOf returns the keys of a request. It returns false for a request that need not go to a
+// shard's owner, such as a serializable read. It reads the keys of a Range, Put or DeleteRange
+// through getter methods, so the request's Go type does not matter.
 func keysOf(method string, req any) (k keys, ok bool) {
 	switch method {
 	case pb.KV_Range_FullMethodName:

@@ -23,8 +23,8 @@ const silenceTimeout = time.Second
 
 func init() { balancer.Register(policy{}) }
 
-// policy makes gRPC send requests to the owner of their keys. It leaves the connections and all
-// other calls to round_robin.
+// policy is a gRPC load balancing policy that sends each request to the owner of its keys. The
+// round_robin policy still manages the connections, and routes all other calls.
 type policy struct{}
 
 // Name implements balancer.Builder.
@@ -175,7 +175,8 @@ func (c *conns) to(q *request) *conn {
 	return nil
 }
 
-// enter records the connection that a request uses, which may be nil if unknown.
+// enter records that the request is now in flight on the connection c. c is nil if the connection
+// is unknown.
 func (q *request) enter(c *conn) {
 	q.leave(false)
 	q.conn = c
