@@ -60,8 +60,9 @@ func planBulkDelete(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, 
 	return e, mvcc.MaxBulkDeleteBytes - used - budget, err
 }
 
-// condenseFrom is the size, in bytes of keys, from which a standby logs the deletions of one
-// revision as bulk deletes (key ranges) instead of key by key.
+// condenseFrom is the threshold for a standby to use bulk deletes. If the keys of one revision
+// total at least this many bytes, the standby logs the deletions as key ranges instead of key by
+// key.
 const condenseFrom = 4 << 20
 
 // condense replaces the single-key deletions of t with bulk deletes if t is large. t is a revision

@@ -63,7 +63,7 @@ func TestCommandsAreRejectedBeforeShardIsInitialized(t *testing.T) {
 	require.Equal(t, shardstate.AlreadyInitialized, step(serving(t), initCommand()))
 }
 
-func TestSplitCommandIsRejectedUnlessItMatchesTheShard(t *testing.T) {
+func TestSplitWithWrongEpochRangeOrGenerationIsRejected(t *testing.T) {
 	s := serving(t)
 	inside := keyspace.User([]byte("z"))
 	for _, tc := range []struct {

@@ -108,9 +108,9 @@ func (r *Replica) disown() {
 	r.view.Store(&v)
 }
 
-// unreadable handles an error from reading the store for a raft snapshot. If the cause is
-// corruption, it wraps the error in multiraft.ErrStopped, which is not fatal, because the replica
-// can still apply its log.
+// unreadable converts an error that occurred while reading the store for a raft snapshot.
+// Corruption must not be fatal here, because the replica can still apply its log. So unreadable
+// wraps a corruption error in multiraft.ErrStopped, which raft does not treat as fatal.
 func unreadable(err error) error {
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		return fmt.Errorf("%w: %w", multiraft.ErrStopped, err)

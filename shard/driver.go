@@ -44,9 +44,9 @@ type driver struct {
 const (
 	driveRetryFirst = 5 * time.Millisecond
 	driveRetryMax   = 500 * time.Millisecond
-	// catchUpFirst is the first retry delay of catchUp. It is shorter than driveRetryFirst because
-	// ReadIndex routinely fails until a new leader has committed an entry of its term, and requests
-	// are waiting.
+	// catchUpFirst is the first retry delay while a new leader waits to apply all committed entries
+	// (catchUp). Its ReadIndex routinely fails until it has committed an entry of its own term.
+	// Client requests wait meanwhile, so the delay is shorter than driveRetryFirst.
 	catchUpFirst = time.Millisecond
 	// catchUpTimeout limits one ReadIndex of catchUp.
 	catchUpTimeout = 2 * time.Second
@@ -175,10 +175,10 @@ func (d *driver) step(ctx context.Context) (acted bool, err error) {
 	switch {
 	case t != nil && t.epoch == o.Epoch && t.Serves():
 		if o.ReadLeaseMillis < ownership.LeaseMillis(d.cfg.Election, d.cfg.Level()) && d.r.Phase() == PhaseServing {
-			// The shard was claimed before the cluster reached the compatibility level that allows
-			// a longer read lease. End this epoch and claim again. The new epoch directly follows
-			// this one, so it does not wait for read leases to expire, and it takes over the writes
-			// in flight.
+			// The cluster's compatibility level now allows a longer read lease than this epoch has.
+			// End this epoch and claim the shard again, to get the longer lease. The same process
+			// owns the next epoch, so it takes over the writes in flight and need not wait for read
+			// leases to expire.
 			t.End()
 			return true, nil
 		}

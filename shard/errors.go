@@ -17,7 +17,8 @@ import (
 // NotOwnerError means that this replica does not own the shard now.
 type NotOwnerError struct {
 	Shard uint64
-	// Owner is the last known owner, or zero. It may be this member, if it does not serve yet.
+	// Owner is the ID of the member that was last known to own the shard, or zero. It may be this
+	// member, if this member has claimed the shard but does not serve yet.
 	Owner uint64
 	Epoch uint64
 }
@@ -29,8 +30,8 @@ func (e *NotOwnerError) Error() string {
 	return fmt.Sprintf("shard %d is owned by member %016x (epoch %d)", e.Shard, e.Owner, e.Epoch)
 }
 
-// WrongRangeError means that some of the request's keys are not in the shard. The router uses
-// Descriptors to replace cached ones of a lower generation.
+// WrongRangeError means that some of the request's keys are not in the shard. The router updates
+// its cached shard descriptors from the field Descriptors, where those have a higher generation.
 type WrongRangeError struct {
 	Shard       uint64
 	Descriptors []*kvdpb.Descriptor
@@ -73,8 +74,9 @@ func (e *DamagedError) Unwrap() error { return e.Cause }
 // the child does not serve yet. The router waits for a newer range map.
 var ErrSpanMoving = errors.New("the keys are moving to another shard")
 
-// ErrLatchLost means that a step of a cross-shard transaction arrived after its latches had expired
-// or their ownership had ended. Nothing was written.
+// ErrLatchLost means that a step of a cross-shard transaction arrived after the transaction had
+// lost its latches. The latches expired, or the ownership period that granted them ended. Nothing
+// was written.
 var ErrLatchLost = errors.New("the transaction's latches are not held any more")
 
 // ErrPutAndDeleted rejects a transaction that puts a key and then deletes it, while the cluster

@@ -47,9 +47,9 @@ func (m *machine) checkOwnership(before *shardstate.State) {
 	}
 }
 
-// checkMerge asserts those merge invariants (see shardstate/merge.go) that can be checked in a
-// single shard's log. The state replaces its protobuf messages and never modifies them, so equal
-// pointers mean no change.
+// checkMerge asserts the merge invariants that can be checked within one shard. The file comment of
+// shardstate/merge.go lists them. checkMerge detects changes by comparing pointers. That works
+// because the state replaces its protobuf messages and never modifies them.
 func (m *machine) checkMerge(before *shardstate.State) {
 	id := m.r.cfg.Shard
 	invariants.Assert(m.MergeFloor >= before.MergeFloor, "shard %d: merge attempt %d is no longer over", id, before.MergeFloor)

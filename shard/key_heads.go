@@ -37,13 +37,14 @@ type headKey struct {
 type headSlot struct {
 	headKey
 	head mvcc.Head
-	// round is the last snapshot round (see [keySnapshots]) in which the key changed.
+	// round is the number of the set of shared snapshots (see [keySnapshots]) that was in use when
+	// the key last changed.
 	round uint64
 	used  bool
 }
 
 const (
-	// headBytes is the size of a key's slot and index entry, without the key itself.
+	// headBytes is the memory that the cache needs per key, in bytes, not counting the key itself.
 	headBytes = 144
 	// usualKey is the assumed key length when the cache is sized by a number of keys.
 	usualKey = 48
@@ -75,18 +76,21 @@ func (m *Heads) lock(key []byte) *headStripe {
 	return s
 }
 
-// keyHeads caches the metadata of the newest version of a shard's recently used keys, so that a put
-// usually reads nothing from the store. The cache is never stale. It belongs to one ownership
-// period ([tenure]), during which only this owner's writes apply. A key is added or changed only
-// while it is latched, when a request is evaluated or applied.
+// keyHeads caches the metadata of a shard's recently used keys, so that a put usually reads nothing
+// from the store. It holds only the newest version of each key.
 //
-// The cache also marks the keys that have changed in the current round, which is the period during
-// which reads share a set of open snapshots (see [keySnapshots]). A key that is unmarked or absent
-// has not changed. To keep that true, the round ends before a marked key is evicted.
+// The cache is never stale, for two reasons. It belongs to one period of ownership ([tenure]),
+// during which only this owner's writes apply. And a key is added or changed only while it is
+// latched, when a request is evaluated or applied.
+//
+// Reads share a set of open snapshots (see [keySnapshots]), and the period during which one set is
+// in use is called a round. The cache marks the keys that have changed in the current round,
+// because the snapshots may be outdated for them. A key that is unmarked or not cached has not
+// changed. To keep that true, evicting a marked key ends the round.
 type keyHeads struct {
 	in *Heads
-	// round is the number of the current snapshot round (see [keySnapshots]). changed counts the
-	// keys that were written during that round.
+	// round is the number of the set of snapshots that reads currently share (see [keySnapshots]).
+	// changed counts the keys that were written since that set came into use.
 	round   atomic.Uint64
 	changed atomic.Int64
 }
@@ -98,7 +102,8 @@ const roundKeys = 4096
 // headState is the result of looking up a key in the cache.
 type headState struct {
 	head mvcc.Head
-	// known is set if head is the key's newest version. head may show that the key does not exist.
+	// known is set if the field head is valid, and so describes the key's newest version. That
+	// includes the case that the key does not exist.
 	known bool
 	// unchanged is set if the key has not been written since the current set of shared snapshots
 	// came into use, so that those snapshots have its current value. The field round holds the
@@ -162,8 +167,8 @@ func (m *headStripe) slotLocked(h *keyHeads, key []byte) *headSlot {
 	return s
 }
 
-// forgetLocked evicts the next slot that was not used since the clock hand last passed it. The
-// stripe must not be empty.
+// forgetLocked evicts one key from this stripe of the cache, chosen by the clock (second chance)
+// algorithm. The stripe must not be empty.
 func (m *headStripe) forgetLocked() {
 	for {
 		i := m.hand
@@ -184,8 +189,9 @@ func (m *headStripe) forgetLocked() {
 	}
 }
 
-// applied updates the cache with an applied revision, before its latches are released. A deletion
-// updates cached keys but adds none, so that a large range delete does not flush the cache.
+// applied updates the cache with the effects of an applied write, before the write's latches are
+// released. A deletion updates only keys that are already cached, so that a large range delete does
+// not evict all other keys.
 func (h *keyHeads) applied(rev int64, effects []mvcc.Effect) {
 	unmarked := false
 	// Process bulk deletes before the other effects, because they remove only keys that existed
@@ -248,9 +254,9 @@ func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 	return true
 }
 
-// mark records that a key changed in the current snapshot round (see [keySnapshots]). It is
-// harmless if the round ends concurrently: the store already has the change, so every snapshot of a
-// later round includes it.
+// mark records that a key has changed since the current shared snapshots came into use (see
+// [keySnapshots]). It is harmless if those snapshots are replaced concurrently. The store already
+// has the change, so every later snapshot includes it.
 func (h *keyHeads) mark(s *headSlot) {
 	round := h.round.Load()
 	if s.round == round {
@@ -262,8 +268,8 @@ func (h *keyHeads) mark(s *headSlot) {
 	s.round = round
 }
 
-// endRound starts the next snapshot round (see [keySnapshots]), unless the given round has already
-// ended.
+// endRound declares the set of shared snapshots with the given number outdated, so that reads
+// switch to a new set (see [keySnapshots]). It does nothing if that set is already outdated.
 func (h *keyHeads) endRound(round uint64) {
 	if h.round.CompareAndSwap(round, round+1) {
 		h.changed.Store(0)

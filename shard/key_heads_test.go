@@ -98,7 +98,7 @@ func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 
 // A snapshot round (see keySnapshots) ends when many keys have changed. Those keys count as
 // unchanged in the next round.
-func TestKeyCacheForgetsWhichKeysChangedAfterTooManyChanges(t *testing.T) {
+func TestKeyCacheResetsChangeTrackingWhenTooManyKeysChange(t *testing.T) {
 	h := newHeads(NewHeads(8 << 20))
 	for i := range int64(roundKeys + 1) {
 		h.applied(i+1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
@@ -110,7 +110,7 @@ func TestKeyCacheForgetsWhichKeysChangedAfterTooManyChanges(t *testing.T) {
 }
 
 // The cache's capacity shifts to the shards that receive writes.
-func TestKeyMetadataCacheCapacityShiftsToBusyShards(t *testing.T) {
+func TestBusyShardEvictsIdleShardsKeysFromSharedCache(t *testing.T) {
 	room := NewHeads(1 << 20)
 	known := func(h *keyHeads) (n int) {
 		for i := range 20000 {

@@ -48,8 +48,9 @@ func newSnapshotRound(number uint64) *snapshotRound {
 	return &snapshotRound{number: number, slots: make([]snapshotSlot, runtime.GOMAXPROCS(0))}
 }
 
-// borrow returns a locked slot whose snapshot has the key's current value, or nil if there is none.
-// The caller must unlock it.
+// borrow locks and returns a shared snapshot that has a key's current value, or returns nil if
+// there is none. s is the result of looking the key up in the key metadata cache. The caller must
+// unlock the result.
 func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 	w := v.current.Load()
 	if !s.unchanged || w == nil || v.t.Over() {
@@ -82,15 +83,15 @@ func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 	return nil
 }
 
-// expire closes the shared snapshots of the given round, which have been open for roundAge, and
-// starts the next round.
+// expire replaces the set of shared snapshots with the given number by a new set. It is called once
+// the set has been open for roundAge.
 func (v *keySnapshots) expire(number uint64) {
 	v.t.heads.endRound(number)
 	v.follow(number + 1)
 }
 
-// follow closes the current set of snapshots and installs an empty set for the given round number,
-// unless the current set is already that recent.
+// follow closes the current set of shared snapshots, and replaces it by an empty set with the given
+// number. It does nothing if the current set already has that number or a higher one.
 func (v *keySnapshots) follow(number uint64) {
 	w := v.current.Load()
 	if w == nil || w.number >= number {

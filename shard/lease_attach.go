@@ -70,10 +70,12 @@ type attachment struct {
 }
 
 const (
-	// maxAttachments bounds the number of lease registrations that an owner remembers.
+	// maxAttachments bounds the number of client leases for which an owner caches its permission to
+	// attach keys (see [attachments]).
 	maxAttachments = 1 << 16
-	// maxAttaching limits how often a put restarts because the registration of its lease was
-	// dropped before the put got its latches.
+	// maxAttaching limits how often a put restarts because the shard lost its permission to attach
+	// keys to the put's lease (see [attachments]). That can happen while the put waits for its
+	// latches.
 	maxAttaching = 3
 	// registerTimeout limits one call of [Leases.Register].
 	registerTimeout = 5 * time.Second
@@ -162,8 +164,9 @@ func (a *attachments) step(leases []int64, span keyspace.Span, refused bool, don
 	done(refused, nil)
 }
 
-// ready reports whether a lease is registered for span. If not, it starts the registration unless
-// one is in progress, and passes the result to the callback later.
+// ready reports whether the shard is registered with a lease, and so may attach the keys of span to
+// it. If not, ready starts the registration unless one is in progress. It passes the result of the
+// registration to the function in the argument later.
 func (a *attachments) ready(id int64, span keyspace.Span, later func(error)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -223,8 +226,8 @@ func (a *attachments) register(id int64, e *attachment) {
 	}
 }
 
-// forget drops the registration of a lease. The caller holds the lease's
-// exclusive latch.
+// forget drops the shard's permission to attach keys to a lease (its registration). The caller
+// holds the lease's exclusive latch.
 func (a *attachments) forget(id int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

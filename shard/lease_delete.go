@@ -15,7 +15,7 @@ import (
 )
 
 // maxLocalKeys and maxLocalKeyBytes limit the number and total size of the keys that DeleteKeys
-// deletes. Package lease deletes the keys of larger leases instead.
+// deletes when a lease is revoked. If a lease has more keys, package lease deletes them instead.
 const (
 	maxLocalKeys     = 128
 	maxLocalKeyBytes = 64 << 10
@@ -26,12 +26,13 @@ var (
 	errLeaseChanged = errors.New("the lease or one of its keys has changed since the fence")
 )
 
-// DeleteKeys deletes the keys of a client lease that is being revoked. The interface localShard in
-// package lessor has the details.
+// DeleteKeys deletes the keys of a client lease that is being revoked, in one write. It implements
+// a method of the interface localShard in package lessor.
 //
-// It first stops puts from attaching more keys to the lease (tenure.fence). It need not check the
-// read lease to rule out that a later owner attaches keys: the lessor reports success only if the
-// entry that marks the lease as revoked is applied in this epoch, and later owners see that entry.
+// It first stops puts from attaching more keys to the lease (tenure.fence). A later owner of the
+// shard cannot attach keys either, so DeleteKeys need not check the read lease. The reason is that
+// the lessor reports success only if the entry that marks the lease as revoked is applied in this
+// epoch. Every later owner sees that entry.
 func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (int64, error) {
 	t := s.t
 	if err := t.fence(ctx, record.Id); err != nil {

@@ -47,8 +47,9 @@ import (
 // tests/model/lease.pml and the test scripts testdata/lease_revoke_* cover these rules.
 type leaseRecords struct {
 	t *tenure
-	// leaders counts the pending commands that must reach the log before any later write (see
-	// "Leading commands" above). It changes under mu.
+	// leaders counts the pending lease commands that must reach the log before any later write.
+	// Such a command marks a lease as being revoked, and must precede the deletion of the lease's
+	// keys. The count changes only under mu.
 	leaders atomic.Int32
 
 	mu struct {
@@ -58,7 +59,8 @@ type leaseRecords struct {
 		// pending holds, in order, the commands whose sequence numbers the log is not yet known to
 		// have consumed.
 		pending []*leaseCommand
-		// resending means that a command was proposed again since pending was last empty.
+		// resending is set when a lease command has to be proposed again, and is cleared when no
+		// command is pending any more.
 		resending bool
 	}
 }
@@ -69,8 +71,8 @@ type leaseCommand struct {
 	seq     uint64
 	encoded []byte
 	leads   bool
-	// copied means that the write pipeline may propose copies of this command ahead of its own
-	// writes. leaseRecords.mu guards it.
+	// copied means that this command may also reach the log as a duplicate, which the write
+	// pipeline proposes just before its writes to guarantee their order. leaseRecords.mu guards it.
 	copied bool
 	// used means that an entry with this sequence number has been applied. It is set before done is
 	// closed.
@@ -78,9 +80,9 @@ type leaseCommand struct {
 	done chan struct{}
 }
 
-// maxLeadingBytes limits the total size of the lease commands that must reach the log before any
-// later write (see [leaseRecords]), because each batch of writes is proposed together with copies
-// of them. The lessor limits their number.
+// maxLeadingBytes limits the total size of the pending lease commands that must reach the log
+// before any later write (see [leaseRecords]). The limit is needed because these commands are
+// proposed again with each batch of writes. The lessor limits their number.
 const maxLeadingBytes = 16 << 10
 
 // Scan implements lessor.Records.
@@ -99,8 +101,9 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	return wait()
 }
 
-// Start proposes changes to lease records, and returns a function that waits for the outcome. The
-// interface localShard in package lessor documents it.
+// Start proposes changes to lease records, and returns a function that waits for the outcome. If
+// lead is true, Start tries to guarantee that the changes apply before any later write of the
+// shard. The result leads reports whether that guarantee holds.
 func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool) {
 	s.awaitResent()
 	s.mu.Lock()
@@ -161,7 +164,8 @@ func (s *leaseRecords) canLeadLocked() bool {
 	return ordered && size <= maxLeadingBytes && s.t.Serveable([]keyspace.Span{keyspace.Leases()}) == nil
 }
 
-// propose proposes one copy of a command, and returns a function that waits for its outcome.
+// propose makes one attempt to propose a lease command, and returns a function that waits for the
+// outcome of that attempt.
 func (s *leaseRecords) propose(encoded []byte) (outcome func() error) {
 	p, err := s.t.cfg.Raft.Propose(encoded)
 	return func() error {
@@ -186,8 +190,8 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	var result error
 	encoded, unsure := c.encoded, false
 	delays := backoff.New(driveRetryFirst, driveRetryMax)
-	// inTurn means that the last proposal of c was made after the entries with all earlier sequence
-	// numbers had been applied.
+	// inTurn means that all earlier lease commands had been applied when c was last proposed. A
+	// rejection as out of sequence then proves that an earlier proposal of c has already applied.
 	for inTurn := previous == nil; ; inTurn = true {
 		var rejected *RejectedError
 		isRejected, delay := errors.As(err, &rejected), delays.Next()
@@ -243,7 +247,8 @@ func (s *leaseRecords) over(c *leaseCommand, result error, unsure bool, cause er
 }
 
 // leading returns the pending lease commands that must reach the log before any later write (see
-// [leaseRecords]). These are all commands up to the last one whose leads field is set.
+// [leaseRecords]). A command asks for that order with its field leads. Lease commands apply in
+// sequence, so the result also includes all pending commands before such a command.
 func (s *leaseRecords) leading() []*leaseCommand {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,8 +259,9 @@ func (s *leaseRecords) leading() []*leaseCommand {
 	return slices.Clone(s.mu.pending[:n])
 }
 
-// proposeBehind proposes a command of the write pipeline, preceded by copies of the lease commands
-// that must reach the log first (rule 1 of [leaseRecords]).
+// proposeBehind proposes cmd, a command of the write pipeline. Some pending lease commands, such as
+// revocations, must reach the log before any later write (see [leaseRecords]). proposeBehind
+// proposes those again, directly before cmd.
 func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
 	var first [][]byte
 	if s.leaders.Load() > 0 {
@@ -269,10 +275,10 @@ func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
 	return s.t.cfg.Raft.(orderedRaft).ProposeAfter(first, cmd)
 }
 
-// awaitLeaders waits until the pending lease commands that must precede later writes, such as
-// revocations, are applied (rule 2 of [leaseRecords]). A split calls it after the owner has stopped
-// serving the keys that are split off. So if the split moves lease records, no new command of that
-// kind can start meanwhile.
+// awaitLeaders waits until the lease commands that must precede later writes, such as revocations,
+// are applied. A split calls it so that it cannot make one of these commands invalid (see
+// [leaseRecords]). The owner has stopped serving the split-off keys by then. So if the split moves
+// lease records, no new command of that kind can start during the wait.
 func (s *leaseRecords) awaitLeaders(ctx context.Context) error {
 	for _, c := range s.leading() {
 		select {

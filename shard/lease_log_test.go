@@ -75,7 +75,7 @@ func TestLeaseKeepAliveSucceedsAfterFailedCheckpoint(t *testing.T) {
 
 // The time by which a merge attempt has extended leases counts against leaseSlack. The next attempt
 // starts with the full leaseSlack again.
-func TestEachMergeAttemptMayExtendLeasesOnlyByLimitedTime(t *testing.T) {
+func TestLeaseExtensionIsCappedPerMergeAttempt(t *testing.T) {
 	var b slackBudget
 	require.Equal(t, leaseSlack, b.left(7))
 	b.spend(7, time.Second)

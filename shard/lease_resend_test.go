@@ -14,7 +14,7 @@ import (
 // If raft drops a lease command, the following lease commands are rejected as out of sequence. A
 // new command must wait until they are proposed again. Otherwise it would be rejected too, and a
 // busy shard would never catch up.
-func TestLeaseChangeWaitsUntilLostEarlierChangesAreProposedAgain(t *testing.T) {
+func TestNewLeaseCommandWaitsWhileDroppedCommandsAreRetried(t *testing.T) {
 	g := newFakeGroup(t)
 	defer g.close()
 	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: patience} })

@@ -29,9 +29,9 @@ type slackBudget struct {
 	spent   time.Duration
 }
 
-// left returns the time by which the given merge attempt may still extend a client lease. A lease
-// is extended if its last checkpoint shows more remaining time than the lease really has when the
-// owner stops serving.
+// left returns how much of [leaseSlack] the given merge attempt has not used yet. A merge extends
+// client leases, because the next owner counts their remaining time from a checkpoint that is
+// slightly out of date.
 func (b *slackBudget) left(attempt uint64) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,9 +41,9 @@ func (b *slackBudget) left(attempt uint64) time.Duration {
 	return max(leaseSlack-b.spent, 0)
 }
 
-// spend records that the given merge attempt has extended a client lease by tooMuch. The lease's
-// last checkpoint showed that much more remaining time than the lease really had when the owner
-// stopped serving.
+// spend records that the given merge attempt has extended a client lease by the duration tooMuch.
+// That is the difference between the lease's checkpointed remaining time and its real remaining
+// time when the owner stopped serving.
 func (b *slackBudget) spend(attempt uint64, tooMuch time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

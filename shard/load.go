@@ -121,8 +121,9 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	if l.Bytes, err = store.SpanBytes(span); err != nil || l.Bytes <= splitBytes {
 		return l, err
 	}
-	// A cached estimate of the live size is good enough to rule out a split. A decision to split
-	// needs a fresh estimate.
+	// Only live data, without old versions, counts toward the split threshold. A cached estimate is
+	// good enough to show that the shard is below the threshold. Otherwise make a fresh estimate,
+	// because the result may cause a split.
 	now, total := time.Now(), l.Bytes
 	if live, ok := r.surveyed.Load().liveBytes(now, d.Generation, total); ok && live <= splitBytes {
 		l.Bytes = live
@@ -159,9 +160,10 @@ type survey struct {
 	total, live int64
 }
 
-// liveBytes estimates the shard's current size without old versions, from the cached estimate s.
-// All growth since s was taken counts as live data. ok is false if s is nil or outdated. s is also
-// outdated if the shard has shrunk, because its history may have been removed.
+// liveBytes estimates the shard's current size without old versions, from the cached estimate s. It
+// assumes that all data added since then is live. ok is false if s is nil, too old or from another
+// generation of the shard. ok is also false if the shard has shrunk noticeably, because its history
+// may have been removed.
 func (s *survey) liveBytes(now time.Time, generation uint64, total int64) (_ int64, ok bool) {
 	if s == nil || s.generation != generation || now.Sub(s.at) >= surveyLasts || total < s.total-s.total/16 {
 		return 0, false

@@ -23,19 +23,20 @@ import (
 
 // machine is the working state of the apply goroutine.
 //
-// Apply works in groups: consecutive batches of writes share one batch of the
-// store, any other command has one of its own. For each group, in this order:
+// Apply processes log entries in groups, and each group is written to the store in one batch.
+// Consecutive write commands share a group. Any other command has a group of its own. Each group
+// takes these steps:
 //
-//  1. each command is checked (State.Check, State.CheckWrites), and is either staged or rejected,
-//     with the rejection as the entry's result;
-//  2. the store atomically commits the effects, the state and the applied index;
-//  3. state, applied index and revision are published to readers;
-//  4. the tenure is notified, which completes the waiting writes;
-//  5. the sink is notified.
+//  1. Each command is checked (State.Check, State.CheckWrites). An accepted command is added to the
+//     store's batch. For a rejected command, the rejection becomes the entry's result.
+//  2. The store atomically commits the effects, the state and the applied index.
+//  3. The state, the applied index and the revision are published to readers.
+//  4. The owner ([tenure]) is notified, and completes the waiting writes.
+//  5. The event sink is notified.
 //
-// Nothing here depends on a clock, on randomness, or on which replica owns the shard. A rejection
-// is part of the replicated history, while an error is a failure of this replica alone. An error
-// stops the process, or only the replica if its store is corrupt (Replica.breakDown).
+// Nothing here depends on a clock, on randomness, or on which replica owns the shard. So a
+// rejection is the same on all replicas, while an error is a failure of this replica alone. An
+// error stops the process, or only the replica if its store is corrupt (Replica.breakDown).
 type machine struct {
 	r *Replica
 	shardstate.State
@@ -61,9 +62,9 @@ var _ multiraft.StateMachine = (*Replica)(nil)
 // store.
 const maxGroupBytes = 4 << 20
 
-// joinsGroup reports whether cmd, a batch of writes, may be applied in the same store batch as size
-// bytes of earlier commands. A command with a bulk delete may not, because it has to read the
-// effects of those commands.
+// joinsGroup reports whether the write command cmd may be applied in the same store batch as the
+// commands before it. size is the total size of those commands. A command with a bulk delete needs
+// a new batch, because it must read their effects from the store.
 func joinsGroup(cmd []byte, size int) bool {
 	return size+len(cmd) <= maxGroupBytes && !command.HasBulkDeletes(cmd)
 }
@@ -436,8 +437,8 @@ func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, dire
 	case *kvdpb.ShardCommand_Claim:
 		r.claimed(m.Ownership, direct)
 	case *kvdpb.ShardCommand_Serving:
-		// A replica that is no longer the leader must not serve, because it cannot write. If it
-		// leads again, it logs Serving again.
+		// Start serving only if this replica is still the raft leader, because it could not write
+		// otherwise. If it becomes the leader again, it logs another Serving command.
 		if t := r.tenure.Load(); t != nil && t.epoch == m.Ownership.Epoch && r.Leads() {
 			t.serve()
 		} else {

@@ -25,8 +25,8 @@ func chunkRecord(index uint64) []byte {
 }
 
 // stageChunk adds a chunk of the right neighbor's data to the store's batch during a merge. The
-// first chunk of a copy pass drops the leases of the previous pass. If the pass starts from
-// scratch, it also drops all data copied so far.
+// data is copied in several passes. The first chunk of a pass drops the leases that the previous
+// pass copied. If the pass starts from scratch, that chunk also drops all other data copied so far.
 func (m *machine) stageChunk(staged *mvcc.Batch, c *kvdpb.ShardAbsorbChunk) error {
 	if c.GetIndex() == 0 {
 		if err := m.dropChunks(staged); err != nil {
@@ -93,7 +93,7 @@ func (m *machine) stageAbsorb(staged *mvcc.Batch) error {
 	return nil
 }
 
-// announceMerge reports an applied merge command to the owner's runtime, the event sink and the
+// announceMerge reports an applied merge command to the owner ([tenure]), the event sink and the
 // shard manager.
 func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	r := m.r

@@ -104,8 +104,8 @@ type copier struct {
 	limit  int64
 	wanted func() bool
 	begin  *kvdpb.ShardAbsorbBegin
-	// named means that the log's compatibility level allows recording which client wrote each
-	// version.
+	// named is set if the copy includes the client that wrote each key version. That depends on the
+	// compatibility level of the shard's log.
 	named bool
 	// mark holds the revision up to which earlier passes have copied. If it is nil, this pass
 	// starts from scratch.
@@ -206,8 +206,9 @@ func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.
 
 // all copies the history of the shard up to a revision.
 func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, to int64) error {
-	// A transaction may change a key several times in one revision. The variable last holds the
-	// most recently visited version that was the key's final change in its revision.
+	// A transaction may change a key several times in one revision. The variable last is the
+	// version that was visited most recently, not counting versions that their own transaction
+	// overwrote.
 	var last *kvdpb.AbsorbedVersion
 	return sn.Versions(ctx, span, c.chunk.Begin, to, func(v *mvcc.Version) error {
 		copied := &kvdpb.AbsorbedVersion{
@@ -295,9 +296,10 @@ func (c *copier) add(ctx context.Context, v *kvdpb.AbsorbedVersion) error {
 	return nil
 }
 
-// reserve counts size bytes that are about to be added to the current chunk, and fails if the copy
-// exceeds its limit. If the chunk would grow too large, reserve first sends it. A large key version
-// may fit into a raft command only if the command holds nothing else.
+// reserve accounts for size bytes that are about to be added to the current chunk. It fails if the
+// whole copy would exceed its size limit. If the chunk would grow too large, reserve first sends
+// the chunk. This lets a large key version start a new chunk, because it may fit into a raft
+// command only on its own.
 func (c *copier) reserve(ctx context.Context, size int) error {
 	c.sent += int64(size)
 	if c.bytes+c.sent > c.limit {

@@ -67,10 +67,11 @@ func awaitProposal(ctx context.Context, p Proposal) error {
 	}
 }
 
-// proposeFrozen proposes c, the Split or Freeze command for which the owner has stopped serving a
-// span. It retries until the command applies or the epoch ends. On an error it ends the ownership.
-// The span then stays unavailable until the next owner learns from the log whether the command
-// applied.
+// proposeFrozen proposes c, a Split or Freeze command. The owner has already stopped serving the
+// affected keys. proposeFrozen retries until the command applies or the epoch ends.
+//
+// On an error it ends the ownership. The keys then stay unavailable until the next owner learns
+// from the log whether the command applied.
 func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func() bool) error {
 	for {
 		err := t.proposer.propose(ctx, c)
@@ -91,8 +92,9 @@ func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardC
 	}
 }
 
-// proposeMerge proposes a merge step. It succeeds if the step's effect is visible, whatever the
-// outcome of this particular proposal.
+// proposeMerge proposes a step of a merge. It succeeds if the callback applied then finds the step
+// in the shard's merge state, even if this proposal failed. An earlier proposal may have performed
+// the step.
 func (r *Replica) proposeMerge(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func(shardstate.MergeState) bool) error {
 	err := r.proposer.propose(ctx, c)
 	if applied(r.Merge()) {

@@ -10,8 +10,8 @@ import (
 // Raft is the shard's raft group. Its methods match those of *multiraft.Host, which [Bind] adapts.
 // The state machine never calls it.
 type Raft interface {
-	// Propose appends a command to the log if this replica is the raft leader. An
-	// error means that it was not appended. The command may be reused.
+	// Propose appends a command to the log if this replica is the raft leader. An error means that
+	// it was not appended. The caller may reuse cmd after Propose returns.
 	Propose(cmd []byte) (Proposal, error)
 	// ReadIndex returns once this replica has applied what was committed when the
 	// call began.

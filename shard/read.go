@@ -97,7 +97,7 @@ func (t *tenure) doRead(req *Request) {
 }
 
 // confirmed continues the read once it has the current revision and a valid read lease. It waits
-// for overlapping writes and then reads the data (from step 3 of [read]).
+// for the writes that overlap the read's keys, and then reads the data.
 func (r *read) confirmed(g ownership.Grant, err error) {
 	if err != nil {
 		r.done(nil, err)
@@ -172,8 +172,9 @@ func (r *read) look() {
 	r.done(reply, err)
 }
 
-// borrowSnapshot returns an open snapshot that has the current value for a single-key read. It
-// returns nil if there is none, or for any other read.
+// borrowSnapshot returns a shared, already open snapshot that has the current value of the read's
+// key. It returns nil if there is no such snapshot. It also returns nil unless the request reads
+// one key at the newest revision.
 func (r *read) borrowSnapshot() *snapshotSlot {
 	if len(r.spans) != 1 || r.req.Range == nil || r.req.ReadRev != 0 || r.req.Range.Revision != 0 || !r.spans[0].IsKey() {
 		return nil

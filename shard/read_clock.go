@@ -22,8 +22,8 @@ type readings struct {
 	mu struct {
 		sync.Mutex
 		waiting []reading
-		// running counts the goroutines that are executing run. armed is set while a timer is
-		// pending to start another, overlapping request.
+		// running counts the goroutines that are sending requests to the sequencer. armed is set
+		// while a timer waits to start another such goroutine.
 		running int
 		armed   bool
 		// sent is when the newest request began, and latency how long the last successful one took.
@@ -66,7 +66,8 @@ func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 	q.mu.Unlock()
 }
 
-// startLocked starts a request for the waiting reads if one is due, or sets a timer.
+// startLocked starts a request to the sequencer for the waiting reads. If a request is already
+// running and the sequencer is far away, it starts an overlapping request, now or with a timer.
 func (q *readings) startLocked() {
 	if q.mu.running > 0 {
 		if q.mu.armed || q.mu.running == maxReadings || q.mu.latency < minOverlapLatency {
@@ -122,7 +123,8 @@ func (q *readings) run() {
 	}
 }
 
-// again requeues the reads that are not canceled, after a delay.
+// again requeues reads after a delay, so that their request to the sequencer is retried. It fails
+// the reads that were canceled, and all reads if the ownership has ended.
 func (q *readings) again(waiting []reading) {
 	if q.t.Over() {
 		for _, w := range waiting {

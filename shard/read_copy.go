@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// ErrStaleCopy means that this replica cannot serve the read in place of the owner, because it has
-// a different generation or lacks the requested history.
+// ErrStaleCopy means that this replica cannot serve the read in place of the owner. Its shard
+// descriptor has a different generation than the read expects, or it lacks the requested history.
 var ErrStaleCopy = errors.New("the replica's copy cannot vouch for the read")
 
 // Copy is a snapshot of this replica's state, whether or not the replica is the owner. It should be
@@ -30,9 +30,11 @@ type Copy struct {
 // maxCopyAttempts limits Copy's retries when the descriptor changes concurrently, which is rare.
 const maxCopyAttempts = 8
 
-// Copy waits until raft index applied is applied, and opens a snapshot for reading at revision rev,
-// or at the replica's own revision if rev is zero. It fails with ErrStaleCopy if the snapshot has a
-// different generation (zero matches any) or rev has been compacted.
+// Copy opens a snapshot for reading at revision rev, or at the replica's own revision if rev is
+// zero. It first waits until the replica has reached the raft index in the argument applied.
+//
+// Copy fails with ErrStaleCopy if rev has been compacted, or if the shard's descriptor does not
+// have the given generation. A generation of zero matches any descriptor.
 //
 // The read is linearizable if revision, applied index and generation come from the owner
 // (Request.Confirm).
@@ -162,13 +164,13 @@ func (c *Copy) Count(ctx context.Context, span keyspace.Span, rev int64) (int64,
 	return c.sn.Count(ctx, span, rev)
 }
 
-// Leases returns a checksum of the shard's state record (state) and a checksum of its client lease
-// records (sum).
+// Leases returns two checksums for comparing replicas. state covers the shard's state record, and
+// sum covers its client lease records.
 //
-// Lease records have no revision at which two replicas could be compared. But every change of the
-// lease records also changes the state record, which counts an epoch's lease commands and records
-// splits. So two copies with the same state checksum must have the same lease records, even at
-// different applied indexes.
+// Lease records have no revision at which two replicas could be compared, so the state checksum
+// serves instead. The state record counts an epoch's lease commands and records splits, so it
+// changes whenever the lease records change. Two replicas with the same state checksum must
+// therefore have the same lease records, even at different applied indexes.
 func (c *Copy) Leases() (state, sum uint64, err error) {
 	record, err := c.sn.GetLocal(shardstate.StateRecord)
 	if err != nil {

@@ -72,7 +72,8 @@ func (r *latchedReader) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	return r.snapshot().Get(key, 0)
 }
 
-// borrow returns a shared snapshot, unless the reader already has its own.
+// borrow returns one of the snapshots that single-key reads share (see [keySnapshots]). It returns
+// nil if none is usable, or if the reader has already opened its own snapshot.
 func (r *latchedReader) borrow(s headState) *snapshotSlot {
 	if r.sn != nil {
 		return nil

@@ -15,18 +15,19 @@ import (
 
 // readLease holds and renews the owner's read lease (see package ownership).
 //
-// A lease records a fact that stays true: a ReadIndex that began after the sequencer's clock showed
-// Begin found that this owner's epoch was still current. So no later owner serves before that clock
-// shows Begin + Duration. A clock reading that the lease covers proves that no other replica was
-// serving when the reading was taken. It does not matter whether the lease began before or after
-// that reading, and the owner's own clock is irrelevant.
+// To get a lease, the owner notes a time on the sequencer's clock (Begin). It then confirms with a
+// raft ReadIndex that its epoch is still current. That proves that no later owner serves before the
+// sequencer's clock shows Begin + Duration. So if the lease covers a time on that clock, no other
+// replica was serving at that time. It does not matter whether the lease began before or after that
+// time. The owner's own clock is irrelevant.
 //
 // All waiting requests share one ReadIndex to renew the lease. Under traffic, the lease is renewed
 // in the background before it expires. An idle owner does not renew it.
 type readLease struct {
 	t       *tenure
 	current atomic.Pointer[ownership.Lease]
-	// seen is a recent reading of the sequencer's clock, though not necessarily the newest.
+	// seen is a recent time on the sequencer's clock, though not necessarily the newest that the
+	// owner has received. The next renewal of the lease starts from this time.
 	seen atomic.Pointer[ownership.Stamp]
 
 	mu struct {
@@ -43,9 +44,9 @@ type readLeaseWaiter struct {
 }
 
 const (
-	// The owner remembers a recent reading of the sequencer's clock (readLease.seen), from which
-	// its next read lease starts. A new reading replaces the remembered reading only if it is newer
-	// by seenStep. At worst, a read lease therefore starts and expires seenStep too early.
+	// A read lease starts from the last time that the owner has seen on the sequencer's clock
+	// (readLease.seen). The owner updates that time only in steps of at least seenStep. So a read
+	// lease may start and expire up to seenStep too early.
 	seenStep = time.Millisecond
 	// renewTimeout bounds one ReadIndex.
 	renewTimeout = 2 * time.Second
@@ -146,9 +147,9 @@ func (k *readLease) readIndex() error {
 	return nil
 }
 
-// release completes each waiting request whose clock reading the read lease now covers, and fails
-// those that can no longer succeed. It reports whether no request is left waiting, which ends the
-// renewal.
+// release completes the requests that were waiting for the read lease and that the lease now
+// covers. It fails the requests that can no longer succeed. It returns true if no request is left
+// waiting, so that the renewal can stop.
 func (k *readLease) release() (all bool) {
 	type verdict struct {
 		done func(error)

@@ -21,9 +21,10 @@ type Pinned struct {
 	span keyspace.Span
 }
 
-// Pin is like Copy, for long reads. It waits until raft index applied is applied. It fails with
-// ErrStaleCopy if the shard has a different generation (zero matches any), or if rev has been
-// compacted.
+// Pin is like [Replica.Copy], but for long reads. It first waits until the replica has reached the
+// raft index in the argument applied. It fails with ErrStaleCopy if rev has been compacted, or if
+// the shard's descriptor does not have the given generation. A generation of zero matches any
+// descriptor.
 func (r *Replica) Pin(ctx context.Context, generation, applied uint64, rev int64) (*Pinned, error) {
 	pin, v, err := capture(ctx, r, generation, applied, rev, (*mvcc.Store).NewPin)
 	if err != nil {

@@ -29,8 +29,8 @@ type Replica struct {
 	broken  atomic.Pointer[error]
 	view    atomic.Pointer[shardstate.View]
 	applied appliedIndex
-	// tenure is the owner's runtime for the last epoch that this process owned. That epoch may have
-	// ended.
+	// tenure holds the state that this process needs as the shard's owner, such as latches and the
+	// read lease. It belongs to the last epoch that this process owned, which may have ended.
 	tenure atomic.Pointer[tenure]
 	// offered describes the writes that this shard has logged for a cross-shard transaction (a
 	// parallel commit) whose outcome is not applied yet. Their events were passed to the event sink
@@ -48,8 +48,9 @@ type Replica struct {
 
 	driver   driver
 	proposer proposer
-	// changed holds a channel that is closed and replaced whenever the shard's ownership or
-	// descriptor changes, or the owner's runtime ([tenure]) starts or ends.
+	// changed holds a channel that signals changes by being closed and replaced. That happens when
+	// the shard's ownership or descriptor changes, and when this process starts or ends a period of
+	// ownership ([tenure]).
 	changed atomic.Pointer[chan struct{}]
 }
 
@@ -119,11 +120,12 @@ func (r *Replica) Shard() uint64 { return r.cfg.Shard }
 // ID returns the replica's id.
 func (r *Replica) ID() uint64 { return r.cfg.Replica }
 
-// Store returns the replica's store; nil before Open. After Close it returns mvcc.ErrClosed.
+// Store returns the replica's store, or nil before Open. After Close, the store's methods return
+// mvcc.ErrClosed.
 func (r *Replica) Store() *mvcc.Store { return r.store.Load() }
 
-// Descriptor returns the descriptor that this replica has applied, or nil before the group's Init.
-// The caller must not modify it.
+// Descriptor returns the shard descriptor that this replica has applied. It returns nil until the
+// raft group's first command (Init) has applied. The caller must not modify the result.
 func (r *Replica) Descriptor() *kvdpb.Descriptor { return r.view.Load().Desc }
 
 // Pending returns the child of an unfinished split, or nil.

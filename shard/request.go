@@ -65,8 +65,8 @@ func (r *Request) checked(version uint64) bool {
 
 // Reply is the result of a Request.
 type Reply struct {
-	// The response that matches the request's kind is set, or none for Confirm. Its header has only
-	// the revision, and package api fills in the rest.
+	// Only the field that matches the kind of the request is set. None is set if the request had
+	// Confirm set. The response's header has only the revision, and package api fills in the rest.
 	Range  *pb.RangeResponse
 	Put    *pb.PutResponse
 	Delete *pb.DeleteRangeResponse
@@ -81,8 +81,9 @@ type Reply struct {
 	Generation uint64
 }
 
-// Resolved is a guarantee about a shard: a replica that has applied the raft index in the field
-// Applied has every write to Span up to Revision. No such write can appear later.
+// Resolved states up to which revision a shard's writes are complete. Any replica that has reached
+// the raft index Applied has every write to Span up to Revision. No further write to Span can
+// appear at or below Revision.
 type Resolved struct {
 	Shard      uint64
 	Generation uint64

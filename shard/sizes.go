@@ -8,7 +8,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// countTimeout bounds how long Status counts keys that the store has not counted yet.
+// countTimeout limits how long [Replica.Status] spends counting keys when the store's own key count
+// cannot be used.
 const countTimeout = 20 * time.Millisecond
 
 // Sizes returns the size of the replica's own span. It leaves out the rows that the store holds for
@@ -26,8 +27,9 @@ func (r *Replica) Sizes() mvcc.Sizes {
 func (r *Replica) FrozenForMerge() bool { return r.view.Load().Frozen.GetAttempt() != 0 }
 
 // liveKeys returns the number of live keys in the replica's span, or -1 if that is not known yet.
-// The store's total is incomplete right after a start, split or merge, and includes the child's
-// keys while a split is pending.
+// It counts the keys itself when the store's total is not exact. The total is incomplete right
+// after a start, split or merge. During an unfinished split, it also includes the child shard's
+// keys.
 func (r *Replica) liveKeys(store *mvcc.Store, sizes mvcc.Sizes) int64 {
 	v := r.view.Load()
 	if sizes.KeysExact && v.Pending == nil {

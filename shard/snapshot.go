@@ -75,9 +75,9 @@ func (r *Replica) RecoverFromSnapshot(src io.Reader, stop <-chan struct{}) error
 	return nil
 }
 
-// restored ends this process's ownership after a snapshot was installed. It completes the writes in
-// flight that the snapshot is known to contain, or fails all of them as ambiguous if the snapshot
-// is from another epoch.
+// restored ends this process's ownership after a raft snapshot was installed. If the snapshot is
+// from this owner's epoch, restored completes the writes in flight that the snapshot contains.
+// Otherwise their outcome is unknown, and they all fail with an [AmbiguousError].
 func (r *Replica) restored() {
 	t := r.tenure.Load()
 	if t == nil {

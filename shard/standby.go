@@ -151,8 +151,8 @@ func (w *standbyWrite) fits() error {
 	case !w.t.Serves():
 		return w.first.NotOwner()
 	case !v.Span.Equal(w.span) || !served.Equal(v.Span) || w.first.Level() < version.Level2:
-		// A split is or was in progress, or the shard's log has not reached the cluster's
-		// compatibility level yet.
+		// Either a split has changed the keys that the owner serves, or the shard's log has not
+		// reached compatibility level 2 yet, which a standby needs.
 		return ErrSpanMoving
 	case !complete.ContainsSpan(v.Span):
 		return &WrongRangeError{Shard: w.first.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}

@@ -28,8 +28,8 @@ import (
 // claim applies. The new tenure takes them over if its epoch directly follows the old epoch.
 // Otherwise they fail.
 type tenure struct {
-	// r is used only by the methods of this type. Its components, such as readLease and txnParts,
-	// use the accessors in tenure_roles.go instead.
+	// r is the replica. Only the methods of this type use it directly. Components such as readLease
+	// and txnParts call accessor methods instead, for example store and view.
 	r        *Replica
 	cfg      *Config
 	log      *zap.Logger
@@ -38,7 +38,8 @@ type tenure struct {
 	proposer proposer
 
 	epoch uint64
-	// claim is the ownership state right after the claim applied.
+	// claim is the shard's ownership state right after the Claim command that started this epoch
+	// was applied.
 	claim ownership.State
 
 	phase atomic.Int32
@@ -47,8 +48,9 @@ type tenure struct {
 	// frozen is set while the shard is being merged into its left neighbor. No keys are served
 	// then.
 	frozen atomic.Bool
-	// moving is true from when the owner stops serving keys for a split until the split has
-	// applied. freezing serializes the steps in which splits and merges stop serving keys.
+	// moving is true while a split is being logged: from when the owner stops serving the split-off
+	// keys until the Split command has applied. The mutex freezing ensures that only one split or
+	// merge at a time makes the owner stop serving keys.
 	moving   atomic.Bool
 	freezing sync.Mutex
 

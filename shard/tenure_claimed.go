@@ -32,7 +32,8 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	}
 	if !mine {
 		if old != nil {
-			// The epoch of these writes has ended, so they can never apply.
+			// Another process is the owner now, so fail the writes in flight. Their epoch has
+			// ended, and they can never apply.
 			old.failInFlight(r.notOwner())
 		}
 		return
@@ -86,8 +87,8 @@ func (t *tenure) relaunch(f pipeline.Flight) error {
 	return t.pipeline.Relaunch(f)
 }
 
-// inSnapshot completes this epoch's batches in flight whose sequence numbers are below nextSeq,
-// because an installed snapshot contains them.
+// inSnapshot completes the batches in flight that an installed raft snapshot already contains.
+// These are this epoch's batches with sequence numbers below nextSeq.
 func (t *tenure) inSnapshot(nextSeq, index uint64) {
 	for {
 		seq, ok := t.pipeline.OldestSeq()

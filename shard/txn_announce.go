@@ -21,10 +21,11 @@ type stagedSink interface {
 	// still undecided. If the commit succeeds, these writes are the shard's next events, and
 	// Applied passes them again.
 	//
-	// The argument group identifies the commit. The argument parts is the number of participating
-	// shards that the sink must hear from before it may deliver the events early. If the commit may
-	// write a key in two revisions, parts is one too high, which prevents early delivery. The sink
-	// calls the function events, on any goroutine, just before it delivers the events.
+	// The argument group identifies the commit. The sink may deliver the events early once it has
+	// received as many reports for that commit as the argument parts says. parts is normally the
+	// number of participating shards. If the commit may write a key in two revisions, parts is
+	// higher by one, so that the sink never delivers early. The sink calls the function events, on
+	// any goroutine, just before it delivers the events.
 	//
 	// A call in which events is nil withdraws the earlier report. That call comes before the
 	// Applied call for the commit or abort, and before Restored and Closed.
@@ -71,8 +72,9 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 	}
 }
 
-// withdrawDecided tells the sink to drop the undecided writes that offerStaged passed to it, once
-// their commit or abort has been applied.
+// withdrawDecided is the counterpart of offerStaged, which passes the writes of an undecided
+// transaction to the event sink early. Once the transaction's commit or abort has been applied,
+// withdrawDecided tells the sink to drop those writes.
 func (m *machine) withdrawDecided() {
 	if o := m.r.offered.Load(); o != nil && m.Txns.Prepared[o.group] == nil {
 		m.r.withdrawStaged()
@@ -93,10 +95,10 @@ func countEffects(txns []command.Txn) (count int) {
 	return count
 }
 
-// awaitDelivered lets a serializable read of this shard see every event of the shard that this
-// member's watches have seen, as in etcd. Watches may get the events of a parallel commit before
-// they are in the store, so a read of those keys waits for the store. The wait ends
-// acknowledgedTimeout after the events were delivered, so that reads also succeed without quorum.
+// awaitDelivered makes a serializable read at least as recent as the events that this member's
+// watches have delivered, as in etcd. Watches may get the events of a parallel commit before the
+// writes are in the store. So a read of those keys waits until the writes are applied. It waits at
+// most until acknowledgedTimeout after the delivery, so that reads also succeed without quorum.
 func (r *Replica) awaitDelivered(ctx context.Context) {
 	o := r.offered.Load()
 	if o == nil {

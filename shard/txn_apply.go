@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// commitRecord decodes the record with which t commits a cross-shard transaction. void is true if
-// the transaction already has an outcome, which can only be an abort. All replicas then drop the
-// effects of t.
+// commitRecord decodes the transaction record in t, a write that commits a cross-shard transaction.
+// void is true if the transaction already has an outcome, which can only be an abort. All replicas
+// then drop the effects of t.
 func (m *machine) commitRecord(t *command.Txn) (r *kvdpb.TxnRecord, void bool, err error) {
 	r = &kvdpb.TxnRecord{}
 	if err := proto.Unmarshal(t.Record, r); err != nil {
@@ -96,8 +96,8 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 		}
 	}
 	for _, txn := range c.GetForgets() {
-		// The record is stored at the transaction's anchor key. If a split has moved that key to
-		// the child shard, only the child may remove the record.
+		// A transaction's record belongs to the shard that holds the key r.Anchor. If a split has
+		// moved that key to the child shard, only the child may remove the record.
 		if r := x.Records[string(txn)]; r != nil && m.Span.Contains(r.GetAnchor()) {
 			m.forgotten.add(r)
 			delete(x.Records, string(txn))

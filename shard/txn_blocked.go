@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// blockedAfter is how long a prepared transaction must have been undecided before a failed
-	// query for its outcome marks the shard as blocked.
+	// A shard counts as blocked if a prepared transaction has been undecided for blockedAfter, and
+	// a query for its outcome then fails.
 	blockedAfter = 2 * time.Second
 	// maxAwaited limits the number of keys that [Replica.awaitedKeys] reports in the replica's
 	// status.
@@ -28,9 +28,9 @@ func (x *txnParts) canCommit() bool {
 	return x.blocking.Load() == 0 && crossshard.MemberOf(x.t.cfg.Txns).HasQuorum(x.t.cfg.Shard)
 }
 
-// inquiryFailed records that the shards holding keys did not report the outcome of the prepared
-// transaction id. Once the transaction has been undecided for blockedAfter, this shard counts as
-// blocked.
+// inquiryFailed records that other shards did not report the outcome of the prepared transaction
+// with the given ID. The argument keys has one key from each of those shards. Once the transaction
+// has been undecided for blockedAfter, this shard counts as blocked.
 func (x *txnParts) inquiryFailed(id string, keys [][]byte) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -50,9 +50,9 @@ func (x *txnParts) setAwaitedLocked(p *txnPart, keys [][]byte) {
 	p.awaited = keys
 }
 
-// awaitedKeys returns keys that identify the shards for which this shard's writes are waiting,
-// because those shards do not report the outcome of a transaction. It returns nil unless this
-// replica is the owner of such a blocked shard.
+// awaitedKeys identifies the shards that block this shard's writes by not reporting the outcome of
+// a cross-shard transaction. It returns one key from each of those shards. It returns nil if this
+// shard is not blocked, or if this replica is not its owner.
 func (r *Replica) awaitedKeys() (keys [][]byte) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() || t.parts.blocking.Load() == 0 {

@@ -32,14 +32,14 @@ import (
 // TestBatchedCrossShardWritesMatchSerialExecution compares chains with the same requests sent one
 // at a time.
 type txnChain struct {
-	// links are the requests in the order of their evaluation. A single-shard write is represented
-	// as a transaction with one part.
+	// links are the chain's requests, in the order of their evaluation. A single-shard write is
+	// represented as a cross-shard transaction that has only one shard.
 	links []*parallelTxn
-	// holders has one element for each shard that the chain uses, in the same order as out.Parts.
-	// The element's latch guard holds the latches that the chain acquires in that shard, or takes
-	// over from waiting requests.
+	// holders holds the chain's latches, with one element per shard, in the same order as
+	// out.Parts. That includes the latches that the chain has taken over from waiting requests.
 	holders []*parallelPart
-	// writes.Chain lists the requests that have effects. Each of them gets one revision.
+	// writes lists, in its field Chain, the requests that modify keys. Each of them gets one
+	// revision.
 	writes pipeline.Write
 	out    pipeline.CrossWrite
 }
@@ -59,8 +59,8 @@ func (x *parallelTxn) commitInChain() {
 	x.w.t.cfg.Workers.committer.EnqueueCross(&c.out)
 }
 
-// context returns the context that can cancel the chain. One client cannot cancel the requests of
-// others.
+// context returns the context that can cancel the chain. A chain of several requests cannot be
+// canceled, because one client must not cancel the requests of other clients.
 func (c *txnChain) context() context.Context {
 	if len(c.links) > 1 {
 		return context.Background()
@@ -98,7 +98,8 @@ func (c *txnChain) indexOf(t *tenure) int {
 	return slices.IndexFunc(c.holders, func(p *parallelPart) bool { return p.t == t })
 }
 
-// addWaiters adds waiting requests until none qualifies or the chain fills a batch.
+// addWaiters adds to the chain the requests that are waiting for its latches. It stops when no more
+// requests can join, or when the chain has reached the size limit of a batch.
 func (c *txnChain) addWaiters() {
 	head := c.links[0].w
 	limits, floor := &head.t.cfg.Limits, head.t.reachedRevision()
@@ -158,9 +159,10 @@ func (x *parallelTxn) canCommit() bool {
 	return true
 }
 
-// latchAfter acquires the remaining latches of a request that is joining the chain. The chain has
-// already taken over the request's latches in one shard (the argument absorbed), and latchAfter
-// covers the shards with higher keys. It returns false if it would have to wait for a latch.
+// latchAfter acquires the remaining latches of a request that is joining the chain. The argument
+// absorbed is the request's state in the shard where the chain has already taken over its latches.
+// The remaining latches are those in shards with higher keys. latchAfter never waits, and returns
+// false if a latch is not available.
 func (c *txnChain) latchAfter(absorbed *parallelPart) bool {
 	for i := absorbed.index + 1; i < len(absorbed.txn.parts); i++ {
 		p := &absorbed.txn.parts[i]
@@ -224,10 +226,12 @@ func (c *txnChain) succeed() {
 	}
 }
 
-// confirm completes a chain whose requests changed nothing, like a linearizable read. g holds the
-// current revision and a reading of the sequencer's clock. It was requested while all latches were
-// held, so the requests saw the state at that revision. Before it responds, confirm waits until the
-// read lease of each shard in c.holders[i:] is valid at that clock reading.
+// confirm responds to the requests of a chain that changed nothing, and treats them as linearizable
+// reads.
+//
+// g is the sequencer's response, with the current revision and the time on the sequencer's clock.
+// It was requested while all latches were held, so the requests saw the state at that revision.
+// confirm first waits until the read lease of each shard in c.holders[i:] is valid at that time.
 func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 	moved := func(x *parallelTxn) bool { return !x.serveable() }
 	switch {

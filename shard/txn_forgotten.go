@@ -9,25 +9,27 @@ import (
 )
 
 const (
-	// After the record of a committed transaction is removed, a replica remembers the commit for
-	// one to two times forgottenAge. It drops the commit earlier if more than maxForgotten other
-	// commits follow. Neither limit matters for safety.
+	// A replica still remembers a committed transaction after its record is removed, for at least
+	// forgottenAge and at most twice as long. It may drop the commit earlier if more than
+	// maxForgotten other commits follow. Neither limit matters for safety.
 	forgottenAge = 30 * time.Second
 	maxForgotten = 1 << 15
 )
 
-// forgottenCommits remembers the cross-shard commits whose records were removed recently. With it,
-// the shard that decides a transaction (its anchor) can tell a transaction that never committed
-// from one whose record is gone (invariant 8 of txnParts). Every replica fills it while it applies
-// the log, so a new owner knows which records earlier owners removed. It is not part of the
-// replicated state.
+// forgottenCommits remembers the committed cross-shard transactions whose records were removed
+// recently. The shard that decides a transaction (its anchor) needs this to respond to a query for
+// the outcome. A missing record alone does not show whether the transaction never committed, or
+// committed and was cleaned up (invariant 8 of [txnParts]).
+//
+// Every replica fills the lists while it applies the log, so a new owner knows which records
+// earlier owners removed. The lists are not part of the replicated state.
 //
 // Invariant: if this shard is the anchor of a commit and the replica holds no record of it, then
 // the commit is in f.recent or f.older, or its revision is at most f.horizon.
 // TestRemovedCommitCacheReportsHighestEvictedRevision checks this.
 //
-// Lookups happen only after a lost response. So they scan the lists, and the apply goroutine only
-// appends.
+// Lookups are rare, because they happen only after a lost response. So a lookup scans the lists,
+// and the apply goroutine only has to append to them.
 type forgottenCommits struct {
 	mu            sync.Mutex
 	recent, older []forgottenCommit
@@ -42,8 +44,8 @@ type forgottenCommit struct {
 	revision int64
 }
 
-// add remembers the commit in r, and ignores an abort. The apply goroutine calls it before it
-// removes the record.
+// add remembers the transaction of the record r if it has committed, and ignores it if it was
+// aborted. The apply goroutine calls add before it removes the record.
 func (f *forgottenCommits) add(r *kvdpb.TxnRecord) {
 	if r.GetRevision() == 0 {
 		return
@@ -59,10 +61,10 @@ func (f *forgottenCommits) add(r *kvdpb.TxnRecord) {
 	}
 }
 
-// skipTo raises the horizon, the revision up to which commits may be missing from f. The apply
-// goroutine calls it when the replica takes over state without applying the log that produced it:
-// when it opens, installs a snapshot or completes a merge. That log may have removed the record of
-// any commit up to revision.
+// skipTo records that commits up to the given revision may be missing from f. The apply goroutine
+// calls it when the replica opens, installs a snapshot or completes a merge. In these cases the
+// replica gets state without applying the log entries that produced it. So it has not seen which
+// transaction records those entries removed.
 func (f *forgottenCommits) skipTo(revision int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -70,7 +70,7 @@ import (
 // 8.
 type commitGroup struct {
 	chains []*txnChain
-	// requests is the total number of client requests in the group's chains.
+	// requests is the total number of client requests that commit in this group.
 	requests int
 	parts    []*txnPart
 	revision int64
@@ -89,8 +89,8 @@ type commitGroup struct {
 
 const (
 	groupIDBytes = 16
-	// answerApartFrom is the number of transactions in a group from which the responses are sent on
-	// another goroutine, because sending them would delay the apply goroutine too long.
+	// If a group has at least answerApartFrom transactions, their responses are sent on another
+	// goroutine. Sending them would otherwise delay the apply goroutine too long.
 	answerApartFrom = 64
 )
 
@@ -132,8 +132,8 @@ func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.S
 	return steps
 }
 
-// join adds a chain of requests ([txnChain]) to the commit group. It gives the requests their
-// revisions, and adds each request's writes to the group's state for the shard that they belong to.
+// join adds a chain of conflicting requests ([txnChain]) to the commit group, and gives the
+// requests their revisions. It sorts the requests' writes by shard into g.parts.
 func (g *commitGroup) join(c *txnChain, id []byte) {
 	c.assign(c.out.Revision)
 	g.requests += len(c.links)
@@ -168,7 +168,8 @@ func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
 // encodeMembers fills in p.prepared with the writes and leases that the transactions of a parallel
 // commit have in this shard.
 func (p *txnPart) encodeMembers() {
-	// Use the History encoding, because it stores the sub-revision of every effect.
+	// Set History although these writes are not from a standby's source. That format is used
+	// because it stores the sub-revision of every effect.
 	batch := command.Batch{History: true, Txns: make([]command.Txn, 0, len(p.members))}
 	var first, last []byte
 	for _, m := range p.members {
@@ -206,9 +207,10 @@ func (g *commitGroup) staged(p *txnPart, err error) {
 		return
 	}
 	x.mu.Lock()
-	// Leave p.floor, the lower bound on the group's revisions, at 0. The shard then assumes that
-	// the group may precede any other transaction, and logs no other commit until the group is
-	// decided. Transactions that prepare later get larger revisions than the group.
+	// Leave p.floor, the lower bound on this group's revisions, at 0. The shard then assumes that
+	// the group may have lower revisions than any other transaction. So it logs no other commit
+	// until the group is decided. That order is correct, because transactions that prepare later
+	// get larger revisions.
 	p.phase, x.mu.learned = partPrepared, max(x.mu.learned, g.revision)
 	x.mu.Unlock()
 	x.recover()
@@ -251,8 +253,9 @@ func (g *commitGroup) commit() {
 		p.x.acknowledged.Store(&p.done)
 		p.x.decide(p.id, g.revision, true)
 	}
-	// Resume the pipelines only after all decisions are queued, so that the next group can include
-	// all of these shards.
+	// Resume the shards' write pipelines only after the decision is queued in all of them. They
+	// then become ready together, so the next group of cross-shard writes can use all of these
+	// shards.
 	for _, p := range g.parts {
 		p.x.t.pipeline.Decided()
 	}
@@ -276,7 +279,8 @@ func (g *commitGroup) answer() {
 }
 
 // decisionApplied releases the group's latches in a shard that has applied the commit or abort.
-// After the last shard, it removes the group's records from all shards.
+// Once all participating shards have applied it, decisionApplied removes the record of the outcome
+// from each shard.
 func (g *commitGroup) decisionApplied(p *txnPart) {
 	p.x.acknowledged.CompareAndSwap(&p.done, nil)
 	close(p.done)

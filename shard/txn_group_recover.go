@@ -16,8 +16,8 @@ import (
 func (p *txnPart) stagedTxns() []command.Txn {
 	txns, err := decodeStaged(p.prepared.GetStaged())
 	if err != nil {
-		// Only log the error. Applying the transaction's commit decodes the same data, and that
-		// failure stops the replica.
+		// Only log the error. If the transaction commits, the apply goroutine fails to decode the
+		// same data, and stops the replica.
 		p.x.t.log.Error("cannot read the staged writes of a transaction", zap.Error(err))
 	}
 	return txns
@@ -75,16 +75,18 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 	return result.reply, awaited, result.err
 }
 
-// answerFrozen responds to a cross-shard transaction step that reaches a shard that is frozen for a
-// merge. Only a query for the outcome of a parallel commit can succeed (invariant 7 of
-// commitGroup), and the response is "aborted".
+// answerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
+// merge. All steps fail, except a query for the outcome of a parallel commit (invariant 7 of
+// [commitGroup]). The response to that query is "aborted".
 //
-// A shard freezes only when it has no prepared transactions and no transaction records. If it froze
-// after the parallel commit began, there are two cases, and "aborted" is safe in both. Either the
-// shard has not logged the commit's Prepare and never will, or all participants have already
-// applied the outcome. A replica that lags, or whose keys have been merged away, may instead have
-// frozen before the commit began. Its generation or epoch is then older than the one in the query,
-// and the query fails.
+// A shard freezes only when it has no prepared transactions and no transaction records. So if it
+// froze after the parallel commit began, "aborted" is safe in both possible cases:
+//   - The shard has not logged the commit's Prepare and never will.
+//   - All participating shards have already applied the outcome.
+//
+// This replica may instead have frozen before the commit began, if it lags or its keys have been
+// merged away. Its generation or epoch is then older than the one in the query, and the query
+// fails.
 func (x *txnParts) answerFrozen(req *Request) {
 	q, v := req.Part.GetInquire().GetRecord(), x.t.view()
 	frozeLater := v.Generation() > q.GetGeneration() || v.Generation() == q.GetGeneration() && v.Ownership.Epoch >= q.GetEpoch()

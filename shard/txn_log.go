@@ -113,9 +113,9 @@ func (x *txnParts) decisionApplied(d *decision) {
 	}
 }
 
-// abortApplied responds to the query q for the outcome of a cross-shard transaction. The shard had
-// no outcome when q arrived, and therefore logged an abort. abortApplied is called once that entry
-// has applied, so the transaction now has an outcome.
+// abortApplied responds to q, a query for the outcome of a cross-shard transaction. The transaction
+// had no outcome when q arrived, so the shard proposed to abort it. abortApplied is called once
+// that log entry has applied.
 func (x *txnParts) abortApplied(q *inquiry) {
 	id := string(q.record.GetTxn())
 	r := x.applied.Records[id]

@@ -32,14 +32,15 @@ import (
 // with different owners, ranges that cross shards, range deletes, reads at old revisions and very
 // large transactions.
 type parallelTxn struct {
-	// w has the request and sends the response. It holds no latches.
+	// w is the client's original write. It has the request and sends the response, but holds no
+	// latches.
 	w *write
 	// parts has one element per shard, in key order. The first element is for the shard that
 	// received the request.
 	parts []parallelPart
 	heavy bool
-	// writes counts the requests with effects in the transaction's [txnChain], up to and including
-	// this one.
+	// writes is used to compute this transaction's revision. It counts the requests that modify
+	// keys among those that commit together (a [txnChain]), up to and including this transaction.
 	writes int64
 	// discard releases the memory that was reserved for the transaction's response. It is set when
 	// the transaction tries to commit together with another request (see [txnChain]).
@@ -73,7 +74,8 @@ func (w *write) beginParallel(heavy bool) bool {
 	latches := slices.Clone(w.latches[:len(w.spans)])
 	slices.SortFunc(latches, func(a, b latch.Latch) int { return bytes.Compare(a.Span.Start, b.Span.Start) })
 	spans := make([]keyspace.Span, len(latches))
-	// Shard i has the latches from starts[i] up to starts[i+1].
+	// owners lists the transaction's shards. The latches for owners[i] start at latches[starts[i]],
+	// and end where those of the next shard start.
 	owners, starts := make([]*tenure, 0, 8), make([]int, 0, 9)
 	for i, l := range latches {
 		t := w.t.cfg.Workers.owned.serving(l.Span)
@@ -143,8 +145,8 @@ func (x *parallelTxn) partOf(key []byte) *parallelPart {
 	return &x.parts[max(i-1, 0)]
 }
 
-// findLeases adds the lease of each put in txn to the element of x.parts whose shard holds the
-// put's key.
+// findLeases collects, for each shard of the transaction, the client leases that the puts in txn
+// use in that shard.
 func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
 	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
 		if put := op.GetRequestPut(); put.GetLease() != 0 {

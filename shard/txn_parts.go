@@ -132,7 +132,8 @@ type txnPart struct {
 
 	// Guarded by txnParts.mu.
 	phase partPhase
-	// req is the request that gets its response when the current phase ends.
+	// req is the coordinator's pending request. It gets its response when the transaction's current
+	// phase, such as latching or preparing, is complete.
 	req      *Request
 	deadline time.Time
 	timer    *time.Timer
@@ -142,22 +143,23 @@ type txnPart struct {
 	orphan   bool
 	prepared *kvdpb.Prepared
 	since    time.Time
-	// hold keeps the shard's queued writes from requesting revisions while the transaction is
-	// prepared. floor is a lower bound: the transaction's revision will be larger.
+	// hold blocks the shard's queued writes while the transaction is prepared, so that they request
+	// no revisions. floor is a revision that is known to be lower than the transaction's commit
+	// revision.
 	hold  pipeline.Hold
 	floor int64
-	// decided is set once the transaction's outcome is known, and sent once that decision is in the
-	// write pipeline. lazy is set if the decision may wait for the shard's next log entry.
+	// decided is set once the transaction's outcome is known. sent is set once that decision is in
+	// the write pipeline. lazy is set if the decision may wait for the shard's next log entry.
 	decided, sent, lazy bool
 	revision            int64
 	waiting             []*Request
-	// awaited has one key from each shard that has failed to report the transaction's outcome for a
-	// long time.
+	// awaited identifies the shards that have been queried for the transaction's outcome for a long
+	// time without a result. It has one key from each of those shards.
 	awaited [][]byte
 
-	// group is the commit group that these writes belong to, if this owner prepared them for a
-	// parallel commit. The field members then lists the group's transactions in this shard. Each of
-	// those transactions holds its own latches, and the field w holds none.
+	// group is set if this owner prepared these writes as part of a parallel commit, which commits
+	// a group of transactions together. members then lists the group's transactions in this shard.
+	// Each of those transactions holds its own latches, and the field w holds none.
 	group   *commitGroup
 	members []*parallelPart
 	// done is closed when the commit or abort of the parallel commit has been applied in this
@@ -285,9 +287,10 @@ func (x *txnParts) take(req *Request) *txnPart {
 	return p
 }
 
-// doRelease releases the latches that a transaction's coordinator holds or is waiting for. A
-// coordinator that gave up while waiting sends no epoch. Its latches may have been granted
-// concurrently, and must be released too.
+// doRelease releases the latches that a transaction's coordinator holds or is waiting for. The
+// request normally names the ownership epoch that granted the latches. It has no epoch if the
+// coordinator gave up while waiting. The latches may have been granted at the same moment, so they
+// are released in that case too.
 func (x *txnParts) doRelease(req *Request) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
@@ -464,7 +467,7 @@ func (p *txnPart) begin() {
 	p.w.t.replyPart(p.req, reply)
 }
 
-// expire releases the latches of a coordinator that has timed out.
+// expire releases a transaction's latches if its coordinator has sent nothing until the deadline.
 func (x *txnParts) expire(p *txnPart) {
 	x.mu.Lock()
 	if x.mu.byID[p.id] != p || p.phase != partLatched || x.mu.closed {
@@ -595,8 +598,9 @@ func (x *txnParts) settled(ctx context.Context) error {
 }
 
 // attachable adds to the reply the client leases that the transaction may attach keys to. The shard
-// must be registered with each such lease (see [attachments]). If a registration was dropped
-// meanwhile, attachable returns ErrLatchLost, so that the coordinator restarts the transaction.
+// needs each lease's permission for that, called a registration (see [attachments]). If the shard
+// has lost a registration meanwhile, attachable returns ErrLatchLost, so that the coordinator
+// restarts the transaction.
 func (p *txnPart) attachable(reply *kvdpb.PartReply) error {
 	hull := hullOf(p.w.spans)
 	for _, id := range p.w.leases {

@@ -24,10 +24,10 @@ type TxnResolver interface {
 }
 
 const (
-	// inquireAfter is how long a shard waits for the outcome of a prepared transaction before it
-	// queries the outcome, while the coordinator's member is still connected. settleAfter is the
-	// age at which a recorded outcome is sent to the participating shards again. Without a failure,
-	// a transaction finishes within milliseconds, so neither timeout is reached.
+	// A shard queries the outcome of a prepared transaction after it has waited for inquireAfter,
+	// even if the coordinator's member is still connected. A shard that has recorded an outcome
+	// sends it to the participating shards again after settleAfter. Without a failure, a
+	// transaction finishes within milliseconds, so neither timeout is reached.
 	inquireAfter = time.Second
 	settleAfter  = 2 * time.Second
 	// recoverInterval is the interval between checks for unfinished transactions. inquiryTimeout
@@ -38,7 +38,9 @@ const (
 	recoverParallel = 16
 )
 
-// recover finishes leftover transactions in the background until none remains.
+// recover starts a goroutine that finishes the cross-shard transactions that their coordinators
+// have left unfinished. The goroutine exits when the shard has no prepared transactions and no
+// transaction records.
 func (x *txnParts) recover() {
 	if x.t.cfg.Txns == nil {
 		return

@@ -27,8 +27,8 @@ type decision struct {
 	waiting  []*Request
 }
 
-// inquiry is a query for the outcome of a transaction of which this shard has no record. It gets
-// its response once an abort has been logged for the transaction.
+// inquiry is a pending query for the outcome of a transaction that has no record in this shard. The
+// shard aborts such a transaction, and responds to the query once the abort is logged.
 type inquiry struct {
 	record *kvdpb.TxnRecord
 	req    *Request
@@ -103,10 +103,10 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 	return nil
 }
 
-// follows reports whether a transaction may make the change e to a key, given its previous change
-// of that key (the argument before, nil if there is none). A deletion may follow a put if the
-// deletion's Ended field describes that put. A put may follow the deletion of a key that existed
-// before the transaction.
+// follows reports whether one transaction may change a key twice: first with the effect before, and
+// then with e. before is nil if e is the key's first change. Two sequences are allowed:
+//   - A put and then a deletion, if the deletion's Ended field describes that put.
+//   - The deletion of a key that existed before the transaction, and then a put.
 func follows(before, e *kvdpb.KeyEffect) bool {
 	switch {
 	case before == nil || (before.GetTombstone() && before.GetEnded() == nil && !e.GetTombstone()):
@@ -187,8 +187,9 @@ func (x *txnParts) sendDueLocked() {
 	}
 }
 
-// dueLocked returns the transaction outcomes that may be logged now: all aborts, and in revision
-// order the commits that no undecided transaction can precede (invariant 4 of [txnParts]).
+// dueLocked returns the transaction outcomes that may be logged now. An abort may always be logged.
+// Commits must be logged in revision order (invariant 4 of [txnParts]). So a commit is returned
+// only if no undecided transaction can get a lower revision.
 func (x *txnParts) dueLocked() []pipeline.Step {
 	var due []pipeline.Step
 	var commits []*txnPart

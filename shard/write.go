@@ -26,10 +26,12 @@ type write struct {
 	// oneSpan and one are inline storage that saves two allocations per put.
 	oneSpan [1]keyspace.Span
 	one     [1]latch.Latch
-	// attached counts how often the write restarted because a lease registration was dropped.
+	// attached counts how often the write restarted because the shard had lost its permission to
+	// attach keys to a lease (see [attachments]).
 	attached int
-	// chainable means that the request uses only the newest versions of single keys, so that it can
-	// be part of a writeChain or txnChain. waited means that it was queued for its latches.
+	// chainable means that the request uses only the newest versions of single keys. Such a request
+	// can be committed together with conflicting requests (see [writeChain] and [txnChain]). waited
+	// means that the request had to wait for its latches.
 	chainable, waited bool
 	bounds            eval.Bounds
 	result            *eval.Result
@@ -215,10 +217,10 @@ func (w *write) Answer(o pipeline.Outcome) {
 	w.succeed(o.Index)
 }
 
-// answerRead responds to a write request that turned out to change nothing, by treating it as a
-// linearizable read. It requests the current revision while the latches are held, so the evaluation
-// saw the state at that revision. The read lease must be valid at the sequencer clock reading that
-// comes with the revision.
+// answerRead responds to a write request that turned out to change nothing, and treats it as a
+// linearizable read. It requests the current revision while the latches are still held, so the
+// evaluation saw the state at that revision. It also confirms, with the read lease, that no other
+// replica was serving the shard when the sequencer responded.
 func (w *write) answerRead() {
 	w.t.Confirm(w.req.Ctx, func(g ownership.Grant, err error) {
 		if err = w.checkConfirmed(g, err); err != nil {
@@ -296,8 +298,9 @@ func (w *write) lostRegistration(err error) bool {
 	return len(w.leases) > 0 && !w.refused && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
 }
 
-// reattach restarts a write whose lease registration was dropped before it got its latches, and
-// reports whether it did.
+// reattach restarts a write that failed because the shard had lost its permission to attach keys to
+// the write's lease (see [attachments]). That can happen while the write waits for its latches.
+// reattach reports whether it restarted the write.
 func (w *write) reattach(err error) bool {
 	if !w.lostRegistration(err) || w.attached >= maxAttaching {
 		return false

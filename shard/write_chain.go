@@ -87,8 +87,9 @@ func (w *write) startChain() bool {
 		}
 		reader.advance(c.out.Chain, stored)
 		err := next.compute(reader)
-		// Close the store snapshot, so that each request opens a new one. The following request's
-		// keys are not latched yet, so this snapshot could miss writes to them.
+		// Close the store snapshot, so that the next request in the chain opens a new one. That
+		// request's keys are not latched yet, so they may still change after this snapshot was
+		// taken.
 		stored.close()
 		if next.lostRegistration(err) || err == nil && c.out.Bytes+next.out.Bytes > maxEffectBytes {
 			err = errRestart
@@ -103,9 +104,11 @@ func (w *write) startChain() bool {
 	return true
 }
 
-// canFollow reports whether w may be committed in the same raft entry as the request head (see
-// invariant 4 of [writeChain]). The argument bytes is the size of the effects that the chain
-// already has. The argument floor is a revision that the cluster has already reached.
+// canFollow reports whether w may join the chain of requests that starts with head, and so commit
+// in the same raft entry (see [writeChain]). The argument bytes is the size of the chain's effects
+// so far. The argument floor is a revision that the cluster has already reached. w must not compare
+// keys with any revision above floor, because the result could depend on the revisions that the
+// chain will get.
 func (w *write) canFollow(head *write, bytes int, floor int64) bool {
 	return w.chainable && w.req.Auth == head.req.Auth &&
 		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && revisionBound(w.req.Txn) <= floor

@@ -21,8 +21,8 @@ import (
 type chainReader struct {
 	// storedKeys reads the keys that the chain has not changed.
 	storedKeys
-	// written has the latest version of each key that the chain has changed so far. seen is the
-	// number of the chain's writes that it reflects.
+	// written has the latest version of each key that the chain's writes have changed so far. seen
+	// counts the writes whose changes are already in written.
 	written map[string]chainVersion
 	seen    int
 	// bytes is the size of the keys and values that have been read.
@@ -45,8 +45,8 @@ type chainVersion struct {
 // responses stay in memory until the chain has applied.
 const maxChainReadBytes = 4 << 20
 
-// advance makes the effects of the chain's writes visible to the next request, which reads all
-// other keys from stored.
+// advance prepares the reader for the next request of a chain. That request sees the effects of the
+// chain's earlier writes. It reads all other keys from the argument stored.
 func (r *chainReader) advance(chain []*pipeline.Write, stored storedKeys) {
 	r.storedKeys = stored
 	if r.written == nil {
@@ -102,10 +102,10 @@ func (r *chainReader) Count(_ context.Context, span keyspace.Span, _ int64) (int
 	return 1, nil
 }
 
-// revisionBound returns the lowest revision B such that the transaction's compares and filters
-// treat all revisions above B alike. Once the cluster has reached B, the transaction can be
-// evaluated with placeholder revisions (pipeline.Provisional) and gives the same result as with the
-// real revisions.
+// revisionBound returns the highest revision that the transaction's compares refer to. The compares
+// treat all higher revisions alike. So once the cluster has reached that revision, the transaction
+// gives the same result with placeholder revisions (pipeline.Provisional) as with real revisions.
+// If a range in the transaction filters by revision, the result is math.MaxInt64.
 func revisionBound(txn *pb.TxnRequest) (bound int64) {
 	if txn == nil {
 		return 0

@@ -15,7 +15,7 @@ import (
 
 // The client that wrote a key is recorded only after the shard's log has reached compatibility
 // level 3.
-func TestWriteRecordsClientIdentityFromCompatibilityLevel3(t *testing.T) {
+func TestClientIdentityIsStoredOnlyAtCompatibilityLevel3OrHigher(t *testing.T) {
 	var level atomic.Uint32
 	level.Store(uint32(version.Level2))
 	g := newFakeGroup(t)
