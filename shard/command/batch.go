@@ -45,7 +45,8 @@ type Batch struct {
 	// gaps.
 	History bool
 
-	// effects backs the Effects of decoded transactions.
+	// effects and subs are the backing arrays for the fields Effects and Subs of decoded
+	// transactions.
 	effects []mvcc.Effect
 	subs    []int64
 	// runs records which client wrote each transaction, run-length encoded.
@@ -93,7 +94,8 @@ const (
 	flagsKnown = flagTombstone | flagCreate | flagLease | flagDetach | flagEnded
 )
 
-// Minimum encoded sizes, which limit what a decoder allocates.
+// These are the minimum encoded sizes of a transaction and of an effect, in bytes. The decoder uses
+// them to reject an element count that the input is too short for, before it allocates memory.
 const (
 	minTxnSize    = 2
 	minEffectSize = 3
@@ -278,8 +280,9 @@ func (b *Batch) Decode(cmd []byte) error {
 				b.subs = append(b.subs, d.int64())
 			}
 		}
-		// A later append may reallocate b.effects, so only the length of Effects matters here. The
-		// slices are set again below.
+		// A later append may reallocate b.effects, which would leave Effects pointing to the old
+		// array. So only the length of Effects matters here. Decode sets the final slices after the
+		// loop.
 		b.Txns = append(b.Txns, Txn{Revision: last, Effects: b.effects[first:], Record: record})
 	}
 	if d.err == nil && len(d.rest) > 0 {
@@ -316,8 +319,8 @@ func (b *Batch) Forget() {
 // decoder parses a command. After the first error it returns zeros.
 type decoder struct {
 	rest []byte
-	// gaps is set if the batch's effects may have flagGap, and bulk is set if they may have
-	// flagBulk.
+	// gaps and bulk say which optional effect flags this batch may contain. gaps allows flagGap,
+	// which marks missing history. bulk allows flagBulk, which marks a bulk delete.
 	gaps, bulk bool
 	err        error
 }
@@ -348,7 +351,8 @@ func (d *decoder) int64() int64 {
 	return int64(v)
 }
 
-// count reads how many elements of at least the given size follow.
+// count reads the number of elements in a list. size is the minimum encoded size of an element.
+// Decoding fails if the remaining input is too short for that many elements.
 func (d *decoder) count(size int) int {
 	n := d.uvarint()
 	if n > uint64(len(d.rest)/size) {

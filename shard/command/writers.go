@@ -12,7 +12,7 @@ type run struct {
 	writer []byte
 }
 
-// minRunSize is the minimum encoded size of a run.
+// minRunSize is the minimum encoded size of a [run], a sequence of transactions from one client.
 const minRunSize = 2
 
 // findRuns groups consecutive transactions with the same Writer into b.runs. It leaves b.runs empty
@@ -34,7 +34,8 @@ func (b *Batch) findRuns() {
 	}
 }
 
-// runsSize returns an upper bound on the encoded size of the runs.
+// runsSize returns an upper bound on the encoded size of runs, the list of the clients that sent a
+// batch's transactions.
 func runsSize(runs []run) int {
 	size := 1 + binary.MaxVarintLen64
 	for i := range runs {
@@ -43,8 +44,9 @@ func runsSize(runs []run) int {
 	return size
 }
 
-// appendRuns appends the Version4 prefix with the runs of writers. It appends nothing if there are
-// no runs.
+// appendRuns appends the prefix that records which client sent each transaction of a batch: the
+// byte Version4, followed by the run-length encoded list of clients. It appends nothing if runs is
+// empty.
 func appendRuns(dst []byte, runs []run) []byte {
 	if len(runs) == 0 {
 		return dst
@@ -59,7 +61,8 @@ func appendRuns(dst []byte, runs []run) []byte {
 	return dst
 }
 
-// decodeRuns decodes the runs of writers at the start of a batch, if it has any.
+// decodeRuns decodes the optional prefix of a batch that records which client sent each
+// transaction. It stores the result in b.runs, and returns the rest of cmd.
 func (b *Batch) decodeRuns(cmd []byte) (rest []byte, err error) {
 	b.runs = b.runs[:0]
 	if cmd[0] != Version4 {
