@@ -14,7 +14,8 @@ import (
 
 // effectIndex finds the effects that a request has had so far, by key.
 type effectIndex struct {
-	// keys indexes Effects[:indexed] by key, except for bulk deletes. It is built on demand.
+	// keys is a B-tree of the request's effects on single keys, and excludes bulk deletes. It is
+	// built on demand. indexed counts the effects that have been processed for it so far.
 	keys    *btree.BTreeG[keyEffects]
 	indexed int
 	// greatest is the largest key among the effects examined so far. compared is the number of
@@ -136,8 +137,8 @@ func (ev *evaluation) outsideBulks(span keyspace.Span) (parts []keyspace.Span) {
 	return parts
 }
 
-// untouched returns the leading part of span on which the request has had no effect. It may be
-// empty.
+// untouched shortens span so that it ends before the first key that the request has changed. The
+// result may be empty.
 func (ev *evaluation) untouched(span keyspace.Span) keyspace.Span {
 	if bulks := ev.bulksFrom(span.Start); len(bulks) > 0 && bytes.Compare(ev.res.Effects[bulks[0]].Key, span.End) < 0 {
 		span.End = ev.res.Effects[bulks[0]].Key

@@ -22,8 +22,8 @@ func Range(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64) (*pb.
 	return readRange(ctx, r, req, rev, &reading)
 }
 
-// readRange implements [Range]. It charges the scanned keys and values to reading, which enforces
-// the request's memory budget.
+// readRange implements [Range]. The argument reading counts the scanned keys and values against the
+// request's memory budget.
 func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, reading *room.Reading) (*pb.RangeResponse, error) {
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	if len(req.RangeEnd) == 0 && !req.CountOnly {

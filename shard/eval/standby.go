@@ -40,9 +40,11 @@ func (e *HistoryError) GRPCStatus() *status.Status {
 }
 
 // History converts the ordered events of a standby's source cluster into effects on the newest
-// state of r. Compaction in the source may have removed events up to the revision in the argument
-// exact. Each event after that revision must be consistent with the state before it. That check
-// also verifies the standby's data.
+// state of r.
+//
+// The argument exact is the revision after which the events are complete. Up to that revision,
+// compaction in the source may have removed events. History checks that each later event is
+// consistent with the state before it, which also verifies the standby's data.
 func History(r Reader, events []*kvdpb.HistoryEvent, exact int64) ([]Past, error) {
 	h := pastRun{reader: r, exact: exact, heads: make(map[string]pastHead, len(events))}
 	for _, e := range events {

@@ -312,8 +312,8 @@ func (ev *evaluation) put(req *pb.PutRequest) (*pb.PutResponse, error) {
 	return resp, nil
 }
 
-// detached returns the lease that a key must be detached from when its lease ID changes from one
-// value to another. It returns 0 if the lease stays the same or the key had none.
+// detached returns the lease that a key must be detached from. The arguments are the key's old and
+// new lease IDs. The result is 0 if the lease stays the same or the key had none.
 func detached(from, to int64) int64 {
 	if from == to {
 		return 0
