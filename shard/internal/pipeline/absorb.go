@@ -34,9 +34,12 @@ func (p *Pipeline) absorbsLocked() bool {
 	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
 }
 
-// launchAbsorb puts a queued Absorb command in flight with the epoch's next sequence number, once
-// no transaction is undecided. It returns nil otherwise. From then on, no queued write gets a
-// revision in this epoch, which ends when the Absorb applies.
+// launchAbsorb adds the queued Absorb command, which completes a merge, to the batches in flight.
+// The command gets the epoch's next sequence number. launchAbsorb returns nil if no such command is
+// queued, or if a cross-shard transaction is still undecided.
+//
+// Once the command is in flight, no queued write gets a revision in this epoch. The epoch ends when
+// the command applies.
 func (p *Pipeline) launchAbsorb() *batch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -46,7 +49,7 @@ func (p *Pipeline) launchAbsorb() *batch {
 	cmd, err := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Absorb{
 		Absorb: &kvdpb.ShardAbsorb{Epoch: p.env.Epoch, Seq: p.mu.nextSeq, Attempt: p.mu.absorb.attempt}}})
 	if err != nil {
-		// Marshalling a message without required fields does not fail.
+		// This cannot happen, because marshalling a message without required fields never fails.
 		p.env.Log.DPanic("a merge cannot be encoded")
 		return nil
 	}

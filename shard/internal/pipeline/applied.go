@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// barrier is a pending call of [Pipeline.Barrier]. It waits until every batch whose number (ticket)
-// is at most upto has applied, has failed, or got no revisions.
+// barrier is a pending call of [Pipeline.Barrier]. It waits for all batches with numbers up to the
+// field upto. A batch is finished when it has applied, has failed, or could not get its revisions.
 type barrier struct {
 	upto uint64
 	done func(ok bool)
@@ -42,8 +42,8 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 		p.stepsApplied(b)
 		return
 	}
-	// Let the senders update the key cache and release their latches first, so that the callers
-	// waiting in Barrier find the batch complete.
+	// Call Sender.Applied, which updates the key cache and releases the latches, before waking the
+	// callers of [Pipeline.Barrier]. Those callers expect the writes to be complete.
 	for _, w := range b.writes {
 		w.Sender.Applied()
 	}
@@ -63,8 +63,8 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 	answerApplied(b.writes, index, proposed, began)
 }
 
-// answeredApart is the number of writes from which an entry's responses are sent on another
-// goroutine. They would otherwise take half of the apply goroutine's time.
+// If an applied entry has at least answeredApart writes, their responses are sent on another
+// goroutine. Sending them would otherwise take half of the apply goroutine's time.
 const answeredApart = 64
 
 // commits reports whether the write commits a cross-shard transaction. The response to such a write
@@ -79,8 +79,8 @@ func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
 	}
 }
 
-// settleLocked marks a batch as finished. It keeps the batch's raft proposal in mu.settling until
-// poll has collected the proposal's outcome.
+// settleLocked marks a batch as finished. Raft may not have delivered the outcome of the batch's
+// proposal yet, so the proposal stays in p.mu.settling until the method poll receives that outcome.
 func (p *Pipeline) settleLocked(b *batch) {
 	b.over = true
 	if b.proposal != nil {

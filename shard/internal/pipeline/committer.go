@@ -126,10 +126,10 @@ func (c *GroupCommitter) run() {
 	}
 }
 
-// yield lets other goroutines and processes run while fewer writes than usual have arrived, because
-// the clients of the last group commit are about to send more. If CPU is scarce, this makes raft
-// entries larger, and that is when the cost per entry matters. Otherwise nothing else is runnable,
-// and yielding takes no time.
+// yield gives up the CPU a few times if fewer writes than usual have arrived. The clients of the
+// last group commit are probably about to send more writes. On a busy machine, yielding lets those
+// writes join the next raft entry, which saves the overhead of another entry. On an idle machine,
+// nothing else is runnable, so yielding takes no time.
 func (c *GroupCommitter) yield() {
 	for range yields {
 		if c.usual < 2 || c.arrived.Load() >= c.usual {
@@ -146,9 +146,10 @@ func (c *GroupCommitter) noteRoundSize(writes int) {
 	c.arrived.Store(0)
 }
 
-// runRound performs one group commit. It proposes the pipelines' single-shard writes, then a group
-// of cross-shard writes if there are any, and finally the transaction decisions that are due and
-// were not sent along with those entries.
+// runRound performs one group commit. It proposes, in this order:
+//  1. The pipelines' single-shard writes.
+//  2. A group of cross-shard writes, if there are any.
+//  3. The commit decisions of earlier transactions that are due and were not sent with 1 or 2.
 func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, cross bool) []participant {
 	var due []*Pipeline
 	count := 0
@@ -248,8 +249,9 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 	}
 	c.mu.Unlock()
 	for i := range participants {
-		// Cancel the request if a shard's ownership has already ended. If it ended before the loop
-		// above set p.asks, nothing else cancels the request.
+		// Cancel the sequencer request if a shard's ownership has already ended. The end of an
+		// ownership cancels the request only if the pipeline's flag asks is set, and the ownership
+		// may have ended before the flag was set.
 		if participants[i].p.env.Over() {
 			cancel()
 		}
@@ -278,7 +280,8 @@ func (c *GroupCommitter) ended(p *Pipeline) {
 	}
 }
 
-// propose proposes the participants' entries, and unlocks each participant's [Pipeline.turn].
+// propose proposes the log entries of the pipelines that take part in a group commit. It unlocks
+// each pipeline's mutex Pipeline.turn, which the caller has locked.
 func (c *GroupCommitter) propose(participants []participant) {
 	for i := range participants {
 		a := &participants[i]
@@ -293,12 +296,13 @@ func (c *GroupCommitter) propose(participants []participant) {
 	}
 	c.mu.Unlock()
 	for i := range participants {
-		// More writes may be queued than fit into one entry.
+		// Let the pipeline send its next entry, because not all queued writes may have fit into
+		// this entry.
 		participants[i].p.advance()
 	}
 }
 
-// watch adds a pipeline to the poll of proposal outcomes.
+// watch makes the committer check the outcomes of p's raft proposals periodically.
 func (c *GroupCommitter) watch(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

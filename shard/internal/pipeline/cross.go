@@ -9,17 +9,17 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// CrossWrite is an evaluated cross-shard transaction that holds latches in several shards, whose
-// pipelines share one [GroupCommitter].
+// CrossWrite is an evaluated cross-shard transaction that holds latches in several shards. The
+// pipelines of these shards share one [GroupCommitter].
 //
-// The committer combines into one commit group the cross-shard writes whose pipelines are all ready
-// to request revisions. It requests their revisions while it holds the turn mutex of each of these
-// pipelines, and proposes one Prepare in each. Like any other Prepare, it keeps the shard's queued
-// writes from requesting revisions, but only until its decision is queued. Package shard decides
-// the outcome (type commitGroup).
+// The committer groups the cross-shard writes whose pipelines are all ready to request revisions.
+// It locks each of these pipelines (the mutex Pipeline.turn), requests the revisions, and proposes
+// one Prepare in each pipeline. That Prepare blocks the shard's queued writes until the group's
+// commit or abort decision is queued. The type commitGroup in package shard makes that decision.
 //
-// A waiting CrossWrite never delays single-shard writes. To avoid starvation, it delays later
-// cross-shard writes that share a pipeline with it, for at most maxCrossWait.
+// A waiting CrossWrite never delays single-shard writes. It does delay later cross-shard writes
+// that need one of its pipelines, so that they cannot starve it. That delay is at most
+// maxCrossWait.
 type CrossWrite struct {
 	// Sender is notified if the write is dropped before it is proposed. The write then has no
 	// revision in any log.
@@ -59,8 +59,8 @@ const (
 // boarding is a pipeline's temporary state while the committer selects the cross-shard writes for
 // the next parallel commit (see formGroup).
 type boarding struct {
-	// locked is set if the committer holds the mutex Pipeline.turn. open is set if the parallel
-	// commit that is being formed may take more cross-shard writes that use this pipeline.
+	// locked is set while the committer has locked this pipeline's mutex Pipeline.turn. open is set
+	// if more cross-shard writes that use this pipeline may join the group that is being formed.
 	locked, open  bool
 	writes, bytes int
 	// unavailable is set if the shard cannot take part in a cross-shard commit now. The waiting
@@ -158,16 +158,16 @@ func (c *GroupCommitter) stageGroup(plain int) {
 		a.p.env.Observe(grant.Stamp)
 		a.batch = a.p.launchStaged(steps[a.p], a.ticket)
 	}
-	// Postpone the pending commit decisions of earlier groups before proposing this group. In the
-	// opposite order, this group's own decision could already be queued, and would be postponed too
-	// long.
+	// Extend the delay of the earlier groups' commit decisions before this group is proposed. Once
+	// it is proposed, this group may commit and queue its own decision at any moment. extendDelay
+	// would then delay that decision too.
 	c.extendDelay()
 	c.propose(participants)
 }
 
-// formGroup selects the waiting cross-shard writes that can be proposed now, and fails those that
-// should wait no longer. On return, the turn mutex of each participant's pipeline is locked, and
-// the pipeline is marked as requesting revisions.
+// formGroup selects the waiting cross-shard writes that can be proposed together now. It fails the
+// writes that should not wait any longer. On return, the pipeline of each participating shard is
+// locked (the mutex Pipeline.turn) and marked as requesting revisions.
 func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []participant) {
 	c.mu.Lock()
 	waiting := c.mu.cross
@@ -231,9 +231,9 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 	return group, participants
 }
 
-// beginBoarding locks p.turn and records whether the pipeline can join the next group of
-// cross-shard writes. It cannot if it has single-shard writes ready to send. Those go first,
-// because they would otherwise starve behind one group after another.
+// beginBoarding locks the mutex p.turn, and records whether the pipeline can join the next group of
+// cross-shard writes. A pipeline cannot join if it has single-shard writes ready to send. Those
+// writes go first, so that a stream of cross-shard writes cannot starve them.
 func (p *Pipeline) beginBoarding() {
 	p.turn.Lock()
 	unavailable := !p.env.CanStage()
@@ -266,7 +266,9 @@ func (p *Pipeline) beginAsking() (ticket uint64) {
 	return p.mu.ticket
 }
 
-// notStaged undoes beginAsking after the request for revisions has failed.
+// notStaged is called when the request for the revisions of cross-shard writes has failed. It marks
+// the pipeline as no longer requesting revisions, and wakes the [Pipeline.Barrier] calls that
+// waited for those writes.
 func (p *Pipeline) notStaged() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -274,9 +276,9 @@ func (p *Pipeline) notStaged() {
 	p.wakeBarriersLocked()
 }
 
-// launchStaged puts the Prepare of a parallel commit in flight, in one log entry with the queued
-// steps that were waiting for the next entry ([Step.Lazy]). If the ownership has ended, it fails
-// the Prepare and returns nil.
+// launchStaged adds the Prepare of a parallel commit to the batches in flight. The same log entry
+// carries the queued steps that were waiting for the next entry ([Step.Lazy]). If this replica's
+// ownership has ended, launchStaged fails the Prepare and returns nil.
 func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 	p.mu.Lock()
 	p.mu.asking = 0
@@ -291,8 +293,8 @@ func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 	return p.launchStepsLocked(append(p.takeStepsLocked(p.leadingLazyLocked()), prepare), ticket)
 }
 
-// drop fails a cross-shard write that was waiting to be proposed. It also wakes the new
-// transactions that [Pipeline.Gate] may have delayed so that this write could go first.
+// drop fails a cross-shard write that was waiting to be proposed. [Pipeline.Gate] may have delayed
+// new transactions in favor of this write, so drop also lets those transactions proceed.
 func (w *CrossWrite) drop() {
 	for _, part := range w.Parts {
 		p := part.Pipeline

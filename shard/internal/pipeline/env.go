@@ -24,9 +24,9 @@ type Env struct {
 	GroupCommitter *GroupCommitter
 	Sequencer      ownership.Sequencer
 	Limits         Limits
-	// Stage turns a group of cross-shard writes that have their revisions into one Prepare step for
-	// each of their pipelines. The committer calls it while it holds the turn mutex of each of
-	// these pipelines.
+	// Stage builds the Prepare steps for a group of cross-shard writes, one step for each
+	// participating pipeline. The writes already have their revisions. The committer calls Stage
+	// while it has locked the mutex Pipeline.turn of each of these pipelines.
 	Stage func(group []*CrossWrite) map[*Pipeline]Step
 	// CanStage returns false if a cross-shard commit that includes this shard could not finish now,
 	// for example because the shard lacks quorum.
@@ -84,9 +84,10 @@ type Write struct {
 	// Size is the number of bytes that the write counts against the admission limits
 	// ([Pipeline.Admit]). Bytes is the write's encoded size in a raft command.
 	Size, Bytes int
-	// Txn is the transaction to log, and gets its revision from the pipeline. A standby sets
-	// Foreign instead, to transactions that it copies from its source cluster. Those already have
-	// revisions, and get a raft command of their own.
+	// Txn is the transaction to log. The pipeline assigns its revision.
+	//
+	// A standby cluster sets Foreign instead of Txn. Foreign holds transactions copied from the
+	// source cluster. They already have revisions, and are logged in a raft command of their own.
 	Txn     command.Txn
 	Foreign []command.Txn
 	// Chain, if set, holds writes that depend on each other. They are logged instead of Txn, in one

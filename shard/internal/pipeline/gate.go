@@ -8,16 +8,18 @@ import (
 // [Pipeline.Gate] delays new transactions. It is about the duration of one transaction.
 const gateAfter = 10 * time.Millisecond
 
-// Gate delays a cross-shard transaction that is about to take latches in this shard, if undecided
-// transactions have blocked the queued writes for long. Otherwise overlapping transactions would
-// starve those writes, because some transaction would always be prepared. Gate returns false if
-// there is no need to wait. Otherwise it calls pass on another goroutine, once writes have left the
-// queue or the ownership ends.
+// Gate keeps cross-shard transactions from starving the shard's queued writes. A prepared
+// transaction blocks those writes, and if transactions overlap, some transaction may always be
+// prepared. So once the writes have been blocked for gateAfter, Gate delays each new transaction
+// before it takes latches in this shard.
 //
-// This cannot deadlock. Transactions that took their latches here before Gate began to delay
-// transactions are not delayed. The queued writes wait only for those transactions. Those
-// transactions wait only in shards with higher keys, for latches, queued writes or Gate. So the
-// shard with the highest keys always makes progress, and by induction so do the other shards.
+// Gate returns false if the transaction need not wait. Otherwise it calls pass on another
+// goroutine, once writes have left the queue or the ownership ends.
+//
+// This cannot deadlock. The queued writes wait only for transactions that already hold latches
+// here, and Gate does not delay those. Such a transaction waits only in shards with higher keys,
+// for latches, queued writes or Gate. So the shard with the highest keys always makes progress, and
+// by induction so do the other shards.
 func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

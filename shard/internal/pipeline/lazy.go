@@ -2,21 +2,26 @@ package pipeline
 
 import "time"
 
-// The commit decision of a parallel commit, and the removal of its record, are lazy steps: no
-// client waits for them, so they wait for the shard's next log entry and share its Raft round trip.
-// Every entry that has revisions is preceded by the queued lazy steps. Writes therefore need not
-// wait until a lazy decision is applied.
+// A parallel commit ends with two steps for which no client waits: logging the commit decision, and
+// removing the transaction's record. These steps are lazy, which means that they wait for the
+// shard's next log entry and share its Raft round trip. The queued lazy steps are proposed just
+// before any entry that has revisions. So writes need not wait until a lazy decision is applied.
 //
-// Until the decision is applied, the transaction's keys stay latched, and watches do not see its
-// events. So a decision is sent as soon as a request waits for a latch or in Barrier, and otherwise
-// after a short delay. A Raft round trip that carries only decisions would delay the next group of
-// cross-shard writes. So while such groups follow each other, the decisions of shards outside the
-// group wait a little longer, and are proposed at the same time as a later group.
+// Delaying a decision has a cost. Until the decision is applied, the transaction's keys stay
+// latched, and watches may not see its events. So a decision is sent as soon as a request waits for
+// a latch or in [Pipeline.Barrier]. Otherwise it is sent after a short delay.
+//
+// A Raft round trip that carries only decisions would delay the next group of cross-shard writes.
+// So while such groups keep arriving, a shard that is not in the current group delays its decisions
+// a little longer. They are then proposed at the same time as a later group.
 
 const (
-	// The decision of a parallel commit waits for the shard's next log entry. If no entry comes,
-	// the decision is sent idleDecisionDelay after the last commit group has committed, or once
-	// decisionGroups more groups have been proposed, and at the latest after maxDecisionDelay.
+	// The commit decision of a cross-shard transaction (a parallel commit) is normally sent with
+	// the shard's next log entry. If no entry comes, the decision is sent at the earliest of these
+	// times:
+	//   - idleDecisionDelay after the last group of cross-shard writes has committed.
+	//   - When decisionGroups more groups have been proposed.
+	//   - After maxDecisionDelay.
 	idleDecisionDelay = 2 * time.Millisecond
 	decisionGroups    = 4
 	maxDecisionDelay  = 10 * time.Millisecond
@@ -61,9 +66,10 @@ func (p *Pipeline) Decided() {
 	p.advance()
 }
 
-// extendDelay is called when another group of cross-shard writes is about to be proposed. It
-// postpones the delayed commit decisions until their deadline. If the number of groups proposed
-// during the delay has reached decisionGroups, it sends the decisions now instead.
+// extendDelay lets the delayed commit decisions of earlier cross-shard writes wait until their
+// deadline, so that they can be sent along with later log entries. It is called before another
+// group of cross-shard writes is proposed. Once decisionGroups groups have been proposed during the
+// delay, it sends the decisions now instead.
 func (c *GroupCommitter) extendDelay() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,8 +116,9 @@ func (p *Pipeline) Hurry() {
 
 func (p *Pipeline) decisionDueLocked() bool { return p.mu.lazyDecision && p.mu.eager > 0 }
 
-// sendDecisions proposes the delayed steps ([Step.Lazy]) of those pipelines that still have a
-// commit decision that must be sent now.
+// sendDecisions proposes the commit decisions that cannot be delayed any longer. For each pipeline
+// in due that still has such a decision, it proposes the queued steps that were waiting for the
+// next log entry ([Step.Lazy]).
 func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 	var participants []participant
 	for _, p := range due {
@@ -124,8 +131,9 @@ func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 		}
 		p.mu.Unlock()
 		if a.batch == nil {
-			// If the pipeline is backing off, or has other steps queued ahead of the decision, its
-			// own goroutine sends the decision.
+			// Skip this pipeline. If it still has a decision to send, it is backing off or has
+			// other steps queued ahead of the decision. The pipeline's own goroutine then sends the
+			// decision.
 			p.turn.Unlock()
 			continue
 		}
@@ -136,9 +144,9 @@ func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 	}
 }
 
-// leadingLazyLocked counts the steps at the head of the queue that may wait for the next log entry
-// ([Step.Lazy]). The count includes every such step that was already queued when the pipeline was
-// last found ready to request revisions (openLocked).
+// leadingLazyLocked counts the consecutive steps at the head of the queue that may wait for the
+// next log entry ([Step.Lazy]). openLocked returns true only if all queued steps are of that kind.
+// So the count includes every such step that was queued when openLocked last returned true.
 func (p *Pipeline) leadingLazyLocked() (n int) {
 	for n < len(p.mu.steps) && p.mu.steps[n].Lazy {
 		n++
@@ -146,8 +154,8 @@ func (p *Pipeline) leadingLazyLocked() (n int) {
 	return n
 }
 
-// launchLazyLocked puts the steps at the head of the queue that have [Step.Lazy] set in flight, as
-// one command. It returns nil if there are none.
+// launchLazyLocked takes the delayed transaction steps ([Step.Lazy]) from the head of the queue,
+// and adds them to the batches in flight as one raft command. It returns nil if there are none.
 func (p *Pipeline) launchLazyLocked(ticket uint64) *batch {
 	n := p.leadingLazyLocked()
 	if n == 0 {

@@ -15,16 +15,18 @@ const (
 	// minPacedCommit is the commit latency from which batches are paced: they are sent at even
 	// intervals, without waiting for the previous commit.
 	minPacedCommit = 2 * time.Millisecond
-	// batchesPerCommit is the maximum number of paced batches that are sent during the time that
-	// one commit takes. maxPacedDepth limits the batches in flight when commits slow down.
+	// When commits are slow, batches are sent at even intervals (paced). At most batchesPerCommit
+	// batches are sent in the time that one commit takes. At most maxPacedDepth batches are in
+	// flight, even if commits slow down further.
 	batchesPerCommit = 8
 	maxPacedDepth    = 2 * batchesPerCommit
-	// minEntryInterval limits the CPU cost of pacing: all pipelines of a member together send at
-	// most one paced batch in this time.
+	// minEntryInterval limits the CPU cost of sending batches at even intervals (pacing). All
+	// pipelines of a member together send at most one such batch per minEntryInterval.
 	minEntryInterval = 500 * time.Microsecond
 
-	// The commit latency is estimated as the shortest of latencySamples commits. Batches with at
-	// most sampleWrites writes and sampleBytes bytes are always sampled.
+	// The estimate of the commit latency is the lowest of latencySamples measured commits. The
+	// commit of a small batch is always measured. A batch is small if it has at most sampleWrites
+	// writes and sampleBytes bytes.
 	latencySamples = 4
 	sampleWrites   = 16
 	sampleBytes    = 64 << 10
@@ -48,8 +50,9 @@ type pacer struct {
 	armed bool
 }
 
-// observe records how long a batch took from its launch until it was applied. busy is the number of
-// the member's busy pipelines.
+// observe updates the estimate of the commit latency with the time that a batch took from being
+// sent until it was applied. busy is the number of this member's pipelines that have pending raft
+// proposals.
 func (c *pacer) observe(took time.Duration, writes, bytes int, busy int64) {
 	c.latency = min(c.latency, took)
 	cpu := (time.Duration(writes)*cpuPerWrite + time.Duration(bytes)*cpuPerByte) * time.Duration(max(busy, 1))
@@ -64,8 +67,8 @@ func (c *pacer) observe(took time.Duration, writes, bytes int, busy int64) {
 	}
 }
 
-// interval returns the time between two batches, given the number of the member's busy pipelines.
-// It returns 0 if batches are not paced.
+// interval returns the time to wait between two batches, or 0 if batches should not be sent at even
+// intervals. busy is the number of this member's pipelines that have pending raft proposals.
 func (c *pacer) interval(busy int64) time.Duration {
 	interval := max(c.latency/batchesPerCommit, time.Duration(busy)*minEntryInterval)
 	if c.latency < minPacedCommit || interval > c.latency/2 {

@@ -29,7 +29,7 @@ func TestBatchSendIntervalFollowsLatencyOfSmallCommits(t *testing.T) {
 	require.Zero(t, c.interval(1), "one fast commit ends pacing")
 }
 
-func TestLargeBatchesArePacedOnlyIfLatencyExceedsTheirCPUCost(t *testing.T) {
+func TestBatchesAreNotSpacedOutWhenCommitsAreCPUBound(t *testing.T) {
 	intervalAfter := func(took time.Duration, busy int64) time.Duration {
 		var c pacer
 		for range latencySamples {

@@ -33,14 +33,14 @@ type Pipeline struct {
 	joined, asks, watched, delays bool
 	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
 	crossWrites atomic.Int64
-	// boarding is used only by the committer's goroutine, while it forms a group of cross-shard
-	// writes.
+	// boarding is this pipeline's temporary state while the committer selects cross-shard writes to
+	// commit together. Only the committer's goroutine uses it.
 	boarding boarding
 
 	mu struct {
 		sync.Mutex
-		// admitted counts the writes that have arrived and not finished. Their total size is
-		// tracked too.
+		// admitted counts the writes that have passed admission control and have not finished.
+		// admittedBytes is their total size.
 		admitted, admittedBytes int
 		queue                   []*Write
 		queueBytes              int
@@ -57,10 +57,11 @@ type Pipeline struct {
 		// queued writes. Their commit decisions are already queued or in flight, and so will reach
 		// the log before those writes.
 		passable int
-		// held lists the cross-shard transactions that are prepared but undecided, by the batch
-		// number of their Prepare. They keep the queued writes from requesting revisions. heldSince
-		// is when [Pipeline.Gate] first found the writes blocked. gated holds the callbacks of new
-		// transactions, which Gate delays until the writes can proceed.
+		// held has one element for each cross-shard transaction that is prepared but undecided: the
+		// number of the batch with its Prepare. These transactions block the queued writes.
+		//
+		// heldSince is when [Pipeline.Gate] first found the writes blocked. Gate then delays new
+		// transactions until the writes can proceed, and keeps their callbacks in gated.
 		held      []uint64
 		heldSince time.Time
 		gated     []func()
@@ -75,11 +76,11 @@ type Pipeline struct {
 		inflight []*batch
 		nextSeq  uint64
 		pacer    pacer
-		// settling holds the raft proposals of batches that are already finished. They stay here
-		// until the method poll has collected their outcomes.
+		// settling holds raft proposals whose batches have already applied or failed, but whose
+		// outcomes the method poll has not received from raft yet.
 		settling []Proposal
-		// paused means that the pipeline is backing off after a rejected or lost attempt. moved
-		// means that a batch has applied since the last pause.
+		// paused means that the pipeline is backing off, for example because raft rejected or lost
+		// a proposal. moved means that a batch has applied since the last backoff.
 		paused, moved bool
 
 		// ticket is a counter that numbers the batches in the order in which they request
@@ -96,8 +97,8 @@ type batch struct {
 	writes      []*Write
 	steps       []Step
 	cmd         []byte
-	// lazy is the batch of delayed transaction steps ([Step.Lazy]) that was put in flight just
-	// ahead of these writes, or nil.
+	// lazy is the batch that must be proposed just before this batch, or nil. It holds the
+	// transaction steps that were waiting for the next log entry ([Step.Lazy]).
 	lazy *batch
 	// proposal is nil if the batch has to be proposed, or proposed again. proposed is the time of
 	// the first proposal.
@@ -173,7 +174,8 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
 	p.mu.queueBytes += w.Bytes
 	p.env.GroupCommitter.arrived.Add(int64(w.revisions()))
-	// If nothing can be sent now, the pipeline advances when a batch in flight applies.
+	// If nothing can be sent now, the write stays queued. The pipeline checks again when a batch in
+	// flight has applied.
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
@@ -307,7 +309,8 @@ func (p *Pipeline) Run() {
 	}
 }
 
-// pause makes the pipeline back off, and then retry the rejected or lost attempt.
+// pause makes the pipeline back off after a failed attempt to send a batch. The pipeline's
+// goroutine retries after a delay.
 func (p *Pipeline) pause() {
 	p.mu.Lock()
 	p.mu.paused = true
@@ -332,11 +335,12 @@ func (p *Pipeline) unpause() {
 	p.mu.paused = false
 }
 
-// poll processes the outcomes of raft proposals, and reports whether to poll again. A batch that
-// has applied is no longer in flight. So if the oldest batch in flight has an outcome, its entry
-// was dropped, arrived out of sequence or has an unknown result. That batch is proposed again after
-// a delay, together with all later batches in flight. Until they are all back in sequence, every
-// new batch would be rejected too.
+// poll checks the outcomes of raft proposals, and reports whether to poll again.
+//
+// A batch that has applied is no longer in flight. So an outcome for the oldest batch in flight
+// means a problem: its entry was dropped, arrived out of sequence or has an unknown result. After a
+// delay, the pipeline proposes that batch and all later batches in flight again. A new batch would
+// be rejected as out of sequence until they are all in the log.
 func (p *Pipeline) poll() (again bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

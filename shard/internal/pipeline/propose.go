@@ -13,8 +13,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// send proposes the pending commands that need no new revisions, and leaves queued writes to the
-// committer.
+// send proposes the pending commands that need no new revisions: batches to retry, the command that
+// completes a merge, and steps of cross-shard transactions. The [GroupCommitter] proposes the
+// queued writes.
 func (p *Pipeline) send() {
 	p.turn.Lock()
 	proposed := false
@@ -67,7 +68,8 @@ func (p *Pipeline) propose(b *batch) bool {
 	return true
 }
 
-// unproposed returns the oldest batch in flight that has to be proposed.
+// unproposed returns the oldest unapplied batch that still has to be proposed to raft, or proposed
+// again. It returns nil if there is none, or if the pipeline is backing off.
 func (p *Pipeline) unproposed() *batch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,8 +122,8 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	return writes, ticket, decisionDue
 }
 
-// launch puts writes in flight once they have their revisions. It returns nil if the ownership has
-// ended.
+// launch turns writes that have their revisions into a batch, and adds it to the batches in flight.
+// The caller proposes the batch. launch returns nil if this replica's ownership has ended.
 func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()
@@ -153,7 +155,8 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	return b
 }
 
-// launchLocked puts a batch in flight as the next of the epoch's sequence.
+// launchLocked gives a batch of writes the epoch's next sequence number, encodes it, and adds it to
+// the batches in flight.
 func (p *Pipeline) launchLocked(b *batch) {
 	c := command.Batch{Epoch: p.env.Epoch, Seq: p.mu.nextSeq}
 	if foreign := b.writes[0].Foreign; foreign != nil {

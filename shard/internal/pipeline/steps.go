@@ -19,19 +19,22 @@ type Step struct {
 	Decision *kvdpb.TxnDecision
 	Abort    *kvdpb.TxnRecord
 	Forget   []byte
-	// Lazy lets a Decision or Forget wait until the shard proposes its next entry anyway (see
-	// lazy.go). If a Decision is lazy, Hold must be the Hold of the transaction's Prepare.
+	// Lazy lets a Decision or Forget step wait until the shard proposes its next log entry, so that
+	// the step needs no Raft round trip of its own. For a lazy Decision, the field Hold must be the
+	// same as in the transaction's Prepare step.
 	Lazy bool
 	// Done is called with nil on the apply goroutine once the step has applied. It gets an error if
 	// the step was not logged or its outcome is unknown.
 	Done func(error)
 }
 
-// Hold represents a Prepare that keeps queued writes from requesting revisions until Unhold.
+// Hold represents a prepared cross-shard transaction that blocks the shard's queued writes. The
+// writes cannot request revisions until [Pipeline.Unhold] is called.
 type Hold struct {
 	ticket uint64
-	// passable means that the transaction's decision is queued, and that writes may follow it in
-	// the log without waiting for it to apply.
+	// passable means that the prepared transaction no longer blocks the queued writes. Its commit
+	// or abort decision is already queued, so the writes can follow that decision in the log
+	// without waiting for it to apply.
 	passable bool
 }
 
@@ -73,10 +76,12 @@ func (p *Pipeline) appendStepLocked(s Step) {
 	}
 }
 
-// EnqueueDecisions queues the commit or abort decisions of prepared transactions, all or none. No
-// limit applies, because the number of prepared transactions already bounds the decisions, and a
-// full pipeline cannot drain without them. Only a stopped pipeline fails them. If a decision has
-// Lazy set, the caller must call Decided afterward.
+// EnqueueDecisions queues the commit or abort decisions of prepared transactions. It queues all of
+// them, or fails all of them if the pipeline has stopped. If a decision has Lazy set, the caller
+// must call Decided afterward.
+//
+// The admission limits do not apply to decisions, because a full pipeline cannot drain without
+// them. The number of prepared transactions already bounds the number of decisions.
 func (p *Pipeline) EnqueueDecisions(due []Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,9 +187,9 @@ func (p *Pipeline) Hold(h *Hold) {
 	p.mu.held = append(p.mu.held, h.ticket)
 }
 
-// Unhold is called by a decision's Done, once the commit or abort of a prepared transaction has
-// applied. From then on, the transaction neither blocks the queued writes nor counts against the
-// admission limits.
+// Unhold must be called once the commit or abort of a prepared transaction has applied. The
+// callback [Step.Done] of that decision calls it. From then on, the transaction neither blocks the
+// queued writes nor counts against the admission limits.
 func (p *Pipeline) Unhold(h *Hold, size int) {
 	p.mu.Lock()
 	if i := slices.Index(p.mu.held, h.ticket); i >= 0 {
