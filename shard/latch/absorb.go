@@ -6,13 +6,14 @@ import (
 	"github.com/kvd-io/kvd/internal/invariants"
 )
 
-// Absorb finds a request that waits only for g, which holds its latches, and moves that request's
-// latches to g. It returns the request's waiter, which will not be called, or nil if there is no
-// such request. The absorbed guard is idle afterward, and its own waiters now wait for g.
+// Absorb lets g take over the latches of a request that waits only for g. g must hold its own
+// latches. Absorb returns that request's Waiter, which will not be called, or nil if there is no
+// such request. The request's guard is idle afterward, and the requests that waited for it now wait
+// for g.
 //
-// The absorbed request would have been granted as soon as g was released, so absorbing it overtakes
-// no other request. Only requests whose latches are all on single keys are considered, and only if
-// accept returns true. accept is called with the manager locked.
+// The absorbed request would have been granted as soon as g was released, so it overtakes no other
+// request. Absorb considers a request only if all its latches are on single keys and accept returns
+// true. accept is called with the manager locked.
 func (m *Manager) Absorb(g *Guard, accept func(Waiter) bool) Waiter {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -28,8 +29,8 @@ func (m *Manager) Absorb(g *Guard, accept func(Waiter) bool) Waiter {
 		waiter := d.waiter
 		g.blocked = slices.Delete(g.blocked, i, i+1)
 		m.absorbLocked(g, d)
-		// A canceled request has no waiter. Absorb it anyway and keep searching, to reach the
-		// requests that are queued behind it.
+		// The Waiter is nil if the absorbed request was canceled. Keep searching in that case,
+		// because the requests that were queued behind it now wait for g.
 		if waiter != nil {
 			return waiter
 		}
@@ -37,9 +38,10 @@ func (m *Manager) Absorb(g *Guard, accept func(Waiter) bool) Waiter {
 	return nil
 }
 
-// TryAdd adds latches on single keys to g, which is idle or holds its latches. It never waits. It
-// returns false, and changes nothing, if another request holds or waits for a conflicting latch. A
-// key that g already holds for writing is no obstacle, because its waiters wait for g anyway.
+// TryAdd adds latches on single keys to g, without waiting. g must be unused, or hold its latches.
+// TryAdd returns false, and changes nothing, if another request holds or waits for a conflicting
+// latch. It skips a key that g already holds for writing, because other requests for that key wait
+// for g anyway.
 func (m *Manager) TryAdd(g *Guard, latches []Latch) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

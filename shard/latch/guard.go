@@ -28,14 +28,14 @@ const (
 	ghost // cancelled while waiting
 )
 
-// Guard is one request's set of latches. The zero value is ready for use, and
-// again after Release. A guard must not be copied or moved while in use.
+// Guard is one request's set of latches. The zero value is ready for use, and a guard can be reused
+// after Release. A guard must not be copied or moved while in use.
 type Guard struct {
 	waiter Waiter
 	state  state
-	// inherited is a temporary flag of the function inheritBlocked. When one guard takes over the
-	// latches of a second guard, the flag marks the waiters of the second guard, so that a waiter
-	// of both guards is counted once.
+	// inherited is used only inside inheritBlocked, which moves the waiters of one guard to another
+	// guard. The flag marks the waiters that are being moved, so that a waiter of both guards is
+	// not counted twice.
 	inherited bool
 	blockers  int
 	// blocked lists the guards that wait for this one.

@@ -93,7 +93,7 @@ func TestCancelingLatchRequestKeepsOrderOfOtherWaiters(t *testing.T) {
 
 // A read waits for the writer that holds the key, not for those that queue
 // behind it.
-func TestWaitWritersIgnoresQueuedWriters(t *testing.T) {
+func TestReadWaitsForLatchHoldersButNotForQueuedWriters(t *testing.T) {
 	m := New()
 	span := []keyspace.Span{keyspace.UserSpan([]byte("a"), []byte("c"))}
 	var w1, w2, del, r1, r2, r3 recorder
@@ -311,7 +311,7 @@ func TestLatchManagerMatchesReferenceModel(t *testing.T) {
 
 // If two requests have n overlapping range latches each, the second request is queued behind the
 // first only once, not n squared times.
-func TestRequestIsQueuedOnlyOnceBehindHolderOfManyConflictingLatches(t *testing.T) {
+func TestWaiterIsQueuedOnceEvenIfManyLatchesConflict(t *testing.T) {
 	m, latches := New(), slices.Repeat([]Latch{range1("a", "z", true)}, 1000)
 	var first, second recorder
 	require.Equal(t, Granted, first.acquire(m, latches...))

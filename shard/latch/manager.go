@@ -145,9 +145,9 @@ func (m *Manager) HasWriter(span keyspace.Span) bool {
 	return found
 }
 
-// Cancel removes a waiting guard and reports whether it was waiting. If so, its waiter is not
-// called, and g must not be reused. Otherwise nothing changes: the guard holds its latches and its
-// waiter is called, or the manager was closed.
+// Cancel cancels the wait of g, and reports whether g was still waiting. If it returns true, the
+// Waiter of g is never called, and g must not be reused. If it returns false, nothing has changed.
+// Either the latches were already granted and the Waiter is called, or the manager was closed.
 func (m *Manager) Cancel(g *Guard) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
