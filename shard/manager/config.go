@@ -45,8 +45,8 @@ type Placement interface {
 	Compacted() int64
 	// Update proposes a command and waits until it is applied. A rejection is returned as an error.
 	Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
-	// Barrier returns once this member has applied every change that was
-	// finished when it was called.
+	// Barrier waits until this member has applied every change of the placement state that was
+	// complete before the call.
 	Barrier(ctx context.Context) error
 }
 
@@ -72,7 +72,8 @@ type Config struct {
 	// Level returns the cluster compatibility level. If it is nil, the newest level of this build
 	// is used.
 	Level func() version.Level
-	// Alive reports whether another member is connected. If nil, all are.
+	// Alive reports whether another member is connected. If Alive is nil, all members count as
+	// connected.
 	Alive func(member uint64) bool
 	// Leaves reports whether another member has announced that it is stopping, so that no shard is
 	// handed to it. It may be nil.

@@ -66,8 +66,8 @@ const (
 	abort kind = "abort"
 	// retire stops a replica that placement no longer lists, and removes its data.
 	retire kind = "retire"
-	// lost means that the replica cannot start, because its raft log or its store is gone, or the
-	// data from which its store would be created. The replica must be replaced.
+	// lost means that the replica cannot start and must be replaced. Its raft log or its store is
+	// gone, or the data from which the store would be created is not available.
 	lost kind = "lost"
 )
 
@@ -75,8 +75,8 @@ const (
 type action struct {
 	kind  kind
 	shard uint64
-	// replica is the ID of this member's replica. It is set for the action kinds prepare, seed,
-	// confirm, start, retire and lost.
+	// replica is the ID of this member's replica. It is set for all kinds of action except the two
+	// that end a split (done and abort).
 	replica uint64
 	// child is the ID of the split's child shard. It is set for the action kinds done and abort.
 	child uint64
@@ -188,7 +188,8 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 		// data. The raft log does not contain that data, so the replica cannot start.
 		return action{kind: lost, shard: d.Shard, replica: replica}, true
 	case joined:
-		// Start the joining replica, unless it is already being removed again.
+		// The replica was added to a running raft group. Start it, unless it has since been marked
+		// for removal.
 		return action{kind: start, shard: d.Shard, replica: replica, first: true, join: true}, !d.ReplicaByID(replica).Leaving
 	case d.Parent != 0 && !o.hasSeed:
 		switch parent := v.local[d.Parent]; {
@@ -199,8 +200,9 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 		case parent.running && !parent.serving && parent.pending == 0 && len(d.Seeded) == 0:
 			return action{kind: prepare, shard: d.Shard, replica: replica}, !o.prepared
 		}
-		// The child's initial store can be created only while the parent's local replica has this
-		// split pending.
+		// Wait. This shard is the child of a split, and its initial store is created from the
+		// parent's local replica. That is possible only while the parent has applied this split and
+		// not yet finished it.
 		return action{}, false
 	case !confirmed:
 		return action{kind: confirm, shard: d.Shard, replica: replica}, true

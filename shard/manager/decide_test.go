@@ -33,7 +33,7 @@ const (
 	seeding = kvdpb.Descriptor_SEEDING
 )
 
-func TestManagerChoosesNextStartOrSplitStepForEachShard(t *testing.T) {
+func TestManagerDecidesHowToStartReplicasAndAdvanceSplits(t *testing.T) {
 	owner := observed{running: true, hasSeed: true, hasLog: true, started: true, serving: true, epoch: 4}
 	follower := observed{running: true, hasSeed: true, hasLog: true, started: true}
 	pending := func(o observed) observed { o.pending = 3; return o }
@@ -188,7 +188,7 @@ func TestManagerChoosesNextStartOrSplitStepForEachShard(t *testing.T) {
 	}
 }
 
-func TestRelatedShardsAreTheShardItsParentAndItsChildren(t *testing.T) {
+func TestLookupOfRelatedShardsReturnsSelfParentAndChildren(t *testing.T) {
 	// 2 is split into 3 and 4, 3 into 5.
 	all := []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, live), descriptor(4, 2, live), descriptor(5, 3, live), descriptor(6, 0, live)}
 	ids := func(shard uint64) (ids []uint64) {

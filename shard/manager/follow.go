@@ -16,9 +16,10 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// follow does the periodic work for the shards that this member owns. It moves their ownership to
-// the sequencer's member, where getting a revision is a function call. It also logs compactions, so
-// that their replicas garbage collect history.
+// follow does the periodic work for the shards that this member owns. It transfers their ownership
+// to the sequencer's member, where an owner gets revisions without a network round trip. It also
+// writes the cluster's compaction revision to each shard's log, so that the replicas garbage
+// collect history.
 func (m *Manager) follow() {
 	described := map[uint64]*kvdpb.Descriptor{}
 	for _, d := range m.cfg.Placement.Shards() {
@@ -47,8 +48,8 @@ func (m *Manager) follow() {
 	}
 }
 
-// mayGo reports whether a shard that this member owns should have a different owner. Its ownership
-// would then move as soon as the other member is available, or after a delay.
+// mayGo reports whether a shard that this member owns should have a different owner. If so, the
+// ownership will be transferred when the other member is available, possibly after a delay.
 func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	p := m.cfg.Placement
 	if p.Corrupt(d.GetShard(), m.cfg.Member) {
@@ -60,10 +61,10 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && d.VoterOn(p.Sequencer()) != nil
 }
 
-// home returns the member that should own a shard, or zero if any member may. That is the shard's
-// preferred owner if it is alive, and otherwise the sequencer's member. Members that are stopping,
-// or whose replica has diverged, are avoided. The second result is true if the ownership transfer
-// should start without the usual delay.
+// home returns the member that should own a shard, or zero if any member may. The first choice is
+// the shard's preferred owner, if that member is alive. The second choice is the sequencer's
+// member. home avoids a member that is stopping, or whose replica has diverged. The second result
+// is true if the ownership transfer should start without the usual delay.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
 		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
@@ -245,8 +246,9 @@ func (m *Manager) Drain(ctx context.Context) error {
 	}
 }
 
-// drainOnce releases the shards that this member owns now, and reports whether more may remain.
-// given holds the shards that were released without a successor.
+// drainOnce releases the shards that this member owns now, and reports whether Drain must call it
+// again. If no other replica can take a shard, drainOnce adds the shard to the map given, so that
+// later calls skip it.
 func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again bool, err error) {
 	described := map[uint64]*kvdpb.Descriptor{}
 	for _, d := range m.cfg.Placement.Shards() {

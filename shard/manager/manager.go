@@ -212,7 +212,8 @@ func (m *Manager) Store(id uint64) *mvcc.Store {
 	return r.Store()
 }
 
-// Close stops all replicas. Owners should have been released before (Drain).
+// Close stops all replicas. Call Drain first, to transfer the shards that this member owns to other
+// members.
 func (m *Manager) Close(ctx context.Context) error {
 	m.mu.Lock()
 	m.mu.closed = true

@@ -41,7 +41,7 @@ func (noRaft) HasReplica(uint64, uint64) bool                                   
 
 // The manager decided to abort a split whose child shard was reserved but not yet proposed. By the
 // time the step runs, that decision is stale, so the reservation must not be aborted.
-func TestManagerSkipsPlannedSplitAbortThatIsNoLongerValid(t *testing.T) {
+func TestManagerDoesNotAbortSplitOnStaleDecision(t *testing.T) {
 	p := &fakePlacement{
 		shards:   []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)},
 		commands: make(chan *kvdpb.PlacementCommand, 2),

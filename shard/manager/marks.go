@@ -30,8 +30,8 @@ func openDisk(dir string) (*disk, error) {
 			return nil, fmt.Errorf("create directory of the shards: %w", err)
 		}
 	}
-	// Also sync the parent directory, because no other code does so for a tenant. Otherwise a crash
-	// could lose the directory entry of dir, and with it all stores.
+	// Also sync the parent directory. Otherwise a crash could lose the directory entry of dir, and
+	// with it all stores. If the shards belong to a tenant, no other code syncs that directory.
 	return d, errors.Join(durable.SyncDir(dir), durable.SyncDir(filepath.Dir(dir)))
 }
 

@@ -15,9 +15,10 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// The owners of both shards drive a merge, each in its own log (package shard). The next step
-// follows from the phase in the descriptors and from what this member's replicas have applied. So a
-// new owner continues where the previous one stopped, and every step is idempotent.
+// The owners of the two shards perform a merge together. Each owner writes only to its own shard's
+// log (see package shard). The next step is derived from the merge's phase in the descriptors, and
+// from what this member's replicas have applied. So a new owner continues where the previous owner
+// stopped. Every step is idempotent.
 
 // mergeStep is the next step of a merge.
 type mergeStep string
@@ -59,8 +60,9 @@ type mergeSituation struct {
 	left, right shardstate.MergeState
 }
 
-// decideMerge returns this member's next step, if any. A lagging replica's view of the other shard
-// may be stale, but is never wrong.
+// decideMerge returns this member's next step in a merge, if any. It uses the state of the local
+// replicas, which may lag. That is safe, because a fact that a replica has applied stays true
+// within a merge attempt.
 func decideMerge(v mergeSituation) mergeStep {
 	attempt := v.merge.Attempt
 	surrendered := v.right.Frozen == attempt && v.right.Surrendered
@@ -157,8 +159,8 @@ func (m *Manager) mergeSituation(g *kvdpb.Merge) mergeSituation {
 	return v
 }
 
-// merge runs the steps of the merge into a shard in the background, unless they are already
-// running.
+// merge runs the steps of a merge in the background, unless they are already running. left is the
+// ID of the shard that takes over its right neighbor.
 func (m *Manager) merge(left uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -176,8 +178,8 @@ func (m *Manager) merge(left uint64) {
 				pause.For(m.ctx, mergeRetry(err))
 			}
 			m.mu.Lock()
-			// Loop again if Wake was called meanwhile. That wakeup started no new goroutine,
-			// because this goroutine was running.
+			// Also loop again if Wake was called during this step. Wake starts no second goroutine
+			// for a merge that already has one, so the change would otherwise be missed.
 			if again := acted || err != nil || changed != (<-chan struct{})(m.mu.changed); !again || m.ctx.Err() != nil {
 				r.merging = false
 				m.mu.Unlock()
@@ -206,7 +208,8 @@ func mergeRetry(err error) time.Duration {
 	return mergePause
 }
 
-// mergeOnce runs the next step of the merge into a shard.
+// mergeOnce runs the next step of a merge. left is the ID of the shard that takes over its right
+// neighbor.
 func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 	g := m.described(left).GetMerge()
 	if g == nil || g.Left != left {
@@ -242,8 +245,9 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 		return false, fmt.Errorf("%s, to merge shard %d into shard %d: %w", step, g.Right, g.Left, err)
 	}
 	m.log.Info("completed a merge step", zap.String("step", string(step)), zap.Uint64("left", g.Left), zap.Uint64("right", g.Right))
-	// After a step that updated the placement state, report that the next step should not run right
-	// away. This member's copy of that state may not include the update yet.
+	// Return false after a step that updated the placement group, so that the caller does not run
+	// the next step immediately. This member's copy of the placement state may not include the
+	// update yet.
 	told := step == mergeTellSurrendered || step == mergeTellDone || step == mergeTellAborted
 	return !told, nil
 }

@@ -72,7 +72,7 @@ func TestNextMergeStepFollowsFromPhaseAndShardStates(t *testing.T) {
 	}
 }
 
-func TestMergeWaitsLongerBeforeRetryIfStoppingTheShardWasAborted(t *testing.T) {
+func TestMergeBacksOffLongerAfterFailingToFreezeShard(t *testing.T) {
 	require.Equal(t, freezePause, mergeRetry(fmt.Errorf("freeze: %w: %w", shard.ErrFreezeAborted, context.DeadlineExceeded)))
 	require.Equal(t, mergePause, mergeRetry(fmt.Errorf("freeze: %w", context.DeadlineExceeded)))
 }

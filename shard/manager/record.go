@@ -8,7 +8,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// record is the manager's in-memory state for one shard. marks.go has the durable state.
+// record is the manager's in-memory state for one shard. The type [disk] holds the state that
+// survives a restart.
 type record struct {
 	// resignAgain is the earliest time at which this member, while impaired, tries again to
 	// transfer the shard's leadership away.

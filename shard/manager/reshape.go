@@ -17,9 +17,10 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// A shard's owner changes its replicas to match placement's descriptor. The next step follows from
-// the descriptor and raft's membership, both read linearizably before each step. So a new owner
-// continues where the previous one stopped, and a repeated step is rejected or has no effect.
+// A shard's owner adds and removes replicas until the raft group matches the shard's descriptor in
+// the placement group. Before each step, the owner reads the descriptor and raft's membership
+// linearizably, and derives the step from them. So a new owner continues where the previous owner
+// stopped. A repeated step is rejected or has no effect.
 
 // change is a step that brings a shard's Raft membership closer to its descriptor.
 type change string
@@ -103,9 +104,9 @@ func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64
 	return reshapeStep{}, false
 }
 
-// successor returns a voter that can own the shard instead of the replica self, or nil. It prefers
-// the voter on the member home. Otherwise it returns the newest voter, which is the replacement for
-// self if self is being moved.
+// successor returns a voter that can take over the shard from the replica with the ID self, or nil.
+// It prefers the voter on the member with the ID home. Otherwise it returns the voter that was
+// added last. If the replica self is being moved, that voter is its replacement.
 func successor(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, alive func(uint64) bool) *kvdpb.Replica {
 	var best *kvdpb.Replica
 	for _, r := range d.Replicas {
@@ -331,9 +332,11 @@ func (m *Manager) canSpare(
 }
 
 // trim truncates the raft log before a replica joins, so that the new replica starts from a
-// snapshot. A shard that was created by a split does not have all its data in its log, and a
-// snapshot is faster anyway. If a replica with an untruncated log becomes the leader first, the new
-// replica detects that it got only the log (shard.PhaseUnfed) and is replaced.
+// snapshot. A shard that was created by a split needs this, because its log does not have all its
+// data. A snapshot is also faster than replaying the log.
+//
+// Another replica, whose log is not truncated, may become the leader first and send only the log.
+// The new replica detects that (shard.PhaseUnfed) and is replaced.
 func (m *Manager) trim(ctx context.Context, r *shard.Replica) error {
 	err := m.cfg.Raft.RequestSnapshot(ctx, r.Shard(), true, 0)
 	if errors.Is(err, multiraft.ErrRejected) {

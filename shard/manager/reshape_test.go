@@ -110,7 +110,7 @@ func TestNewReplicaJoinsOnlyAfterFormerReplicaIsRemoved(t *testing.T) {
 
 // A member may be assigned a new replica of a shard while it still runs its former replica. The
 // former replica's applied index must not count for the new replica.
-func TestOldReplicaOnSameMemberDoesNotMakeNewReplicaLookCaughtUp(t *testing.T) {
+func TestCatchUpCheckIgnoresProgressOfReplacedReplica(t *testing.T) {
 	answer := &kvdpb.ReplicaStatus{Shard: 2, Replica: 2, AppliedIndex: 100}
 	m := &Manager{cfg: Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}}
 	to := &kvdpb.Replica{Member: 20, Replica: 4}

@@ -43,8 +43,8 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	if time.Now().Before(m.remembered(d.Shard).resignAgain) {
 		return true
 	}
-	// Prefer the member that should own the shard (see home). Otherwise prefer the member with the
-	// lowest ID, which is also the member that the sequencer moves to.
+	// Prefer the member that should own the shard ([Manager.home]). Otherwise prefer the member
+	// with the lowest ID, because the sequencer also moves to that member.
 	home, _ := m.home(d)
 	rank := func(h *kvdpb.Replica) uint64 {
 		if h.Member == home {

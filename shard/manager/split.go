@@ -66,9 +66,10 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 		if err == nil {
 			return m.awaitLive(ctx, parent.Shard, child.Shard)
 		}
-		// Retry only if the placement group rejected the split because of another operation on the
-		// shard, and the shard's set of replicas has changed since. m.reserve waits for a running
-		// replica change, but the scheduler may start the next change immediately afterward.
+		// Retry only if the split has collided with a replica change. In that case the placement
+		// group rejected the split as busy, and the shard's set of replicas has changed since.
+		// m.reserve cannot prevent this, because the scheduler may start a new replica change right
+		// after m.reserve returns.
 		if !errors.As(err, &busyError{}) || m.cfg.Placement.Barrier(s.ctx) != nil || m.described(parent.Shard).GetConfig() == config {
 			return nil, nil, s.reason(err)
 		}
@@ -111,10 +112,13 @@ func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 	return nil
 }
 
-// reserve waits until the shard has no step, split or replica change in progress, and blocks new
-// steps and splits until release is called. It also waits until the placement group has dropped any
-// child that an earlier split reserved. Otherwise BeginSplit would return that child again for the
-// same key, although an AbortSplit for it may already be in flight.
+// reserve gives the caller exclusive use of a shard for a split. It waits until the shard has no
+// other step, split or replica change in progress. It then blocks new steps and splits until
+// release is called.
+//
+// reserve also waits until the placement group has dropped the child shard of any earlier, aborted
+// split. Otherwise BeginSplit would return that child again for the same key, and a delayed
+// AbortSplit could then remove it.
 func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
 	for {
 		changed := m.next()
@@ -201,7 +205,7 @@ func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descri
 	return child, nil
 }
 
-// awaitLive waits until the range map shows the child and its owner serves.
+// awaitLive waits until the child shard of a split is in the range map and has a serving owner.
 func (m *Manager) awaitLive(ctx context.Context, parent, child uint64) (left, right *kvdpb.Descriptor, err error) {
 	for {
 		changed := m.next()

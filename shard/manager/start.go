@@ -60,8 +60,9 @@ func (m *Manager) start(ctx context.Context, a action) error {
 			// election immediately.
 			rc.QuickFirstElection = a.campaign || (desc.Parent == 0 && desc.Initial[0].Replica == a.replica)
 		}
-		// Create the store's directory before the raft log. A restart can then tell a crash during
-		// the first start, which it resumes, from a lost store.
+		// Create the store's directory before the raft log. After a restart, a raft log without a
+		// store then always means that the store was lost. A store without a log means that the
+		// first start was interrupted and can be resumed.
 		if err := m.disk.makeStore(a.shard, a.replica); err != nil {
 			return err
 		}
@@ -92,8 +93,8 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	m.publish(a.shard, &local{Replica: r, replica: a.replica})
 	m.log.Info("started a replica", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica), zap.Bool("first", a.first))
-	// Write the "started" marker file last, because requests may be waiting for the replica. Until
-	// the file exists, the raft log shows that the replica was started.
+	// Write the "started" marker file last, so that the write does not delay requests that wait for
+	// the replica. That is safe, because the raft log also shows that the replica was started.
 	if marked, err := m.disk.marked(a.shard, a.replica, markStarted); err != nil || marked {
 		return err
 	}

@@ -155,9 +155,10 @@ func (m *Manager) free(id uint64) {
 	m.Wake()
 }
 
-// wanted reports whether decide still returns the action, now that the caller has marked the shard
-// as busy. Another step may have run since the first decision. Aborting a split on a stale decision
-// could remove the child of a split that was logged meanwhile.
+// wanted checks that the action a is still the shard's next step, by running [decide] again. The
+// caller must have marked the shard as busy. The check is needed because another step may have run
+// since a was chosen. For example, an outdated abort could remove the child of a split that was
+// logged meanwhile.
 func (m *Manager) wanted(a action) bool {
 	v, err := m.look(a.shard)
 	return err == nil && slices.Contains(decide(v), a)
@@ -183,8 +184,8 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		}
 		return r.SplitDone(ctx, a.child)
 	case lost:
-		// A concurrent first start or removal can briefly make a replica look as if its data were
-		// lost. That is ruled out here, because m.wanted has checked the decision again.
+		// The replica's data really is lost. A concurrent first start or removal can briefly look
+		// like lost data, but m.wanted has checked again while no other step was running.
 		desc := m.described(a.shard)
 		if desc == nil {
 			return nil // merged into its neighbor since then
@@ -200,9 +201,9 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 	return fmt.Errorf("unknown step %q", a.kind)
 }
 
-// abortSplit removes the child shard that was reserved for a split that was never logged. It first
-// catches up with the parent's log, because a deposed owner may still believe that it serves, and
-// would remove a reservation of the new owner.
+// abortSplit removes from the placement group the child shard of a split that was never logged. It
+// first confirms with a ReadIndex that this member still owns the parent. A deposed owner may not
+// know that it was deposed, and could remove a child that the new owner has reserved.
 func (m *Manager) abortSplit(ctx context.Context, a action) error {
 	if err := m.cfg.Bind(a.shard).ReadIndex(ctx); err != nil {
 		return fmt.Errorf("confirm the ownership: %w", err)
