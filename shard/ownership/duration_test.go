@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestReadLeaseScalesWithElectionTimeoutFromClusterLevel5(t *testing.T) {
+func TestReadLeaseGrowsWithElectionTimeoutAtCompatibilityLevel5(t *testing.T) {
 	require.EqualValues(t, 2000, LeaseMillis(5*time.Second, version.Level5))
 	require.Zero(t, LeaseMillis(5*time.Second, version.Level4), "older replicas stop at the field")
 	require.Zero(t, LeaseMillis(time.Second, version.Level5))

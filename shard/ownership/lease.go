@@ -42,8 +42,8 @@ func leaseOf(millis uint32) time.Duration {
 type Stamp struct {
 	// SeqEpoch is the sequencer's epoch in the placement group.
 	SeqEpoch uint64
-	// Reading is the time on the sequencer's clock. The sequencer took it while its own lease was
-	// valid.
+	// Reading is the time on the sequencer's clock. The sequencer read the clock while its own
+	// lease on the placement group was valid.
 	Reading time.Duration
 	// MapVersion is the version of the placement state (descriptors, members).
 	MapVersion uint64
@@ -81,8 +81,9 @@ type Lease struct {
 
 func (l Lease) duration() time.Duration { return max(l.Duration, LeaseDuration) }
 
-// Covers reports whether the lease was valid for the given ownership epoch at the clock reading in
-// s. The caller must have requested s after the read arrived, and must read epoch after s arrived.
+// Covers reports whether the lease was valid for the given ownership epoch at the time s on the
+// sequencer's clock. To serve a client's read, the caller must follow this order: receive the read,
+// get s from the sequencer, and only then load epoch.
 func (l Lease) Covers(s Stamp, epoch uint64) bool {
 	return l.Epoch != 0 && l.Epoch == epoch && l.SeqEpoch == s.SeqEpoch && s.Reading < l.Begin+l.duration()
 }
@@ -105,17 +106,18 @@ func (l Lease) Newer(other Lease) bool {
 	return l.Begin > other.Begin
 }
 
-// WaitOut decides when the read leases of earlier owners have expired, so that a new owner may log
-// the Serving command. The caller must pass it only the sequencer's responses to requests that were
-// sent after the owner's claim had applied.
+// WaitOut tracks a new owner's wait for the read leases of earlier owners to expire. After that
+// wait, the owner may log the Serving command. The caller feeds WaitOut with responses from the
+// sequencer. Their requests must have been sent after the owner's claim had applied.
 type WaitOut struct {
 	// lease is the duration of the earlier owners' read leases.
 	lease   time.Duration
 	base    Stamp
 	hasBase bool
-	// provenEpoch is the highest epoch of a sequencer that has told the new owner that it is not
-	// serving yet. Such a sequencer gives out its first clock reading only after the owner's claim
-	// has applied. So no earlier owner can hold a read lease on that sequencer's clock.
+	// provenEpoch is the highest epoch of a sequencer that has responded "not serving yet" to the
+	// new owner. That response proves that the sequencer had not reported any time on its clock
+	// when the owner's claim applied. A read lease starts from such a time, so no earlier owner can
+	// hold a read lease on that sequencer's clock.
 	provenEpoch uint64
 	ready       bool
 }
@@ -131,8 +133,9 @@ func (s State) WaitOut() *WaitOut { return &WaitOut{lease: s.PriorLease(), ready
 // Ready reports whether the owner may log Serving.
 func (w *WaitOut) Ready() bool { return w.ready }
 
-// Answer processes a reading of the sequencer's clock, and reports whether the wait is over. It
-// ignores late readings from lower sequencer epochs.
+// Answer processes a time that the sequencer has reported from its clock. It returns true once the
+// read leases of earlier owners have expired. It ignores late responses from earlier sequencer
+// epochs.
 func (w *WaitOut) Answer(s Stamp) bool {
 	switch {
 	case w.ready:
@@ -140,8 +143,8 @@ func (w *WaitOut) Answer(s Stamp) bool {
 	case s.SeqEpoch == w.provenEpoch:
 		w.ready = true
 	case !w.hasBase:
-		// If an earlier sequencer has reported that it was not serving yet (provenEpoch), the wait
-		// is over. This sequencer has a higher epoch, so it started after that report, and
+		// The wait is over if an earlier sequencer has responded "not serving yet" (provenEpoch).
+		// The current sequencer has a higher epoch. So it started after that response, and
 		// therefore after the owner's claim applied. No earlier owner can hold a read lease on its
 		// clock.
 		if w.provenEpoch != 0 {

@@ -69,7 +69,7 @@ func TestOwnershipClaimWithStaleEpochIsRejected(t *testing.T) {
 	require.Equal(t, before, s)
 }
 
-func TestNewOwnerIsDirectSuccessorOnlyIfSameProcessOwnedLastEpoch(t *testing.T) {
+func TestClaimDetectsThatSameProcessOwnedPreviousEpoch(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	require.True(t, mustClaim(t, &s, 1, 10))
@@ -163,7 +163,7 @@ func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 
 // Once Spares is true, it stays true until the next claim. A member may therefore propose Serving
 // together with its claim.
-func TestMemberThatNeedNotWaitForReadLeasesStaysExemptUntilNextClaim(t *testing.T) {
+func TestSkippingReadLeaseWaitStaysAllowedUntilOwnerChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s State
 		number := func() uint64 { return rapid.Uint64Range(1, 3).Draw(t, "number") }

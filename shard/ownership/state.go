@@ -101,7 +101,8 @@ func (s State) IsOwner(member, replica, incarnation uint64) bool {
 	return s.Epoch != 0 && s.Member == member && s.Replica == replica && s.Incarnation == incarnation
 }
 
-// ApplyClaim makes the claimant the owner if the epoch that it succeeds is still current.
+// ApplyClaim makes the claiming replica the owner of a new epoch. It rejects the claim unless the
+// claim names the current epoch as its predecessor.
 //
 // directSuccessor is true if the same process owned the previous epoch. Writes of that epoch that
 // have not applied by now never will, so the owner may propose them again in the new epoch with the
@@ -125,23 +126,25 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 	case prev.Serving:
 		s.PriorLeaseMillis = prev.ReadLeaseMillis
 	default:
-		// The previous owner never served, so it held no read lease and had not finished its own
-		// wait. The new owner inherits that wait.
+		// The previous owner never served, so it held no read lease. But it was still waiting for
+		// earlier read leases to expire, and the new owner must wait for those too.
 		s.PriorLeaseMillis = prev.PriorLeaseMillis
 	}
 	return None, prev.IsOwner(c.GetMember(), c.GetReplica(), c.GetIncarnation())
 }
 
 // Spares reports whether member can claim the next epoch without waiting for read leases to expire.
-// That is the case if there was no previous owner. Otherwise the previous owner must have served,
-// which proves that it had waited for all earlier leases. In addition, its own lease must be
-// harmless. That lease is over if the owner released the shard. It is also harmless if that owner
-// was the same member: an earlier run of the process is gone, and the current run claims again only
-// after it has stopped serving.
+// That is always true if there was no previous owner. Otherwise the previous owner must have
+// started serving, which proves that all leases before its own have expired. One of these
+// conditions must then rule out the previous owner's own lease:
+//   - The previous owner has released the shard, which ends its lease.
+//   - The previous owner was the same member. An earlier run of the process is gone, and the
+//     current run claims again only after it has stopped serving.
 //
-// The result stays true whatever applies before the claim, so the Serving command may follow the
-// claim immediately. If another member's claim applies first, that Serving command makes the other
-// member serve. That is equally safe, because no other replica can hold a lease by then.
+// A true result stays true until the next claim applies, so the member may propose the Serving
+// command together with its claim. If another member's claim applies first, that Serving command
+// makes the other member serve. That is equally safe, because no other replica can hold a lease by
+// then.
 func (s *State) Spares(member uint64) bool {
 	return s.Epoch == 0 || (s.Serving && (s.Released || s.Member == member))
 }
@@ -159,8 +162,9 @@ func (s *State) ApplyServing(epoch uint64) Rejection {
 	return None
 }
 
-// ApplyRelease records that the owner of the epoch stopped permanently. An owner that never served
-// has nothing to release, and its successor inherits its wait.
+// ApplyRelease records that the owner of the epoch has stopped serving permanently. It rejects the
+// command if the owner never started serving. Such an owner may not have finished waiting for
+// earlier read leases, so the next owner must still wait for them.
 func (s *State) ApplyRelease(epoch uint64) Rejection {
 	if r := s.CheckServing(epoch); r != None {
 		return r
