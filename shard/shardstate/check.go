@@ -15,7 +15,8 @@ import (
 // proposal's outcome.
 type Rejection uint8
 
-// The first values match those of ownership.Rejection.
+// These rejections have the same numeric values as those of ownership.Rejection, so that the types
+// can be converted.
 const (
 	// Accepted means that the command applies.
 	Accepted = Rejection(ownership.None)
@@ -27,7 +28,7 @@ const (
 )
 
 const (
-	// NotInitialized means that the group has not applied its Init yet.
+	// NotInitialized means that the raft group has not applied its first command (Init) yet.
 	NotInitialized Rejection = 32 + iota
 	// AlreadyInitialized means that the group has already applied an Init.
 	AlreadyInitialized
@@ -96,9 +97,9 @@ func (r Rejection) String() string {
 	return fmt.Sprintf("rejection %d", uint8(r))
 }
 
-// Check decides whether a command other than a batch of writes applies. Only Check and CheckWrites
-// may reject a command. Any later failure stops the member, or only the replica if its store is
-// corrupt.
+// Check accepts or rejects a command other than a batch of writes. Only Check and CheckWrites may
+// reject a command. If an accepted command fails to apply, the member stops. If the cause is a
+// corrupt store, only the replica stops.
 func (s *State) Check(c *kvdpb.ShardCommand) Rejection {
 	if in := c.GetInit(); in != nil {
 		if s.Initialized {

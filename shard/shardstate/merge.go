@@ -67,9 +67,12 @@ type MergeState struct {
 	// left shard, or by Unfreeze in the right shard.
 	Over uint64
 	// Frozen is the number of the merge attempt for which the shard has stopped serving, or zero.
+	//
 	// Surrendered means that the shard has given up its keys, so the merge can no longer be
-	// aborted. Spared means that the shard surrendered in the same epoch in which it froze. Older
-	// releases use Spared to skip a wait for read leases.
+	// aborted.
+	//
+	// Spared means that the shard stopped serving and gave up its keys in the same ownership epoch.
+	// Older kvd releases use Spared to skip a wait for read leases to expire.
 	Frozen              uint64
 	Surrendered, Spared bool
 	// Absorbing is the number of the merge attempt for which the shard holds a copy of its right
@@ -235,8 +238,9 @@ func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardA
 	if c.GetIndex() == 0 && c.GetGoesOn() == nil {
 		n.Mark, n.Bytes, n.From = nil, 0, c.GetBegin()
 		if a.Pass > 0 {
-			// The copy restarts, but earlier passes may have left entries in the store's revision
-			// index from revision a.From on. Keep the lower of the two start revisions.
+			// The copy restarts from scratch. Earlier passes may have left entries in the store's
+			// revision index, starting at revision a.From. Keep the lower start revision, so that
+			// n.From still covers those entries.
 			n.From = min(a.From, c.GetBegin())
 		}
 	}

@@ -42,9 +42,9 @@ type State struct {
 	Pending         *kvdpb.Descriptor
 	PendingRevision int64
 	Initialized     bool
-	// LastRevision is the largest revision that this log has applied or inherited in a split. The
-	// store's revision may be larger, if the parent shard had applied more writes by the time it
-	// created this shard's initial store.
+	// LastRevision is the largest revision that this shard has applied, or has inherited from its
+	// parent in a split. The store of a split's child may have a larger revision. That happens if
+	// the parent applied more writes before it created the child's store.
 	LastRevision int64
 	Txns         TxnTable
 	// leaseSeq is the sequence number of the epoch's next lease command.
@@ -91,7 +91,8 @@ func (s *State) AppendProgress(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(s.LastRevision))
 }
 
-// LoadFrom reads the state from both of its records in a store or a snapshot.
+// LoadFrom reads the state from a store or a snapshot, where it is kept in StateRecord and
+// ProgressRecord.
 func (s *State) LoadFrom(from interface {
 	GetLocal(name []byte) ([]byte, error)
 }) error {

@@ -65,9 +65,10 @@ func (x *TxnTable) Load(store localScanner) error {
 	})
 }
 
-// SeedRecords copies the records of the transactions whose anchor key is in span into the initial
-// records of a split's child shard. The parent does not change these records after the Split entry,
-// so all replicas get the same records, whenever they create the child's store.
+// SeedRecords copies transaction records from the parent's store into the initial records of a
+// split's child shard. It copies the records whose key (the field Anchor) is in span. The parent
+// does not change these records after the Split entry. So all replicas get the same records, no
+// matter when they create the child's store.
 func SeedRecords(store localScanner, span keyspace.Span, into map[string][]byte) error {
 	return store.ScanLocal(txnRecordPrefix, func(name, value []byte) error {
 		r := &kvdpb.TxnRecord{}
@@ -142,7 +143,8 @@ func KeyEffect(e *mvcc.Effect, sub int64) *kvdpb.KeyEffect {
 	return m
 }
 
-// EndedOf decodes a put whose key is deleted in the same revision. It returns nil for nil.
+// EndedOf converts a protobuf EndedPut to an mvcc.Put. An EndedPut describes a put whose key the
+// same transaction deleted again. EndedOf returns nil if p is nil.
 func EndedOf(p *kvdpb.EndedPut) *mvcc.Put {
 	if p == nil {
 		return nil
@@ -150,7 +152,8 @@ func EndedOf(p *kvdpb.EndedPut) *mvcc.Put {
 	return &mvcc.Put{Sub: p.GetSub(), Value: p.GetValue(), Create: p.GetCreate(), Version: p.GetVersion(), Lease: p.GetLease()}
 }
 
-// EndedPut is the inverse of EndedOf.
+// EndedPut converts a put whose key the same transaction deleted again to its protobuf form. It is
+// the inverse of [EndedOf].
 func EndedPut(p *mvcc.Put) *kvdpb.EndedPut {
 	if p == nil {
 		return nil

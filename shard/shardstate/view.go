@@ -8,8 +8,8 @@ import (
 )
 
 // View is an immutable copy of the replicated state, for goroutines other than the apply goroutine.
-// Batches of writes do not update it, so the sequence number in Ownership is stale and it has no
-// current revision.
+// A View is not updated when writes apply. So it does not hold the shard's revision, and the
+// sequence number in its field Ownership may be stale.
 type View struct {
 	// Index is the raft index of the command that produced this view.
 	Index       uint64
