@@ -3,17 +3,16 @@ package version
 import "fmt"
 
 // Level is the cluster compatibility level. It determines which commands, fields, limits and
-// network frames the members may use, because all of them understand these. The replicated state of
-// the placement group stores the level, and so does the state of each shard. The level rises
-// automatically and never falls.
+// network frames all members understand and may therefore use. The level is stored in the
+// replicated state of the placement group and of each shard. It rises automatically and never
+// falls.
 //
-// Code that applies log entries must decide by the level in the state that it applies them to, and
-// never by any other property of its build. Code that proposes or sends something checks the level
-// first:
+// Code that applies log entries must use the level of the replicated state that it applies them to,
+// and never depend on any other property of its build. That level is clusterstate.State.Level in
+// the placement group, and shardstate.State.Level in a shard.
 //
-//   - in the placement group's state: clusterstate.State.Level; everywhere on a member:
-//     placement.View.Level
-//   - in a shard's state: shardstate.State.Level; on its owner: shard.Replica.Level
+// Code that proposes or sends something must check the level first. Any code on a member can use
+// placement.View.Level, and a shard's owner uses shard.Replica.Level.
 //
 // docs/upgrades.md lists what each level added, and docs/formats.md explains how to add a level.
 type Level uint32
@@ -33,8 +32,9 @@ const (
 	//   - The member that proposes a setting validates it.
 	//   - A replica stops if it encounters a command or field that it does not know.
 	//   - The replica IDs of removed members are not reused.
-	//   - A transaction can delete a key that it has put. The deletion then carries the put, in
-	//     batches, Prepares, merges and stores.
+	//   - A transaction can delete a key that it has put. The deletion then includes the put's data
+	//     wherever it is recorded: in write batches, prepared transactions, merge copies and
+	//     stores.
 	Level1
 	// Level2 adds standby clusters. A standby copies the history of a source cluster and keeps the
 	// source's revisions. Its leases do not expire while it is a standby.
