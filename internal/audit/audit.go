@@ -19,7 +19,7 @@ type Entry struct {
 	// Member is set if a member performed the action itself, without a client's call. It holds that
 	// member's name.
 	Member string
-	// Tenant is empty for the host cluster.
+	// Tenant is the name of the tenant that the entry is about. It is empty for the host cluster.
 	Tenant string
 }
 

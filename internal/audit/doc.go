@@ -1,4 +1,6 @@
-// Package audit writes the lines of the audit log, so that they have the same fields whichever port
-// or protocol a call arrived on. A line contains names and a status code. It must never contain a
-// value, a password or an error text, which could quote either.
+// Package audit writes the lines of the audit log. All lines have the same fields, regardless of
+// the port or protocol on which a call arrived.
+//
+// A line contains names and a status code. It must never contain a value or a password. It must not
+// contain an error text either, because an error text could quote a value or a password.
 package audit
