@@ -8,13 +8,14 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// grouped matches sizes whose commas can only be thousands separators, and not decimal commas:
-// there are several commas, or a decimal point follows, or the unit is bytes.
+// grouped matches the sizes in which a comma must be a thousands separator, and cannot be a decimal
+// comma. That is the case if the size has several commas, if a decimal point follows the comma, or
+// if the unit is bytes.
 var grouped = regexp.MustCompile(`^[1-9]\d{0,2}((,\d{3}){2,}(\.\d+)?[^\d,.]*|,\d{3}\.\d+[^\d,.]*|,\d{3} *[bB]?)$`)
 
-// smallSize is the size below which a fractional number of bytes, such as "1.5", is rejected,
-// because the user has probably forgotten the unit. A larger number may have been computed, and is
-// rounded down.
+// smallSize decides how a fractional number of bytes is handled. Below smallSize, a value such as
+// "1.5" is rejected, because the user has probably forgotten the unit. A larger value is rounded
+// down, because it may be the result of a calculation.
 const smallSize = 64 << 10
 
 // fraction matches a number of bytes with a fractional part.
