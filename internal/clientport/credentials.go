@@ -11,7 +11,9 @@ import (
 	"github.com/kvd-io/kvd/internal/remote"
 )
 
-// Vouched is a connection whose client another member has already authenticated.
+// Vouched wraps a client connection together with the client's identity, which has already been
+// verified. Typically, another member has authenticated the client and then forwarded the
+// connection.
 type Vouched struct {
 	net.Conn
 	// TLS is nil for a plaintext connection.

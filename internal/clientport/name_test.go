@@ -40,7 +40,7 @@ func call(t testing.TB, ping bool) []byte {
 
 func idle() error { return nil }
 
-func TestHTTP2PingAnsweredDuringHostDetectionIsNotReplayed(t *testing.T) {
+func TestHostDetectionAnswersHTTP2PingAndDoesNotPassItToServer(t *testing.T) {
 	client := &scripted{sent: bytes.NewReader(call(t, true))}
 	conn, name, err := authorityOf(client, idle)
 	require.NoError(t, err)

@@ -36,10 +36,13 @@ type Config struct {
 	Plain bool
 	// GRPC and HTTP receive the connections of each protocol. nil disables that protocol.
 	GRPC, HTTP *Conns
-	// Divert, if set, chooses another destination for a connection, such as a tenant. It returns
-	// nil to keep the connection on this port's servers. With TLS, its argument is the server name
-	// (SNI). Without TLS, the argument is empty, unless the field Named is set. In that case it is
-	// the host of the first request.
+	// Divert, if set, can send a connection to another destination, such as a tenant. It returns
+	// nil to keep the connection on this port's servers. Its argument is the host name that the
+	// client asked for:
+	//
+	//   - With TLS, it is the server name (SNI).
+	//   - Without TLS, it is the host of the first request if the field Named is set, and otherwise
+	//     empty.
 	Divert func(name string) Destination
 	Named  bool
 	Logger *zap.Logger
@@ -47,7 +50,8 @@ type Config struct {
 
 // Destination receives connections that are diverted from a port's own servers.
 type Destination interface {
-	// TLS returns the TLS configuration to use instead of the port's, which it must not modify.
+	// TLS returns the TLS configuration for a diverted connection. Its argument is the port's own
+	// configuration, which it must not modify.
 	TLS(port *tls.Config) (*tls.Config, error)
 	// Take takes ownership of the connection, and must not block. grpc is set if the connection
 	// carries only gRPC.
