@@ -28,13 +28,14 @@ func CommitOf(p *kvdpb.Prepared, revision int64) Commit {
 	return c
 }
 
-// Keys returns one key for each shard's part of the transaction. Until the transaction is decided,
-// each part stays in the shard that holds its key.
+// Keys returns one key for each shard that takes part in the transaction. Until the transaction is
+// decided, the prepared writes that belong to a key stay in the shard that holds this key.
 func (c Commit) Keys() [][]byte {
 	keys := append(make([][]byte, 0, len(c.Record.Participants)+1), c.Record.Anchor)
 	for _, p := range c.Record.Participants {
-		// Skip the anchor key, which was added above. A group of transactions that commit together
-		// also lists its anchor among the participants.
+		// Skip the anchor key, which locates the transaction record and is already in the result.
+		// The anchor key appears among the participants if several transactions commit together as
+		// a group.
 		if !bytes.Equal(p.GetStart(), c.Record.Anchor) {
 			keys = append(keys, p.GetStart())
 		}
@@ -49,13 +50,14 @@ const generationSize = 2048
 // Ledger lists the cross-shard commits that some replicas on this member have applied and other
 // replicas have not.
 //
-// The shards' stores do not show these commits reliably, for two reasons. First, with the anchor
-// commit protocol, only one shard (the anchor) has a transaction record. Second, records are
+// The shards' stores do not show these commits reliably, for two reasons. First, in one of the
+// commit protocols (anchor commit), only one shard has a transaction record. Second, records are
 // removed once the shards' owners have applied the commit, even if this member's replicas have not.
 //
-// A commit stays listed if this member never applies one shard's part of it from the Raft log.
-// Readers must therefore compare the list with the stores. The zero value is ready for concurrent
-// use.
+// The list can have stale entries. A commit stays listed if one of this member's replicas never
+// applies it from the Raft log. Readers must therefore compare the list with the stores.
+//
+// The zero value is ready for concurrent use.
 type Ledger struct {
 	mu sync.Mutex
 	// recent and older hold the newer and the older commits, keyed by each commit's last revision.
@@ -104,8 +106,9 @@ func (l *Ledger) Applied(shard uint64, c Commit) {
 	}
 }
 
-// Skipped records that a replica has reached a revision without applying the log, because it has
-// opened its store or installed a Raft snapshot.
+// Skipped records that a replica has jumped to a revision without applying the log entries up to
+// it. That happens when the replica opens its store or installs a Raft snapshot. Commits up to that
+// revision may then be missing from the ledger.
 func (l *Ledger) Skipped(revision int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

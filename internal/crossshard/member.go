@@ -19,8 +19,8 @@ type Member interface {
 	ResolvedRevision(ctx context.Context) int64
 }
 
-// MemberOf returns dependency as a Member. If dependency does not implement Member, the result is a
-// stub that reports no problems.
+// MemberOf returns its argument as a Member. If the argument does not implement Member, the result
+// is a stub. The stub reports that every shard has quorum, and that no commit is partly applied.
 func MemberOf(dependency any) Member {
 	if m, ok := dependency.(Member); ok {
 		return m

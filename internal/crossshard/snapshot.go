@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// SnapshotDefect describes what is missing, after some revision, from a snapshot that was saved
-// without quorum. The server appends it to the version string of the snapshot, because that is the
-// only text that etcdctl prints.
+// SnapshotDefect describes a flaw of a snapshot that was saved without quorum: after some revision,
+// writes are missing or a transaction may be incomplete. The server appends the defect to the
+// snapshot's version string, because that is the only text that etcdctl prints.
 type SnapshotDefect string
 
 // The defects, from the most to the least severe.
@@ -17,7 +17,9 @@ const (
 	OmittedWrites SnapshotDefect = "omits-writes-after-revision"
 )
 
-// Label returns the defect as the pre-release part of a semantic version.
+// Label formats the defect and its revision as a suffix for a version string, such as
+// "-omits-writes-after-revision-7". The suffix is valid as the pre-release part of a semantic
+// version.
 func (d SnapshotDefect) Label(revision int64) string { return fmt.Sprintf("-%s-%d", d, revision) }
 
 // ParseSnapshotDefect extracts the defect and its revision from a version string. It returns an
