@@ -1,3 +1,4 @@
-// Package hotkeys picks the keys that stand out in a sample of requests. The heat map uses it at
-// every step that merges keys into ranges, so that no step hides a hot key.
+// Package hotkeys picks the most frequently accessed (hot) keys in a sample of requests. The heat
+// map of key accesses merges keys into ranges in several steps. It picks the hot keys at every
+// step, so that no hot key disappears into a range.
 package hotkeys

@@ -8,15 +8,18 @@ import (
 // Count is the number of requests for a key, or for a range of keys.
 type Count struct {
 	Reads, Writes float64
-	// Range is set for a range, which counts toward the totals but is never hot.
+	// Range is set if the count is for a range of keys instead of a single key. A range counts
+	// toward the totals, but is never picked as a hot key.
 	Range bool
 }
 
 const (
-	// Thresholds for hot keys. A hot key must get at least minShare of all requests. It must also
-	// get at least minFactor times the average per key, with two exceptions: the key gets
-	// dominantShare of all requests, or the average is unknown because some keys have been merged
-	// into ranges.
+	// Thresholds for hot keys. A hot key must get at least the fraction minShare of all requests.
+	// It must also meet one of these conditions:
+	//
+	//   - It gets at least minFactor times the average number of requests per key.
+	//   - It gets at least the fraction dominantShare of all requests.
+	//   - The average is unknown, because some keys have been merged into ranges.
 	minShare      = 0.005
 	minFactor     = 2
 	dominantShare = 0.2
