@@ -10,8 +10,8 @@
 //		s.checkLocked()
 //	}
 //
-// An assertion states an invariant of the package's documentation. It must have no side effects,
-// and no input from a client, a peer or a disk may be able to fail it.
+// An assertion checks an invariant that the calling package documents. It must have no side
+// effects, and no input from a client, a peer or a disk may be able to fail it.
 //
 // A pooled object has one owner at a time, which its comment names. The owner passes it through
 // Recycle, RecycleChan or Poison when it releases it, so that a use after release fails in tests.

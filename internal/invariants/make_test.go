@@ -13,7 +13,7 @@ import (
 
 // "make test" must set a build tag that enables the assertions, or the unit tests would never check
 // them.
-func TestMakeTestEnablesAssertions(t *testing.T) {
+func TestAssertionsAreEnabledByTheTestTargetOfTheMakefile(t *testing.T) {
 	if _, err := exec.LookPath("make"); err != nil {
 		t.Skip("make is not installed")
 	}

@@ -28,9 +28,11 @@ func Recycle[T any](x *T) *T {
 	return moved
 }
 
-// RecycleChan is like Recycle, for a pooled channel that delivers one result to each user. With
-// assertions enabled, it closes the channel and returns a new one, so that an unread result, a late
-// result and a second release all panic.
+// RecycleChan returns the channel to put into a pool when its user releases c. It is for pooled
+// channels that deliver one result to each user. In production, it returns c itself.
+//
+// With assertions enabled, it closes c and returns a new channel. Three mistakes then panic:
+// leaving a result unread, sending a result late, and releasing the channel twice.
 func RecycleChan[T any](c chan T) chan T {
 	if !Enabled {
 		return c
