@@ -76,8 +76,8 @@ func (f *FS) forget(paths ...string) {
 // Unwrap implements vfs.FS.
 func (f *FS) Unwrap() vfs.FS { return f.FS }
 
-// Lock implements vfs.FS. Pebble takes its lock before it changes any file, so this is when the
-// existing files are recorded.
+// Lock implements vfs.FS. It also records the database's existing files. This is the right moment
+// for that, because Pebble calls Lock before it changes any file.
 func (f *FS) Lock(name string) (io.Closer, error) {
 	for _, dir := range f.dirs {
 		names, err := f.List(dir)
