@@ -58,8 +58,9 @@ func find(m protoreflect.Message) (name protoreflect.Name) {
 // fieldsByType caches messageFields. It has one entry for each message type of this build.
 var fieldsByType sync.Map
 
-// messageFields returns the fields that hold a message or a list of them. Visiting only these is
-// much cheaper than Message.Range, and every cross-shard transaction pays for the check.
+// messageFields returns the fields of a message type that hold a nested message or a list of
+// messages. Visiting only these fields is much cheaper than Message.Range. The cost matters,
+// because every cross-shard transaction is checked for unknown fields.
 func messageFields(d protoreflect.MessageDescriptor) []protoreflect.FieldDescriptor {
 	if cached, ok := fieldsByType.Load(d); ok {
 		return cached.([]protoreflect.FieldDescriptor)
