@@ -42,9 +42,9 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		}
 		if known.last().id == h.last().id {
 			if h.member == t.self && h.synced > known.synced {
-				// The peer knows of writes that this very process has not made. So the process
-				// itself has been rolled back, in a virtual machine that was restored with its
-				// memory.
+				// The peer knows of writes by this process that this process has no record of. So
+				// the process itself has been rolled back: its virtual machine was restored
+				// together with its memory.
 				return &Conflict{Member: t.self, Stop: true}
 			}
 			continue
@@ -56,9 +56,10 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		if found == nil || h.member == t.self {
 			found = &Conflict{Member: h.member}
 		}
-		// If the disk of a stopped member was copied, the original and the copy both continue from
-		// the same log position. In such a tie, the process that is running now must have started
-		// later, so its log counts as the one that was rolled back.
+		// Both histories diverge at the same log position if the disk of a stopped member was
+		// copied, and both the original and the copy have run. In such a tie, the process that is
+		// running now must be the one that started later. Its log therefore counts as the one that
+		// was rolled back.
 		tie := our.start == their.start
 		if our.start < their.start || tie && h.member != peer {
 			weWentBack, weContinued = true, weContinued || our.joined

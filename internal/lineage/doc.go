@@ -2,18 +2,20 @@
 // restored from snapshots.
 //
 // A restored member has forgotten entries and votes that it acknowledged. Each Raft group then
-// continues from whichever snapshot wins its election, which tears cross-shard transactions apart
-// and lets replicas diverge. Choosing the newest log of each group would not help, because a
-// follower's logs lag by different amounts. Such members must therefore never exchange messages.
+// continues from the log of whichever member wins its election. That leaves cross-shard
+// transactions partly applied, and lets replicas diverge. Choosing the newest log of each group
+// would not help, because a follower lags by a different amount in each group. Members with
+// conflicting logs must therefore never exchange messages.
 //
 // # Method
 //
-// Every write to a member's log store has a position, and positions only grow. Each process starts
-// a run, with a random ID, at the next position. A member's history is its runs and its last synced
-// position. A Table is a vector clock: it holds the history of every member, as far as this member
-// has heard of it, directly or through others. A restored log starts its new run at a position that
-// was already used, so two tables that assign one position to different runs prove a rollback. If
-// the tables agree, the disks are in a state that a crash could have left.
+// Every write to a member's log store has a position, and positions only grow. A run is the
+// sequence of writes by one process. It has a random ID, and starts at the next unused position. A
+// member's history is its runs and its last synced position. A Table is a vector clock: it holds
+// the history of every member, as far as this member has heard of it, directly or through others. A
+// restored log starts its new run at a position that was already used, so two tables that assign
+// one position to different runs prove a rollback. If the tables agree, the disks are in a state
+// that a crash could have left.
 //
 // # Invariants
 //

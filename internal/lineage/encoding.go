@@ -42,7 +42,8 @@ type decoder struct {
 	runs      []run
 }
 
-// decode returns histories that are valid until the next call.
+// decode parses an encoded table, or encoded changes of a table, into one history per member. The
+// result is valid until the next call.
 func (d *decoder) decode(b []byte) ([]history, error) {
 	d.histories, d.runs = d.histories[:0], d.runs[:0]
 	for len(b) > 0 {

@@ -35,14 +35,16 @@ type branch struct {
 	// start is the first log position that was written twice, or noBranch if the histories do not
 	// diverge.
 	start uint64
-	// joined reports whether a process has caught up with a quorum after the histories diverged.
+	// joined is set if a process that started after the histories diverged has caught up with a
+	// quorum.
 	joined bool
 }
 
 const noBranch = math.MaxUint64
 
-// branchFrom returns where h diverges from other. That is the first run (process start) of h that
-// begins at a log position that other attributes to a different run.
+// branchFrom returns the point at which the history h diverges from the given history. A history
+// assigns each log position to the run (process start) that wrote it. The result is the first run
+// of h whose starting position belongs to a different run in the given history.
 func (h *history) branchFrom(other *history) branch {
 	at := 0
 	for i, r := range h.runs {

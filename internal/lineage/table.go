@@ -19,7 +19,7 @@ type Table struct {
 
 	mu struct {
 		sync.Mutex
-		// entries are ordered by member.
+		// entries holds the log history of each member, sorted by member ID.
 		entries []entry
 		decoder decoder
 	}
@@ -78,15 +78,17 @@ func (t *Table) Synced(position uint64) {
 	}
 }
 
-// Joined records that this process has caught up with a quorum, and forgets removed members.
+// Joined records that this process has caught up with a quorum. It also deletes the histories of
+// members that have been removed from the cluster.
 func (t *Table) Joined() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(e entry) bool { return e.member != t.self && t.removed(e.member) })
 	if own := t.findLocked(t.self); own != nil {
 		own.last().joined, own.version = true, t.version.Add(1)
-		// Treat this change like a new run, so that the whole history is encoded again and the log
-		// store replaces its stored copy of the table.
+		// Raise runsVersion, as a process start does. The next encoding of the table's changes then
+		// includes this member's whole history, and the log store replaces its stored copy of the
+		// table.
 		own.runsVersion = own.version
 		t.runsVersion.Store(own.version)
 	}

@@ -91,7 +91,7 @@ func TestMemberWithNewerDataStopsIfQuorumAlreadyUsesRolledBackLog(t *testing.T) 
 	}
 }
 
-func TestStartingMemberWithConflictingLogDoesNotStopServingMember(t *testing.T) {
+func TestServingMemberKeepsRunningWhenPeerStartsWithConflictingLog(t *testing.T) {
 	a, b, c := startThree(t)
 	image := a.disk
 	replicate(t, c, a, b)

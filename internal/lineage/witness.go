@@ -1,13 +1,15 @@
 package lineage
 
-// Witnesses returns the other members that could prove that a peer's table comes from a rolled-back
-// log. The caller should check their tables before it merges the peer's whole table b. The result
-// is empty unless b has a process start that is new to this member, and that process has not caught
-// up with a quorum.
+// Witnesses returns the third members whose tables could prove that a peer's Raft log was rolled
+// back. b is the peer's whole encoded table. The caller should compare b with the tables of those
+// members before it merges b.
+//
+// The result is empty unless b lists a process start that this member has not heard of, and that
+// process has not caught up with a quorum.
 //
 // The check is needed because a lagging member cannot tell a normal restart from a rollback. If
-// this member merged a rolled-back history, its own table would conflict with the up-to-date
-// members, and this member would have to stop as well.
+// this member merged a rolled-back history, its own table would conflict with those of the
+// up-to-date members. This member would then have to stop as well.
 func (t *Table) Witnesses(peer uint64, b []byte) (members []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -39,8 +41,8 @@ func Refutes(witness uint64, witnessTable []byte, peer uint64, peerTable []byte)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// Ignore the progress that the peer's current process has made since it sent its table. The
-	// witness may already have heard of it, which is not a conflict.
+	// Ignore the writes that the peer's current process has made since it sent its table. The third
+	// member (the witness) may already know of those writes, and that must not count as a conflict.
 	for i, h := range theirs {
 		if own := t.findLocked(peer); h.member == peer && own != nil && own.last().id == h.last().id {
 			theirs[i].synced = min(h.synced, own.synced)
