@@ -138,7 +138,7 @@ func fieldNames(typ ast.Expr) (names []string) {
 	return names
 }
 
-func TestAPICheckReportsNewExportedNamesAndStaleExceptions(t *testing.T) {
+func TestLintReportsNewlyExportedNamesAndUnneededAllowlistEntries(t *testing.T) {
 	files := parseSources(t, map[string]string{
 		recordDir + "/a_b.go": `package programs
 			// Old

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestDeprecatedNamesAreInDeprecatedFileAndUnused(t *testing.T) {
+func TestDeprecatedNamesAreUnusedAndDeclaredInASeparateFile(t *testing.T) {
 	for _, problem := range checkDeprecated(ownFiles(t)) {
 		t.Error(problem)
 	}

@@ -12,7 +12,7 @@ import (
 
 // If a JSON log line has a duplicate key, parsers drop one of the values. The keys that the log
 // encoder adds count too.
-func TestLogLinesHaveEachKeyOnce(t *testing.T) {
+func TestNoLogLineHasDuplicateKeys(t *testing.T) {
 	own := logutil.DefaultZapLoggerConfig.EncoderConfig
 	taken := map[string]bool{}
 	for _, key := range []string{own.LevelKey, own.TimeKey, own.NameKey, own.CallerKey, own.MessageKey, own.StacktraceKey} {
