@@ -17,8 +17,8 @@ const (
 	waitBudget   = 50 * time.Millisecond
 	budgetPeriod = time.Second
 	// Syncing a queue waits up to syncTimeout for all queued lines to be written. If that times
-	// out, it drops the ordinary (non-audit) lines except for the newest tailBytes. It then waits
-	// up to syncTimeout again.
+	// out, the queue drops its older lines, and keeps only the newest tailBytes and all audit
+	// lines. The sync then waits up to syncTimeout again.
 	syncTimeout = time.Second
 	tailBytes   = 16 << 10
 )

@@ -72,7 +72,7 @@ func TestHungOutputDoesNotBlockLogging(t *testing.T) {
 	})
 }
 
-func TestSlowLogOutputStillGetsLastLineBeforePanic(t *testing.T) {
+func TestPanicMessageIsWrittenEvenIfLogOutputIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &output{before: func() error { <-time.After(20 * time.Millisecond); return nil }}
 		log, began := newLogger(slow), time.Now()
