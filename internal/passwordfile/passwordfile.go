@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxPasswordBytes is the limit of bcrypt.
+	// maxPasswordBytes is the length of the longest password that bcrypt accepts.
 	maxPasswordBytes = 72
 	maxFileBytes     = 4 << 10
 )
