@@ -54,7 +54,9 @@ func Tables(db *pebble.DB, comparer *pebble.Comparer, compact func() error) erro
 	return compact()
 }
 
-// hidesRows reports whether a table's file holds or deletes rows that can no longer be read.
+// hidesRows reports whether deleted rows may remain on disk because of an sstable. That is the case
+// if the sstable is a virtual part of a larger file, has tombstones, or has rows that were kept
+// only for a Pebble snapshot.
 func hidesRows(t pebble.SSTableInfo) bool {
 	return t.Virtual || t.Properties.NumDeletions > 0 || t.Properties.SnapshotPinnedKeys > 0
 }
