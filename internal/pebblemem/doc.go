@@ -1,7 +1,7 @@
-// Package pebblemem frees memory that a Pebble database keeps without needing it. That is little
-// for one database, but a member has one for each shard.
+// Package pebblemem frees memory that a Pebble database keeps but does not need. The amount is
+// small for one database, but it adds up because a member has one database for each shard.
 //
-// Pebble has no options for this, so the package uses private fields and does what DB.Close would
-// do later. If a field is not as expected in another version of Pebble, the functions do nothing
-// and their tests fail.
+// Pebble has no options for this. The package therefore accesses Pebble's private fields, and frees
+// early what DB.Close would free later. If another version of Pebble changes those fields, the
+// functions do nothing and their tests fail.
 package pebblemem

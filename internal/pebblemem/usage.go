@@ -2,7 +2,9 @@ package pebblemem
 
 import _ "unsafe" // for go:linkname
 
-// bufferCounters has the bytes in use for each of the five purposes in Pebble's package manual.
+// bufferCounters returns how many bytes Pebble's own allocator (its internal package "manual") has
+// in use. The array has one counter for each kind of allocation, such as memtables or block cache
+// data.
 //
 //go:linkname bufferCounters github.com/cockroachdb/pebble/v2/internal/manual.GetMetrics
 func bufferCounters() [5]struct{ inUse uint64 }
