@@ -28,7 +28,8 @@ func Of(ctx context.Context) string {
 	case p.Addr.Network() != gatewayNetwork:
 		return p.Addr.String()
 	}
-	// Only the last value, which the gateway added itself, can be trusted.
+	// Use only the last address in X-Forwarded-For, which the JSON gateway added itself. The
+	// earlier addresses come from the client and cannot be trusted.
 	meta, _ := metadata.FromIncomingContext(ctx)
 	if passed := meta.Get("x-forwarded-for"); len(passed) > 0 {
 		all := passed[len(passed)-1]
@@ -37,8 +38,9 @@ func Of(ctx context.Context) string {
 	return gatewayName
 }
 
-// Administrator is the gRPC auth info of a connection to a tenant that the host cluster has
-// forwarded for its own root user. A client cannot forge it.
+// Administrator is the gRPC auth info of a connection from the host cluster's root user to a
+// tenant. The host cluster attaches it when it forwards such a connection, so a client cannot forge
+// it.
 type Administrator struct{ Caller }
 
 // AuthType implements credentials.AuthInfo.
