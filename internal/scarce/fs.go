@@ -195,8 +195,8 @@ func (c *retryOpenFS) OpenDir(name string) (vfs.File, error) {
 	return again(c, func() (vfs.File, error) { return c.FS.OpenDir(name) })
 }
 
-// ReuseForWrite implements vfs.FS. The first attempt renames the file before it opens it, so a
-// retry must open the new name.
+// ReuseForWrite implements vfs.FS. It retries if no file descriptor is available. The failed
+// attempt has already renamed the file, so a retry must open the file under its new name.
 func (c *retryOpenFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := c.FS.ReuseForWrite(from, to, category)
 	if err == nil || !isCrowded(err) || !c.relief() {

@@ -3,12 +3,13 @@ package scarce
 import "golang.org/x/sys/unix"
 
 const (
-	// minInodes is the number of free inodes below which a disk counts as out of inodes. It is
-	// enough for a flush or a new store. It also keeps the result stable while the member deletes a
-	// few of its own files.
+	// minInodes is the number of free inodes below which a disk counts as out of inodes. That many
+	// inodes are enough for a flush or a new store. The margin also keeps the result from flapping
+	// when the member frees a few inodes by deleting its own files.
 	minInodes = 16
 	// minBlocks is the number of free blocks below which a disk counts as full rather than out of
-	// inodes. Some file systems derive their free inodes from their free blocks.
+	// inodes. The distinction is needed because some file systems derive their free inodes from
+	// their free blocks, so a full disk also reports no free inodes.
 	minBlocks = 256
 )
 
