@@ -26,7 +26,7 @@ func TestQuoteAddsQuotesOnlyWhereNeeded(t *testing.T) {
 	}
 }
 
-func TestShellReadsBackQuotedWords(t *testing.T) {
+func TestQuotedWordsPassThroughShellUnchanged(t *testing.T) {
 	words := []string{"", "''", "two words", "$HOME", "żółw"}
 	for c := rune(1); c < 128; c++ {
 		words = append(words, string(c), "a"+string(c)+"b")
