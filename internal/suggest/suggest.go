@@ -2,7 +2,8 @@ package suggest
 
 import "fmt"
 
-// TenantHeader is the gRPC header in which a tenant sends its name with the member list.
+// TenantHeader is the gRPC response header that carries a tenant's name. A tenant sets it in its
+// response to a MemberList request.
 const TenantHeader = "kvd-tenant"
 
 // Cluster is the cluster that a command is meant for: the name of a tenant, or Host. A tenant's
