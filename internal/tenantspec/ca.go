@@ -8,7 +8,7 @@ import (
 	"fmt"
 )
 
-// maxCABytes limits the certificates in a tenant's record.
+// maxCABytes limits the total size of the client CA certificates that are stored for one tenant.
 const maxCABytes = 8 << 10
 
 // CleanCA validates a PEM bundle of CAs, and returns it without the text between the
@@ -29,7 +29,8 @@ func CleanCA(text []byte) (clean []byte, err error) {
 		}
 		clean = append(clean, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: block.Bytes})...)
 	}
-	// pem.Decode silently skips blocks that it cannot read.
+	// Count the PEM markers to detect unreadable blocks, because pem.Decode silently skips such
+	// blocks.
 	parts := max(bytes.Count(text, []byte("---BEGIN")), bytes.Count(text, []byte("---END")))
 	switch {
 	case blocks == 0 && len(text) > 0:

@@ -21,7 +21,8 @@ import (
 // compared. If a field is nil, applying the definition leaves that property unchanged.
 type Tenant struct {
 	Name string
-	// Port is a number, "true" for any port, or "false".
+	// Port says whether the tenant has its own port: a port number, "true" for any port, or "false"
+	// for none.
 	Port     *string
 	ClientCA *string
 	Limits   *kvdpb.TenantLimits
@@ -58,9 +59,9 @@ func (f limitField) String() string {
 	return fmt.Sprint(*f.value)
 }
 
-// Managed reports whether a tenant's definition may contain the given cluster setting. The excluded
-// settings include all backup settings. Otherwise a new, empty tenant that is created from the same
-// definition would write into the backup of the earlier tenant.
+// Managed reports whether a tenant's definition may contain the given cluster setting. Among the
+// excluded settings are all backup settings. If a definition could contain those, a new, empty
+// tenant that is created from it would write into the backup of the original tenant.
 func Managed(setting string) bool {
 	return setting != "replicas" && setting != "repair" && setting != "raise-level" && !strings.HasPrefix(setting, "backup-")
 }
@@ -78,7 +79,8 @@ func FromStatus(s *kvdpb.TenantStatus) *Tenant {
 	return t
 }
 
-// PortNumber returns the specific port of a definition; 0 if it has none.
+// PortNumber returns the port number that the tenant's definition asks for. It returns 0 if the
+// definition names no specific port.
 func (t *Tenant) PortNumber() uint32 {
 	if t.Port == nil {
 		return 0

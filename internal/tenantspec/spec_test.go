@@ -35,7 +35,7 @@ func parseOne(t *testing.T, text string) *Tenant {
 	return all[0]
 }
 
-func TestTenantDefinitionParsesAlikeFromUTF16CRLFAndJSON(t *testing.T) {
+func TestParseGivesSameTenantRegardlessOfEncodingLineEndingsOrJSON(t *testing.T) {
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(sample, ""), "\x00") + "\x00"
 	for _, text := range []string{
 		sample, utf16, "\ufeff" + strings.ReplaceAll(sample, "\n", "  \r\n"), "---\n# tenants\n" + sample + "---\n",
