@@ -20,7 +20,7 @@ type Cert struct {
 	tls.Certificate
 	// Pool trusts only this certificate.
 	Pool *x509.CertPool
-	// PEM and KeyPEM are the contents of its files.
+	// PEM and KeyPEM are the certificate and its private key in PEM format.
 	PEM, KeyPEM []byte
 }
 
