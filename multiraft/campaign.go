@@ -12,10 +12,10 @@ import (
 // immediately, as in a leadership transfer. That skips the pre-vote, and the other replicas respond
 // even if they have recently heard from a leader.
 //
-// The request to campaign is lost while the replica applies its first entries, and its vote
-// requests are lost until the other replicas run. The campaign is therefore retried with backoff
-// until there is a leader. A campaign that starts before the votes of the previous campaign have
-// arrived discards those votes.
+// The campaign can fail for two reasons. Raft ignores the request to campaign while the replica
+// applies its first entries, and vote requests are lost until the other replicas have started. The
+// campaign is therefore retried until there is a leader. The retries back off, because a new
+// campaign discards the votes that are still on their way for the previous one.
 
 const (
 	campaignPoll       = time.Millisecond
@@ -33,8 +33,8 @@ func (h *Host) Campaign(shard uint64) error {
 	if r == nil {
 		return ErrNotFound
 	}
-	// Load the leader state only once, so that electing and campaign see the same state. Otherwise
-	// an election that began between the two calls would be restarted.
+	// Load the leader state only once, so that r.electing and r.campaign see the same state.
+	// Otherwise r.campaign would restart an election that began between the two calls.
 	l := r.leader.Load()
 	if r.electing(l, 0) {
 		return nil
@@ -42,9 +42,8 @@ func (h *Host) Campaign(shard uint64) error {
 	return r.campaign(l)
 }
 
-// electing reports whether the leader event l shows an election that has just begun, so that its
-// votes may still be in flight. The last argument is a term. Elections in that term or an earlier
-// one are ignored.
+// electing reports whether the leader event l shows an election that began so recently that its
+// votes may still be arriving. Only elections in a term higher than the last argument count.
 func (r *replica) electing(l *leadership, after uint64) bool {
 	return l != nil && l.Leader == 0 && l.Term > after && time.Since(l.at) < r.host.cfg.Election/votesTimeoutDivisor
 }

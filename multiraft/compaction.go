@@ -18,17 +18,17 @@ import (
 // At startup, a replica reads its log from the last snapshot on, although its state machine already
 // contains most of those entries. One step worker does that for all replicas, one after another.
 // Config.SnapshotEntries does not limit this work, because one entry can hold hundreds of writes.
-// So when all logs together have grown by Config.SnapshotBytes, the replica with the largest share
+// So when all logs together have grown by Config.SnapshotBytes, the replica with the largest log
 // takes a snapshot. A snapshot costs several syncs, so logs below minCompactBytes are left alone.
 //
 // A snapshot also flushes the replica's store, and small flushes of large values are expensive (see
-// BenchmarkGrow in package mvcc). Puts must not slow down as a store grows to dozens of shards. A
-// log of large entries may therefore always reach the size that it would have with nine shards,
-// within a higher total limit.
+// BenchmarkGrow in package mvcc). With dozens of shards, the shared limit would keep each log
+// small, so such flushes would slow down puts. A log of large entries may therefore always grow to
+// a ninth of Config.SnapshotBytes, as long as all logs together stay within a higher total limit.
 //
-// The entries retained for lagging followers are limited in bytes too, because
-// Config.CompactionOverhead large entries can take a gigabyte. A follower that is further behind
-// gets a snapshot.
+// The entries retained for lagging followers are limited in bytes too. Config.CompactionOverhead
+// limits only their number, and that many large entries can take a gigabyte. A follower that is
+// further behind gets a snapshot.
 
 const (
 	// The log entries that all replicas together retain for lagging followers are limited to

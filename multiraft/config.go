@@ -71,9 +71,9 @@ type Config struct {
 	DeploymentID uint64
 	// Mesh is the peer network that carries the Raft messages. It must not be started yet.
 	Mesh *peer.Mesh
-	// Heartbeat and Election are etcd's intervals (100 ms and 1 s when zero), in whole
-	// milliseconds. A replica campaigns after a random time of one to two election timeouts without
-	// a heartbeat.
+	// Heartbeat is the heartbeat interval and Election is the election timeout, as in etcd. Both
+	// are given in whole milliseconds. Zero means 100 ms for Heartbeat and 1 s for Election. A
+	// replica campaigns after a random time of one to two election timeouts without a heartbeat.
 	Heartbeat, Election time.Duration
 	// PreVote enables raft's pre-vote phase. Fast failover and quiescence require it.
 	PreVote bool
@@ -90,10 +90,10 @@ type Config struct {
 	// again. Zero means 32 MiB. Regardless of the limit, each replica's log may grow to 1 MiB, or
 	// more if its entries are large (see compaction.go).
 	SnapshotBytes int64
-	// Home returns the ID of the member that hosts a replica, which never changes. It returns 0 for
-	// a replica that does not exist yet, and that replica's messages are dropped. If Home is nil or
-	// returns known == false, the first member that sends a message from the replica is taken to be
-	// its host.
+	// Home returns the ID of the member that hosts a replica. A replica never moves to another
+	// member. Home returns 0 for a replica that does not exist yet, and that replica's messages are
+	// dropped. If Home is nil or returns known == false, the first member that sends a message from
+	// the replica is taken to be its host.
 	Home func(shard, replica uint64) (member uint64, known bool)
 	// OnLeader is called when the leader or term of a local replica changes, one call at a time and
 	// in order. If a shard has several events while a call is running, only the newest is
@@ -101,9 +101,12 @@ type Config struct {
 	OnLeader func(LeaderEvent)
 	// OnReplica is called for replica events, one call at a time and in order. It must not block.
 	OnReplica func(ReplicaEvent)
-	// OnFatal is called when a state machine fails, after the error was logged. The process then
-	// exits, because a replica that cannot apply an entry must not continue. OnFatal is also called
-	// if the log lacks acknowledged entries, and must then stop the member.
+	// OnFatal is called in two cases:
+	//
+	//   - A state machine has failed. The error has already been logged. The process then exits,
+	//     because a replica that cannot apply an entry must not continue.
+	//   - The Raft log lacks entries that this member has acknowledged. OnFatal must then stop the
+	//     member.
 	OnFatal func(error)
 	// FS is the file system of the Raft log. Nil means the operating system's file system. The
 	// callback Room is called before each snapshot, and blocks until the disk has space for small

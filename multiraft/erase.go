@@ -39,8 +39,9 @@ func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) er
 			return ctx.Err()
 		}
 	}
-	// Delete the entries from the log store now. Dragonboat would delete them only a moment later,
-	// and after a restart it does not delete the entries that precede its snapshot.
+	// Delete the entries from the log store now, instead of leaving that to Dragonboat. Dragonboat
+	// deletes them only a moment later. And after a restart, it does not delete the entries that
+	// precede its snapshot at all.
 	return logs.RemoveEntriesTo(shard, r.id, index)
 }
 

@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// Errors of a Host. Every error that Propose returns, as opposed to one in an Outcome, means that
-// nothing was appended to any log.
+// Errors of a Host. If Propose itself returns an error, nothing was appended to any log. That
+// guarantee does not apply to an error in the proposal's Outcome.
 var (
 	// ErrNotLeader means that the local replica is not the raft leader.
 	ErrNotLeader = errors.New("multiraft: the local replica is not the raft leader")

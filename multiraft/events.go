@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/internal/notify"
 )
 
-// dispatcher delivers Dragonboat's events on its own goroutine, because Dragonboat's single event
-// goroutine must never block. It keeps one leader event per shard, so the number of replicas bounds
-// the queue. Replica events are rare.
+// dispatcher delivers Dragonboat's events to the callbacks on a separate goroutine, because
+// Dragonboat's single event goroutine must never block. Its queue stays small: it keeps only the
+// newest leader event of each shard, and replica events are rare.
 type dispatcher struct {
 	// update is called synchronously with each leader event, before the event is queued. If it
 	// returns false, the event is dropped.

@@ -184,9 +184,9 @@ func (f *failover) orphans(member uint64) []orphan {
 	for i := range info.ShardInfoList {
 		g := &info.ShardInfoList[i]
 		leader, term, known := f.h.Leader(g.ShardID)
-		// Skip the group unless the local replica votes and the leader is on the unreachable
-		// member. A replica that is joining, or was removed, is missing from the membership that it
-		// has applied.
+		// Skip the group unless the local replica is a voter and the leader is on the unreachable
+		// member. A replica that is still joining, or was removed, does not find itself in
+		// g.Replicas, which is the membership that it has applied.
 		if _, votes := g.Replicas[g.ReplicaID]; !votes || !known || g.Replicas[leader] != gone {
 			continue
 		}

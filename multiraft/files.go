@@ -30,11 +30,13 @@ const (
 )
 
 // retryingFS is the file system for Dragonboat's own files: snapshot records, flag files and their
-// directories. Dragonboat panics on almost any file error, so an operation that fails for lack of
-// disk space or file descriptors waits and is retried. Other errors are returned unchanged.
+// directories. Dragonboat panics on almost any file error. So if an operation fails for lack of
+// disk space or file descriptors, retryingFS waits and retries it. Other errors are returned
+// unchanged.
 //
-// A snapshot that is being received does not wait, because the partial file may be what fills the
-// disk. Dragonboat deletes it, takeChunk rejects the stream, and the leader sends it again.
+// Operations on a snapshot that is being received are not retried, because the partial file may be
+// what fills the disk. Instead, Dragonboat deletes the file, the transport rejects the stream
+// (takeChunk), and the leader sends the snapshot again.
 type retryingFS struct {
 	vfs.FS
 	host *Host
@@ -144,8 +146,9 @@ func (f *retryingFS) Remove(name string) error {
 }
 
 // RemoveAll implements vfs.FS. Dragonboat calls it to remove a canceled snapshot, and cannot handle
-// a "snapshot canceled" error at that point. f.retry may return that error for the directory of an
-// unfinished snapshot, so RemoveAll gives it the parent directory as the path.
+// a "snapshot canceled" error from that call. f.retry may return that error if its path is the
+// directory of an unfinished snapshot. To avoid that, RemoveAll passes the parent directory to
+// f.retry.
 func (f *retryingFS) RemoveAll(name string) error {
 	return f.retry(filepath.Dir(name), func() error { return f.FS.RemoveAll(name) })
 }

@@ -81,7 +81,7 @@ func (f *faultyFile) Sync() error {
 
 // Each operation on Dragonboat's files fails on its first attempt. The replica must still start,
 // take snapshots, receive one, restart from it and be removed.
-func TestSnapshotFilesSurviveAFullDisk(t *testing.T) {
+func TestOperationsOnSnapshotFilesAreRetriedWhenDiskIsFull(t *testing.T) {
 	type operation struct{ op, path string }
 	var mu sync.Mutex
 	var armed atomic.Bool
@@ -187,7 +187,7 @@ func TestCloseCancelsASnapshotThatWaitsForSpace(t *testing.T) {
 	}
 }
 
-func TestUnretriableDiskFullErrorIsReturnedAtStartupAndFatalLater(t *testing.T) {
+func TestPermanentlyFullDiskFailsStartupOrExitsRunningProcess(t *testing.T) {
 	var cause, fatal error
 	h := &Host{cfg: Config{AwaitSpace: func() bool { return false }}, end: func(err error) { fatal = err }}
 	files := &retryingFS{FS: &faultyFS{FS: vfs.Default, fault: func(string, string) error { return cause }}, host: h}

@@ -7,10 +7,11 @@ import (
 )
 
 // Flusher is a StateMachine that can make its state durable without blocking Apply. The host calls
-// Flush every few minutes, and shortly before Sync, which blocks Apply.
+// Flush every few minutes. It also calls Flush shortly before Sync, so that Sync, which does block
+// Apply, has little left to write.
 type Flusher interface {
-	// Flush may be called at any time after Open, even after Close. If it fails, Sync must fail
-	// too.
+	// Flush makes the applied state durable. It may be called at any time after Open, even after
+	// Close. It returns no error, so if it fails, Sync must fail too.
 	Flush()
 }
 

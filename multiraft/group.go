@@ -92,8 +92,8 @@ func (g *group) has(address string) bool {
 }
 
 // alone returns the membership changes that make the given replica the only replica of the group.
-// The changes are valid for any membership, so they are correct even if this replay has computed a
-// different membership than Dragonboat.
+// The changes are valid for any membership. They therefore work even if the membership that g has
+// computed from the log differs from Dragonboat's.
 func (g *group) alone(replica uint64) []raftpb.ConfigChange {
 	var changes []raftpb.ConfigChange
 	if address, follows := g.nonVoting[replica]; follows {

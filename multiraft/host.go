@@ -62,7 +62,8 @@ type Host struct {
 	stamp stamp
 }
 
-// NewHost opens the directory and starts the engine. Call it before the mesh is started.
+// NewHost opens the directory cfg.Dir and starts Dragonboat. Call it before the peer network
+// (cfg.Mesh) is started.
 func NewHost(cfg Config) (h *Host, err error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -116,8 +117,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 }
 
 func (h *Host) nodeHostConfig(files config.IFS) config.NodeHostConfig {
-	// kvd's log store has its own configuration. This one only tells Dragonboat that the log is a
-	// single database.
+	// This LogDB configuration only tells Dragonboat that the Raft log is a single database. kvd's
+	// log store does not use it, and has its own configuration.
 	logs := config.GetTinyMemLogDBConfig()
 	logs.Shards = 1
 	return config.NodeHostConfig{
@@ -155,7 +156,8 @@ func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, engine *i
 		return nil, nil, fmt.Errorf("multiraft: opening the raft log: %w", err)
 	}
 	if nh == nil {
-		// Dragonboat has recovered from a panic that was not an error, and has logged it.
+		// Dragonboat returns neither a node host nor an error if it has recovered from a panic
+		// whose value was not an error. It has already logged that panic.
 		return nil, nil, errors.New("multiraft: opening the raft log failed")
 	}
 	return nh, engine, nil

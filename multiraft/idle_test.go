@@ -9,7 +9,7 @@ import (
 
 // Idle groups, whose heartbeats are mostly withheld, still elect new leaders when their leader's
 // member stops.
-func TestIdleGroupsElectNewLeaderWhenLeadersMemberStops(t *testing.T) {
+func TestIdleGroupsFailOverWhenTheMemberHostingTheirLeaderStops(t *testing.T) {
 	const groups = 30
 	c := newTestCluster(t, 3, nil)
 	for shard := uint64(1); shard <= groups; shard++ {

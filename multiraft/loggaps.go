@@ -68,8 +68,8 @@ func lastTerm(store *logstore.Store, shard, replica, last uint64) (uint64, error
 // list of sessions.
 const emptySnapshotBytes = 1024 + 64
 
-// checkNoGap returns ErrGap unless a replica's log and snapshot contain everything after an index.
-// Dragonboat would panic on a gap.
+// checkNoGap returns ErrGap if any entry after the given index is missing from both a replica's log
+// and its snapshot. Dragonboat would panic on such a gap.
 func (h *Host) checkNoGap(shard, replica, index uint64) error {
 	logs := h.logs.Load()
 	if logs == nil {
@@ -83,9 +83,9 @@ func (h *Host) checkNoGap(shard, replica, index uint64) error {
 		return nil
 	}
 	if !ss.Dummy {
-		// The snapshot was received from another replica. Such a snapshot's file is emptied once it
-		// has been installed. If the file still has data, installing it will supply the state that
-		// the log lacks.
+		// The snapshot was received from another replica. The file of such a snapshot is emptied
+		// once the snapshot has been installed. So a file that still has data has yet to be
+		// installed, and will supply the state that the log lacks.
 		info, err := os.Stat(h.snapshotPath(ss.Filepath))
 		if err == nil && info.Size() > emptySnapshotBytes {
 			return nil

@@ -11,7 +11,7 @@ import (
 
 // With UnsafeNoFsync, a group continues even if every replica's log has lost a different number of
 // applied entries.
-func TestNoFsyncRecoversFromLostLogTail(t *testing.T) {
+func TestGroupRecoversFromLosingEndOfLogWhenFsyncIsDisabled(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.UnsafeNoFsync = true })
 	c.group(1, 3)
 	var want []string

@@ -108,9 +108,9 @@ var ErrUnrecovered = errors.New("multiraft: the replica has not installed the sn
 // Commands calls fn, in order, with every command in a replica's log that follows the given applied
 // index, whether the command is committed or not. fn may retain the bytes.
 //
-// There may be a gap between the applied index and the start of the log although no command is
-// lost. The state machine's applied index advances only with commands, but a snapshot also covers
-// the entries of elections and membership changes.
+// The log may begin later than directly after the applied index, even though no command is lost.
+// The reason is that only commands advance the state machine's applied index. The entries of
+// elections and membership changes do not, but a snapshot removes them from the log too.
 func (l *Logs) Commands(shard, replica, applied uint64, fn func(cmd []byte) error) error {
 	snapshot, err := l.store.GetSnapshot(shard, replica)
 	if err != nil {
@@ -123,8 +123,8 @@ func (l *Logs) Commands(shard, replica, applied uint64, fn func(cmd []byte) erro
 	return l.commandsAfter(shard, replica, max(applied, snapshot.Index), fn)
 }
 
-// Retained is like Commands, but begins after the log's last snapshot. It therefore includes
-// commands that the state machine has applied.
+// Retained calls fn with every command that follows the last snapshot in a replica's log. Unlike
+// Commands, it includes the commands that the state machine has already applied.
 func (l *Logs) Retained(shard, replica uint64, fn func(cmd []byte) error) error {
 	snapshot, err := l.store.GetSnapshot(shard, replica)
 	if err != nil {

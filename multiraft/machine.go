@@ -30,9 +30,9 @@ type Entry struct {
 // unknown outcome, reads fail with ErrBroken, and the log keeps the entries that the state machine
 // has not made durable.
 type StateMachine interface {
-	// Open returns the index of the last applied entry. It must be 0 on a replica's first start,
-	// even if the state machine already holds data, and never below the index at the last Sync.
-	// Open may return ErrStopped when stop is closed.
+	// Open returns the index of the last applied entry. On a replica's first start, the index must
+	// be 0, even if the state machine already holds data. Later, it must never be below the index
+	// that was applied at the last Sync. Open may return ErrStopped when stop is closed.
 	Open(stop <-chan struct{}) (applied uint64, err error)
 	// Apply applies entries in index order. The slice is reused. A call that blocks delays every
 	// shard that shares the worker.
@@ -76,8 +76,8 @@ func (m *machine) explain(doing string, err error) error {
 
 func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	if m.r.broken.Load() {
-		// The state machine is not opened, but Dragonboat requires an applied index that covers the
-		// last snapshot.
+		// Do not open a broken state machine. Dragonboat still requires an applied index that is
+		// not below the last snapshot, so return the index that the snapshot has recorded.
 		ss, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
 		if err != nil {
 			return 0, m.fail("open", err)
@@ -194,11 +194,12 @@ func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 	case err == nil:
 		return nil
 	case sink.err != nil:
-		// The stream failed. Report its error, because the state machine may not have preserved it.
+		// Writing to the snapshot stream failed. Report the stream's own error, because the error
+		// that the state machine returned may not wrap it.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStreaming, sink.err)
 	case errors.Is(err, ErrStopped), errors.Is(err, ErrBroken):
-		// Cancel only this snapshot, and keep the replica running. That applies to ErrBroken too,
-		// because Apply may still work although part of the state is unreadable.
+		// Cancel only this snapshot, and keep the replica running. Do that for ErrBroken too: part
+		// of the state is unreadable, but Apply may still work.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
 	return m.fail("save a snapshot", err)

@@ -14,7 +14,7 @@ import (
 // ConfigChangeID, to prove that it is based on this membership.
 type Membership struct {
 	ConfigChangeID uint64
-	// Voters and NonVoting map replicas to members.
+	// Voters and NonVoting map each replica's ID to the ID of the member that hosts the replica.
 	Voters, NonVoting map[uint64]uint64
 	// Removed holds the IDs of removed replicas, which can never be used again.
 	Removed map[uint64]struct{}
@@ -112,8 +112,8 @@ func members(addresses map[uint64]string) (map[uint64]uint64, error) {
 }
 
 // AddReplica adds a voting replica, or promotes a non-voting one. configChangeID comes from
-// Membership. ErrRejected means that it is outdated or that the change is invalid. After any other
-// error, the change may have been applied.
+// Membership. ErrRejected means that configChangeID is outdated or that the change is invalid.
+// After any other error, the change may have been applied.
 func (h *Host) AddReplica(ctx context.Context, shard, replica, member, configChangeID uint64) error {
 	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestAddReplica(ctx, shard, replica, address(member), configChangeID)
@@ -135,9 +135,12 @@ func (h *Host) RemoveReplica(ctx context.Context, shard, replica, configChangeID
 	})
 }
 
-// RequestSnapshot makes the local replica take a snapshot, which syncs its state machine, and
-// truncate its log. The log keeps overhead entries if override is set, and otherwise
-// Config.CompactionOverhead. ErrRejected means that nothing has changed since the last snapshot.
+// RequestSnapshot makes the local replica take a snapshot and then truncate its log. Taking the
+// snapshot syncs the state machine. It returns ErrRejected if nothing has changed since the last
+// snapshot.
+//
+// By default, the log keeps Config.CompactionOverhead entries from before the snapshot. If the
+// argument override is true, the argument overhead replaces that number.
 func (h *Host) RequestSnapshot(ctx context.Context, shard uint64, override bool, overhead uint64) error {
 	return h.await(ctx, func(ctx context.Context) error {
 		option := dragonboat.SnapshotOption{OverrideCompactionOverhead: override, CompactionOverhead: overhead}

@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/internal/invariants"
 )
 
-// proposeTimeout is the time after which a proposal that was lost in a leader change fails. Callers
-// should react to the leader event instead, which arrives much earlier.
+// proposeTimeout is the time after which a proposal fails if it was lost in a leader change.
+// Callers should not wait that long. They should react to the LeaderEvent, which arrives much
+// earlier.
 const proposeTimeout = 30 * time.Second
 
 // OutcomeKind classifies the result of a proposal.
@@ -57,8 +58,8 @@ type Signal = dragonboat.RequestResult
 type Proposal struct {
 	rs *dragonboat.RequestState
 	r  *replica
-	// released detects the use of a Proposal after its outcome was taken. It is nil unless
-	// assertions are enabled.
+	// released is set once Outcome or Wait has returned the Proposal's result, so that an assertion
+	// can catch any later use. It is nil unless assertions are enabled.
 	released *bool
 }
 
@@ -68,8 +69,8 @@ func (p Proposal) checkNotReleased() {
 	}
 }
 
-// Done returns the channel on which exactly one Signal arrives, unless Outcome or Wait already took
-// it.
+// Done returns the channel that delivers the proposal's result, as exactly one Signal. The channel
+// delivers nothing if Outcome or Wait has already taken the result.
 func (p Proposal) Done() <-chan Signal {
 	p.checkNotReleased()
 	return p.rs.AppliedC()
@@ -122,11 +123,13 @@ func outcome(s *Signal) Outcome {
 	return Outcome{Kind: Unknown, Err: ErrTimeout}
 }
 
-// Propose appends a command to the shard's log if the local replica is the raft leader, and returns
-// immediately. The caller may reuse cmd. Every error means that the command was not appended. A
-// replica that loses leadership at that moment forwards the command to its successor, and the
-// outcome may then stay unknown for a long time, so a command must be harmless if it applies late.
-// Proposals from one goroutine keep their order.
+// Propose appends a command to the shard's log if the local replica is the Raft leader. It returns
+// without waiting for the outcome. Every error means that the command was not appended. The caller
+// may reuse cmd. Proposals from one goroutine keep their order.
+//
+// If the replica loses leadership during the call, it forwards the command to the new leader. The
+// outcome may then stay unknown for a long time. A command must therefore be harmless if it is
+// applied late.
 func (h *Host) Propose(shard uint64, cmd []byte) (Proposal, error) {
 	r := h.replica(shard)
 	if r == nil {
@@ -167,8 +170,9 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, defaultTimeout)
 }
 
-// timeout converts a context's deadline for Dragonboat, which counts whole ticks and rejects zero.
-// The result never expires before the context.
+// timeout converts a context's deadline into a timeout for Dragonboat. Dragonboat counts whole
+// ticks and rejects a timeout of zero, so the result includes three extra ticks. The timeout thus
+// never expires before the context.
 func (h *Host) timeout(ctx context.Context) time.Duration {
 	deadline, _ := ctx.Deadline()
 	return max(time.Until(deadline), 0) + 3*h.cfg.tick()

@@ -12,7 +12,7 @@ import (
 
 // Raft drops proposals while leadership moves back and forth. Even so, the last command of each
 // ProposeAfter call must be applied directly after the commands that precede it in the call.
-func TestProposeAfterKeepsCommandsTogetherDuringLeaderChanges(t *testing.T) {
+func TestCommandsProposedTogetherStayAdjacentDuringLeaderChanges(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	var proposers sync.WaitGroup
@@ -61,7 +61,7 @@ func waitBriefly(t *testing.T, p Proposal, err error) {
 
 // ProposeAfter relies on Dragonboat taking proposals from their queue only under the lock that
 // BetweenSteps holds.
-func TestReplicaProcessesNoProposalWhileBetweenStepsCallbackRuns(t *testing.T) {
+func TestProposalIsNotAppliedWhileRaftProcessingOfReplicaIsPaused(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	c.group(1, 1)
 	n := c.propose(1, "first")

@@ -51,8 +51,8 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 	}
 	select {
 	case s := <-rs.AppliedC():
-		// Dragonboat completes the request when its applied index has reached the read index, see
-		// its request.go, pendingReadIndex.applied.
+		// Dragonboat completes a ReadIndex request once the replica's applied index has reached the
+		// read index (see pendingReadIndex.applied in Dragonboat's request.go).
 		done := s.Completed()
 		o := outcome(&s)
 		rs.Release()
@@ -70,7 +70,8 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 	}
 }
 
-// broadcast wakes all waiters. Only the first wait after a signal costs more than an atomic load.
+// broadcast lets goroutines wait for a signal, which wakes all of them. Waiting is cheap: the first
+// wait after a signal allocates a channel, and later waits need only an atomic load.
 type broadcast struct{ c atomic.Pointer[chan struct{}] }
 
 // wait returns a channel that the next signal closes.

@@ -26,11 +26,11 @@ import (
 // ReplicaConfig configures a replica for StartReplica.
 type ReplicaConfig struct {
 	Shard, Replica uint64
-	// Initial maps the group's initial replicas to their members. Each of them must pass the same
-	// map on its first start. Later starts ignore it.
+	// Initial maps the IDs of the group's initial replicas to the IDs of their members. Each
+	// initial replica must be given the same map at its first start. Later starts ignore it.
 	Initial map[uint64]uint64
-	// Join is set when a replica that was added to a running group starts for the first time;
-	// ignored afterwards.
+	// Join must be set at the first start of a replica that was added to a running group. Later
+	// starts ignore it.
 	Join bool
 	// NonVoting must be set together with Join if the replica was added as non-voting. That applies
 	// even if the replica was promoted before its first start. The Host stores the flag on disk, so
@@ -43,7 +43,8 @@ type ReplicaConfig struct {
 	// StartReplica then fails with ErrGap if the log lacks any of the entries after that index.
 	Contains *uint64
 	// Broken is set for a replica whose log is intact but whose state machine cannot be opened. The
-	// replica votes and acknowledges, but calls only Close on the state machine. See StateMachine.
+	// replica still votes and acknowledges entries, but Close is the only method that it calls on
+	// the state machine. See StateMachine.
 	Broken bool
 	// Unattended, if not nil, reports whether no client of the group is connected to this member.
 	// An idle group without clients may sleep, which means that it gets almost no ticks. The
@@ -63,7 +64,8 @@ type replica struct {
 	filters    filter.Replica
 	// arriving counts the messages that are being added to the replica's queue.
 	arriving atomic.Int64
-	// restarted is set for a tenant's replica that has run here before. See restart.go.
+	// restarted is set for a tenant's replica that has run on this member before. Dragonboat's
+	// workers are notified of such replicas in batches, which speeds up a restart (see restart.go).
 	restarted bool
 	// leading is set while this replica is the leader and accepts proposals. leader holds the last
 	// leader event.
@@ -179,7 +181,8 @@ func (h *Host) start(
 	rc ReplicaConfig, r *replica, initial map[uint64]dragonboat.Target, join, nonVoting bool, create func() StateMachine,
 ) (err error) {
 	defer func() {
-		// Dragonboat panics on errors of the log store, which no replica can survive.
+		// Convert a panic into a fatal error. Dragonboat panics if the log store fails, and no
+		// replica can run without the log store.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("multiraft: starting replica %d of shard %d: %v", rc.Replica, rc.Shard, p)
 			h.log.Error("raft log failed", zap.Error(err))
@@ -293,8 +296,9 @@ func (h *Host) awaitWorkers(ctx context.Context, r *replica) error {
 	rs, err := h.nh.ReadIndex(r.shard, h.cfg.tick())
 	h.leave()
 	if err != nil {
-		// There is no need to wait. Either the replica is already stopping, or its read queue is
-		// full, in which case the step worker knows the replica.
+		// The ReadIndex request failed, so there is no need to wait for the step worker. Either the
+		// replica is already stopping, or its read queue is full. A full queue means that the step
+		// worker has already discovered the replica.
 		return nil
 	}
 	select {

@@ -7,11 +7,13 @@ import (
 	"github.com/kvd-io/kvd/internal/backoff"
 )
 
-// After a restart, a host starts thousands of tenants' replicas. Two measures keep that short.
+// After a restart, a host may have to start thousands of tenants' replicas. This file speeds up
+// that startup in two ways:
 //
-//   - Dragonboat's workers learn of the replicas in batches, at the next tick.
-//   - The previous leader of a group campaigns immediately, so few leaders have to move afterward.
-//     That does not disturb a live leader, for the reasons in failover.go.
+//   - Dragonboat's workers are notified of the started replicas in batches, at the next Raft tick.
+//   - The previous leader of a group campaigns immediately, so that few leaderships have to be
+//     transferred afterward. It requests pre-votes first, so it does not depose a live leader (see
+//     failover.go).
 
 // restartQueue holds the restarted replicas that have not been announced to Dragonboat's workers
 // yet.

@@ -26,8 +26,9 @@ type Stats struct {
 	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed the calls that failed.
 	// ReadIndexesRepeated counts the internal retries of those calls.
 	ReadIndexes, ReadIndexesFailed, ReadIndexesRepeated uint64
-	// Withheld counts the heartbeats of idle groups that were not sent. Repeated counts the
-	// heartbeats and responses that were generated locally for stalled or reconnected members.
+	// Withheld counts the heartbeats that were not sent because their Raft groups were idle.
+	// Repeated counts the heartbeats and heartbeat responses that this member generated for its own
+	// replicas, on behalf of a member that had stalled or reconnected.
 	Withheld, Repeated uint64
 	// Deferred counts the incoming appends whose entries were dropped, because the local followers
 	// already held too many unapplied entries. The leader sends such entries again.
@@ -63,7 +64,8 @@ func (h *Host) Stats() Stats {
 		Withheld: h.filters.Withheld.Load(), Repeated: h.filters.Injected.Load(), Deferred: h.filters.Deferred.Load(),
 		Restoring: c.restoring.Load(), Restored: c.restored.Load(),
 	}
-	// Read settled before proposed, so that Pending cannot underflow.
+	// Load c.settled (the number of finished proposals) before c.proposed, so that their difference
+	// cannot be negative.
 	settled := c.settled.Load()
 	s.Proposed = c.proposed.Load()
 	s.Pending = s.Proposed - settled

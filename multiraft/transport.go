@@ -33,8 +33,9 @@ type transport struct {
 	injector sync.WaitGroup
 	stop     chan struct{}
 
-	// gate is read-locked during each call of the handlers messages and chunks, because Dragonboat
-	// releases the resources of those handlers once the transport is closed.
+	// The lock gate is read-locked during each call of Dragonboat's handlers t.messages and
+	// t.chunks. It keeps the transport from closing during such a call, because Dragonboat releases
+	// the handlers' resources once the transport is closed.
 	gate struct {
 		sync.RWMutex
 		closed bool
@@ -142,10 +143,9 @@ func (t *transport) closed() bool {
 	return t.gate.closed
 }
 
-// GetConnection implements raftio.ITransport. Neither GetConnection nor a later send returns an
-// error just because the member is not connected. After such an error, Dragonboat would drop all
-// messages to the member for 0.5 to 1.5 seconds, so a restarted member would accept clients before
-// its replicas could catch up.
+// GetConnection implements raftio.ITransport. It succeeds even if the member is not connected, and
+// so do later sends. An error would make Dragonboat drop all messages to the member for 0.5 to 1.5
+// seconds. A restarted member would then accept clients before its replicas could catch up.
 func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
 	to, err := t.member(target)
 	if err != nil {
@@ -177,8 +177,9 @@ func (t *transport) member(target string) (uint64, error) {
 	return to, nil
 }
 
-// connection sends the messages of a subset of the shards to one member. All connections to a
-// member share its raft channel. Dragonboat uses a connection from one goroutine at a time.
+// connection is one of Dragonboat's logical connections to a member, and sends the messages of some
+// of the shards. All logical connections to a member share one network connection
+// (peer.ChannelRaft). Dragonboat uses a connection from one goroutine at a time.
 type connection struct {
 	t       *transport
 	to      uint64
@@ -222,8 +223,9 @@ func (t *transport) receive(from uint64, frame []byte) {
 	if len(in.Messages) == 0 {
 		return
 	}
-	// Set the source address only if the batch has a new sender. If the address is set, Dragonboat
-	// updates its address registry for each message of the batch.
+	// Set the source address only if the batch has the first message from some remote replica.
+	// Setting it always would be wasteful, because Dragonboat then updates its address registry for
+	// each message of the batch.
 	batch.Requests, batch.SourceAddress = in.Messages, ""
 	if in.NewSender {
 		batch.SourceAddress = address(from)
@@ -238,9 +240,11 @@ func (t *transport) inject(all ...raftpb.Message) error {
 	return t.deliver(raftpb.MessageBatch{DeploymentId: t.h.cfg.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
 }
 
-// deliver passes messages to Dragonboat, and drops them if Dragonboat panics. Its address registry
-// panics if it sees one replica on two members. That can happen only if a member has falsely sent
-// messages for a replica before the Raft log named the replica's real member.
+// deliver passes messages to Dragonboat, and drops them if Dragonboat panics.
+//
+// Dragonboat panics if messages of one replica come from two different members. That can happen
+// only if a wrong member has sent messages in the replica's name, before the Raft log recorded
+// which member really hosts the replica.
 func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
