@@ -106,15 +106,18 @@ func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
 	return e.Wake
 }
 
-// noShard is the ID of a Raft group that does not exist. A Dragonboat worker that wakes up with an
-// empty list of ready groups scans all its groups. That happens constantly under load, and takes 20
-// ms for 2,000 groups. Adding noShard to the list in each iteration prevents the scan.
+// noShard is a dummy Raft group ID that keeps Dragonboat's workers from scanning all their groups.
+// A worker does such a scan whenever it wakes up with an empty list of ready groups. That happens
+// constantly under load, and each scan takes 20 ms for 2,000 groups. kvd therefore adds noShard to
+// the list in each iteration of the worker's loop, so that the list is never empty.
 const noShard = 0
 
-// Stepping keeps a step worker from scanning all its groups at its next wakeup (see noShard). Each
-// step worker must call it in every iteration of its loop. Workers are numbered from 1.
+// Stepping adds a dummy group (noShard) to a step worker's list of ready groups. If the list were
+// empty at the next wakeup, the worker would scan all its groups, which is slow. Each step worker
+// must call Stepping in every iteration of its loop. Workers are numbered from 1.
 func (e *Engine) Stepping(worker uint64) { setShardReady(e.steps[worker-1], noShard) }
 
-// Applying keeps the replica's apply worker from scanning all its groups at its next wakeup (see
-// noShard). The worker calls it when it applies the replica's entries.
+// Applying adds a dummy group (noShard) to the ready list of the replica's apply worker. If the
+// list were empty at the next wakeup, the worker would scan all its groups, which is slow. The
+// worker calls Applying when it applies the replica's entries.
 func (r *Replica) Applying() { setShardReady(r.applies, noShard) }

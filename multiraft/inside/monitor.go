@@ -6,10 +6,13 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Dragonboat's monitor goroutine stops the replicas that have applied their own removal. The
-// monitor lists all replicas whenever one starts or stops. If it runs late, it mistakes a restarted
-// replica for its predecessor and silently stops it. Open therefore leaves the monitor blocked with
-// an empty list, and kvd's handler of the NodeDeleted event must stop the replica instead.
+// This file disables Dragonboat's monitor goroutine, whose job is to stop the replicas that have
+// applied their own removal. The monitor has two problems. It lists all replicas whenever one
+// starts or stops. And if it runs late, it mistakes a restarted replica for the stopped one, and
+// silently stops the new replica.
+//
+// Open therefore leaves the monitor blocked forever, with no replicas to watch. kvd's handler of
+// the NodeDeleted event must stop a removed replica instead.
 
 // dismissMonitor disables Dragonboat's monitor goroutine by removing the channel that wakes it.
 func dismissMonitor(nh *dragonboat.NodeHost) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 )
 
-// startTimeout limits the wait for a goroutine to start.
+// startTimeout limits how long Open waits for Dragonboat's tick and monitor goroutines to start.
 const startTimeout = time.Minute
 
 // Open creates a Dragonboat node host whose own tick and monitor goroutines are disabled. Its
@@ -64,8 +64,9 @@ func awaitParked(before map[string]bool) error {
 	return fmt.Errorf("%w: its clock and its monitor were not found", errOtherVersion)
 }
 
-// store is hidden from the race detector, which cannot see the ordering that awaitParked
-// establishes.
+// store assigns v to *to without the race detector seeing the write. It is used for fields that
+// Dragonboat's goroutines have read earlier. awaitParked ensures that those reads have finished,
+// but the race detector cannot see that ordering and would report a race.
 //
 //go:norace
 //go:noinline

@@ -22,10 +22,13 @@ type Replica struct {
 	// Messages, Proposals and Reads queue the input for the replica's next step. If a queue is
 	// full, a message is dropped and later resent by raft, and a proposal or read is rejected.
 	Messages, Proposals, Reads Queue
-	// Asleep counts the Raft ticks that the replica skipped while its idle group was asleep.
-	// [Engine.Tick] subtracts this count from the tick number, so that the time asleep does not
-	// count toward request timeouts. Dragonboat measures a timeout from the last delivered tick, so
-	// a new request would otherwise expire at the first tick after the sleep.
+	// Asleep counts the Raft ticks that the replica has skipped because its idle group was asleep.
+	// [Engine.Tick] subtracts this count from the tick number, so that the skipped ticks do not
+	// count toward request timeouts.
+	//
+	// Dragonboat measures a request's timeout from the last tick that the replica received. Without
+	// the subtraction, a request made during the sleep would expire at the first tick after the
+	// sleep.
 	Asleep atomic.Uint64
 
 	pending pendingReads

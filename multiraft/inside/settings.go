@@ -7,13 +7,13 @@ import (
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
 )
 
-// Dragonboat sizes its queues for a few busy groups: each idle replica takes 1.1 MiB of heap, and
-// every applied entry of a quiet group reallocates a buffer of 50 KiB. The only supported way to
-// change these settings is a file in the working directory, which kvd does not control. Package
-// elsewhere prevents Dragonboat from reading such a file, and this file sets Dragonboat's variables
-// through linker names. A variable that does not have its expected default is left unchanged,
-// because it may mean something else in another version. In package multiraft,
-// TestDragonboatSettingOverridesTakeEffect detects that.
+// This file overrides some of Dragonboat's internal settings. Dragonboat sizes its queues for a few
+// busy groups: each idle replica takes 1.1 MiB of heap, and every applied entry of a quiet group
+// reallocates a buffer of 50 KiB. The only supported way to change these settings is a file in the
+// working directory, which kvd does not control. Package elsewhere prevents Dragonboat from reading
+// such a file, and this file sets Dragonboat's variables through go:linkname instead. A variable
+// that does not have its expected default is left unchanged, because it may mean something else in
+// another version. In package multiraft, TestDragonboatSettingOverridesTakeEffect detects that.
 
 //go:linkname receiveQueueLen github.com/lni/dragonboat/v4.receiveQueueLen
 var receiveQueueLen uint64
@@ -70,8 +70,9 @@ var Settings = []Setting{
 	// Limits the size of one append to a lagging follower. All groups share a connection, so a
 	// large append delays their heartbeats.
 	{"MaxEntrySize", &maxEntrySize, 64 << 20, 1 << 20},
-	// The interval at which each worker scans all its groups, in nanoseconds despite the name. The
-	// scan delays writes, and workers are notified of their work anyway.
+	// The interval at which each Dragonboat worker scans all its groups. The unit is nanoseconds,
+	// despite the name. kvd scans less often, because the scan delays writes and the workers are
+	// notified of new work anyway.
 	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
 	// Dragonboat syncs each state machine when the state machine starts, and then at this interval.
 	// The maximum value disables these syncs. kvd disables them because each sync blocks all Raft

@@ -36,10 +36,13 @@ func (c *changes) find(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// HideStart keeps Dragonboat's workers from noticing the start of one replica, because they would
-// list all replicas again. It decrements Dragonboat's counter of starts, to cancel the increment
-// that follows. Call it from the state machine factory, which Dragonboat runs before that increment
-// and with the counter's lock held. Call ShowStarts later to announce the replica.
+// HideStart keeps Dragonboat's workers from noticing the start of one replica. Each start that they
+// notice makes them list all replicas again, which is slow.
+//
+// Dragonboat increments a counter for each start, and HideStart cancels that increment by
+// decrementing the counter first. Call it from the state machine factory, which Dragonboat runs
+// before the increment and with the counter's lock held. Call ShowStarts later to announce the
+// replica.
 func (e *Engine) HideStart() { *e.changes.count-- }
 
 // ShowStarts notifies Dragonboat's workers of the replicas of these shards, whose starts HideStart
@@ -50,8 +53,9 @@ func (e *Engine) ShowStarts(shards []uint64) {
 	e.changes.mu.Unlock()
 	for _, shard := range shards {
 		setCCIReady(e.engine, shard)
-		// An apply worker may have found the replica earlier, and asked the snapshot workers to
-		// open it before they knew of the replica. Repeat that request.
+		// Ask Dragonboat's snapshot workers again to open the replica. An apply worker may have
+		// made that request already, at a time when the snapshot workers did not know the replica
+		// yet.
 		setRecoverReady(e.engine, shard)
 	}
 }
