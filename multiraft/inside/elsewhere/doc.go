@@ -2,9 +2,9 @@
 //
 // Dragonboat looks for settings files there during package initialization. It panics if it cannot
 // enter the directory, or cannot read a file that happens to have one of those names. This happens
-// before any of kvd's code runs, even for --version. In these two cases, this package changes to a
-// directory without such files, and package home changes back. Every package that imports
-// Dragonboat must import home.
+// before any of kvd's code runs, even for --version. So if the working directory is inaccessible or
+// has such a file, this package changes to another directory. Package home changes back afterward.
+// Every package that imports Dragonboat must import home.
 //
 // In all other cases the working directory must stay as it is. Many packages are initialized before
 // home, and those of a program that embeds kvd may open relative paths.

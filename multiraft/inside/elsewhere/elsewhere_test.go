@@ -8,6 +8,6 @@ import (
 
 // This test binary never calls Return. It therefore sees the working directory that the packages of
 // an embedding program see while they are initialized.
-func TestInitKeepsWorkingDirectoryWithoutDragonboatSettingsFile(t *testing.T) {
+func TestWorkingDirectoryIsUnchangedIfItHasNoDragonboatSettings(t *testing.T) {
 	require.FileExists(t, "elsewhere.go")
 }

@@ -5,7 +5,8 @@ import (
 	"syscall"
 )
 
-// empty is a directory in which no settings file can be created.
+// empty is the temporary working directory while Dragonboat looks for its settings files. No such
+// file can be created in /proc.
 const empty = "/proc"
 
 // oPath is O_PATH, which package syscall does not define. It opens a directory without read
