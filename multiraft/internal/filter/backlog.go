@@ -11,22 +11,25 @@ import (
 const maxBacklog = 128 << 20
 
 // Backlog limits the memory of entries that local followers have received and not yet applied. It
-// matters when the disk is stalled or slower than the leaders' disks.
+// matters when this member's disk is stalled or slower than the leaders' disks.
 //
-// Dragonboat limits only each replica's queue separately. Its limit for the in-memory log makes a
-// leader reject proposals for at least ten election timeouts, so one slow member would stop all
-// writes. Instead, a member removes the entries from incoming appends while its backlog is full.
+// Dragonboat's own limits do not solve this. Its queue limit applies to each replica separately.
+// Its limit for the in-memory log makes a leader reject proposals for at least ten election
+// timeouts, so one slow member would stop all writes. Instead, a member removes the entries from
+// incoming appends while its backlog is full.
 //
 //   - The result is a valid empty append. The follower still votes, confirms reads and keeps its
 //     leader. Its response shows the leader which entries to send again.
 //   - A quorum without this member commits at full speed.
-//   - A replica that holds no entries accepts an append of any size, until the backlog is twice the
-//     limit. A stuck replica therefore does not starve the others.
-//   - Entries count until they are applied, overwritten or replaced by a snapshot. Entries that
-//     raft rejects count until its next step.
+//   - A replica without unapplied entries accepts an append of any size, until the backlog is twice
+//     the limit. A stuck replica therefore does not starve the other replicas.
+//   - Entries count toward the backlog until they are applied, overwritten or replaced by a
+//     snapshot. Entries that Raft rejects count until Raft has processed the replica's message
+//     queue.
 //
-// Leaders need no such limit. shard.Limits bounds their unapplied proposals, and multiraft bounds
-// the send queue per member. Followers that are further behind are served from disk.
+// Leaders need no such limit. shard.Limits bounds their unapplied proposals, and package multiraft
+// bounds the send queue per member. A leader reads the entries for a follower that is further
+// behind from disk.
 type Backlog struct {
 	// Limit is the maximum size of the unapplied entries of all replicas together, in bytes.
 	Limit int64
@@ -137,7 +140,8 @@ func (b *Backlog) Applied(r *Replica, index uint64) {
 	b.dropLocked(h, 0, n)
 }
 
-// Stopped releases all entries of a replica, and admits no more for it.
+// Stopped removes all entries of a stopped replica from the backlog. The backlog accepts no further
+// entries for that replica.
 func (b *Backlog) Stopped(r *Replica) {
 	h := &r.held
 	h.Lock()

@@ -6,9 +6,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// lagEntries is how many entries a follower must be behind to count as lagging. It then counts as
-// lagging until it has fully caught up. The value is the maximum number of write batches that a
-// shard's owner has in flight.
+// lagEntries is how many entries a follower must be behind to count as lagging. The follower then
+// counts as lagging until it has fully caught up. The value equals the maximum number of write
+// batches that a shard's owner can have proposed and not yet completed.
 const lagEntries = 16
 
 // laggingFollowers is the set of a leader's followers that are lagging.

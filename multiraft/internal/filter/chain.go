@@ -124,8 +124,8 @@ func NewChain(ctx context.Context, cfg Config) *Chain {
 	return c
 }
 
-// Receive filters incoming messages. The connection's reader calls it, and delivers the remaining
-// messages even if Err is set.
+// Receive filters a batch of incoming messages. The connection's reader goroutine calls it. The
+// caller delivers the messages in the returned batch even if that batch's Err field is set.
 func (c *Chain) Receive(b Batch) Batch {
 	for i := len(filters) - 1; i >= 0 && len(b.Messages) > 0; i-- {
 		if receive := filters[i].receive; receive != nil {

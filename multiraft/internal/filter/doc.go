@@ -7,8 +7,9 @@
 // # Safety
 //
 // Raft tolerates lost, delayed and repeated messages, so a filter may drop or delay any message.
-// The only messages that filters add are heartbeats and heartbeat responses without a hint and
-// without a commit index. They say that a replica is alive, and never confirm a read or an entry.
+// The only messages that filters add are heartbeats and heartbeat responses that carry neither a
+// ReadIndex request (the Hint field) nor a commit index. They say that a replica is alive, and
+// never confirm a read or an entry.
 //
 // # Cost
 //

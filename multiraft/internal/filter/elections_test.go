@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyBetterOfTwoSimultaneousCandidatesGetsPreVote(t *testing.T) {
+func TestPreVoteTieIsWonByCandidateWithNewerLogOrLowerID(t *testing.T) {
 	ask := func(from, term, logTerm, logIndex uint64) raftpb.Message {
 		return raftpb.Message{Type: raftpb.RequestPreVote, ShardID: 7, From: from, Term: term, LogTerm: logTerm, LogIndex: logIndex}
 	}

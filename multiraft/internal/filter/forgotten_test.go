@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestHeartbeatCommittingPastEndOfLogIsDroppedAndReported(t *testing.T) {
+func TestHeartbeatIsDroppedAndReportedIfItsCommitIndexExceedsTheLog(t *testing.T) {
 	h := newTestHost(t)
 	var reported []uint64
 	h.cfg.OnForgotten = func(shard, last, acknowledged uint64) { reported = append(reported, shard, last, acknowledged) }

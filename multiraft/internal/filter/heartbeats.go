@@ -10,28 +10,33 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// A follower of an idle group gets two or three heartbeats per election timeout instead of five.
+// The filters in this file withhold some heartbeats of idle Raft groups. A follower of an idle
+// group gets two or three heartbeats per election timeout instead of five.
 //
-//   - A heartbeat that confirms a read is never withheld or replayed. Read leases use only those.
-//   - A group is idle toward a follower after Config.IdleAfter without appends and without a change
-//     of leader, term or commit index. A lagging follower therefore gets all heartbeats.
+//   - A heartbeat that confirms a ReadIndex request is never withheld or replayed. Read leases use
+//     only such heartbeats.
+//   - Idleness is tracked per follower. It begins after Config.IdleAfter without appends to that
+//     follower and without a change of leader, term or commit index. A lagging follower therefore
+//     gets all heartbeats.
 //   - Two heartbeats per election timeout keep a follower from campaigning, and two responses keep
 //     the leader from stepping down.
 //   - A failed member is detected as quickly as without the filter. Its connections close, nothing
 //     is replayed, and followers campaign one to two election timeouts after the last heartbeat.
-//   - A member that stalls must not lose its idle groups sooner than its busy ones. So at least one
-//     message per tick passes, and silence indicates a stall. After silenceTicks of silence, the
-//     receiver replays that member's last heartbeats and responses once. Timers then run as if
-//     nothing had been withheld, and expire at most silenceTicks+1 ticks late.
+//   - If a member stalls, its idle groups must not start elections sooner than its busy groups. So
+//     each member sends at least one message per tick, and silence indicates a stall. After
+//     silenceTicks of silence, the receiver delivers that member's last heartbeats and responses to
+//     its own replicas once more (a replay). Election timers then run as if nothing had been
+//     withheld, and expire at most silenceTicks+1 ticks late.
 //
-// kvd does not use Dragonboat's own quiescence, in which an idle group sends nothing. There,
-// followers do not detect a failed leader, a follower that wakes up deposes the leader, and a
-// proposal whose first message is lost wakes no replica.
+// kvd does not use Dragonboat's own quiescence, in which an idle group sends nothing. That mode has
+// three problems: followers do not detect a failed leader, a follower that wakes up deposes the
+// leader, and a proposal wakes no replica if its first message is lost.
 
 const (
 	// silenceTicks is the number of ticks without a message after which a member counts as stalled.
-	// One tick is not enough, because a busy member is sometimes one tick late. Wrongly counting a
-	// member as stalled is cheap: it replays one heartbeat message per Raft group.
+	// One tick is not enough, because a busy member is sometimes one tick late. A false alarm is
+	// cheap: the receiver only delivers the member's last heartbeat message to each local Raft
+	// group once more.
 	silenceTicks = 2
 	// sweepElections is the interval, in election timeouts, at which a [Link] deletes its heartbeat
 	// records of groups that no longer send heartbeats.
@@ -71,7 +76,8 @@ func (l *Link) withholdHeartbeats(b Batch) Batch {
 	return rest
 }
 
-// redundant reports whether a heartbeat can be withheld, and otherwise records it as sent.
+// redundant reports whether an outgoing heartbeat can be dropped because its Raft group is idle. If
+// the heartbeat must be sent, redundant records it as sent.
 func (l *Link) redundant(m *raftpb.Message, now time.Time) bool {
 	cfg, follower := &l.chain.cfg, replicaKey{m.ShardID, m.To}
 	s, known := l.heartbeats[follower]

@@ -77,9 +77,9 @@ func TestIdleGroupsSendFewMessages(t *testing.T) {
 	require.Len(t, l.heartbeats, 1)
 }
 
-// TestLastHeartbeatsAreReplayedOnceWhenMemberStalls checks which messages are replayed when a
-// member falls silent.
-func TestLastHeartbeatsAreReplayedOnceWhenMemberStalls(t *testing.T) {
+// TestReceiverRedeliversLastHeartbeatsOnceWhenSenderFallsSilent checks which messages are replayed
+// when a member falls silent.
+func TestReceiverRedeliversLastHeartbeatsOnceWhenSenderFallsSilent(t *testing.T) {
 	start := time.Now()
 	at := func(tenths int) time.Time { return start.Add(time.Duration(tenths) * tick) }
 	h := newTestHost(t)

@@ -20,14 +20,16 @@ type filter struct {
 // messages from bottom to top. Messages that filters generate are also collected from bottom to
 // top, but they go directly to Raft without being filtered.
 var filters = [...]filter{
-	// holdAcks delays acknowledgements until the leader has synced the entry, because Dragonboat
-	// counts a leader toward the quorum of an entry that it is still syncing. This filter must be
-	// first in the list, because it later delivers the delayed acknowledgements directly to Raft.
+	// holdAcks delays the followers' acknowledgements of an entry until the leader has synced that
+	// entry. This is needed because Dragonboat counts the leader toward the quorum even while it is
+	// still syncing. This filter must be first in the list, because it later delivers the delayed
+	// acknowledgements directly to Raft.
 	{receive: (*Chain).holdAcks},
 
-	// speedUpCatchUp adds heartbeat responses, because Dragonboat does not send a lagging follower
-	// more entries when the follower acknowledges the previous ones. It is listed this early so
-	// that the filters below do not mistake the added responses for real ones.
+	// speedUpCatchUp adds a synthetic heartbeat response for each acknowledgement from a lagging
+	// follower. Dragonboat sends more entries after a heartbeat response, but not after an
+	// acknowledgement. This filter is near the top of the list, so that the filters below it never
+	// see the synthetic responses.
 	{receive: (*Chain).speedUpCatchUp},
 
 	// awaitSync delays appends until the leader has synced its log. Without it, a sole voter could
@@ -37,9 +39,11 @@ var filters = [...]filter{
 	{send: (*Link).awaitSync},
 
 	// markSleep and trackActivity let a tenant's replicas get fewer Raft ticks while they exchange
-	// only heartbeats (package quiesce). They are listed above the filters that drop heartbeats, so
-	// they also see the heartbeats to an unreachable follower. Those heartbeats get no response,
-	// which keeps the group from going to sleep.
+	// only heartbeats (package quiesce).
+	//
+	// Both must come before the filters that drop heartbeats, so that they also see the heartbeats
+	// to an unreachable follower. Such heartbeats get no response, so the group does not go to
+	// sleep (stop most of its ticks) while a follower is missing.
 	{send: (*Link).markSleep, receive: (*Chain).trackActivity},
 
 	// These filters make a leader resend the appends that were lost while the receiving member was
@@ -51,8 +55,9 @@ var filters = [...]filter{
 	// many times per second.
 	{send: (*Link).dropDuplicateAppends},
 
-	// Drop duplicate acknowledgements, because a follower acknowledges each entry twice, and wakes
-	// the leader each time.
+	// Drop duplicate acknowledgements. A follower acknowledges each entry twice: when it receives
+	// the entry, and when the leader announces the commit. Each acknowledgement would wake the
+	// leader.
 	{send: (*Link).dropDuplicateAcks},
 
 	// Send fewer heartbeats for idle groups, because a thousand idle groups would send ten thousand
@@ -60,8 +65,8 @@ var filters = [...]filter{
 	// withheld ones.
 	{send: (*Link).withholdHeartbeats, receive: (*Chain).recordHeartbeats, inject: (*Chain).replayHeartbeats},
 
-	// limitBacklog lets a member with a slow disk limit its memory without stopping the leaders'
-	// writes.
+	// limitBacklog discards incoming entries while this member holds too many unapplied entries. A
+	// member with a slow disk thus limits its memory use without stopping the leaders' writes.
 	{receive: (*Chain).limitBacklog},
 
 	// allowFailoverVotes permits an immediate election after the leader's process has exited. Raft

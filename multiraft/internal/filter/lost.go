@@ -21,8 +21,9 @@ type lostAppends struct {
 
 type lostAppend struct{ leader, term uint64 }
 
-// requireConnection fails the batch if the member is not connected. After a reconnect it resets the
-// link, because the messages on the previous connection may have been lost.
+// requireConnection sets the batch's error if the receiving member is not connected. After a
+// reconnect, it clears the Link's record of the messages that it has sent, because the messages on
+// the previous connection may have been lost.
 func (l *Link) requireConnection(b Batch) Batch {
 	since, err := l.chain.cfg.Mesh.Connected(b.Member, peer.ChannelRaft)
 	if b.Err = err; err != nil {
@@ -52,11 +53,13 @@ func (l *Link) SendFailed(b Batch) {
 	}
 }
 
-// retryLostAppends gives a leader one heartbeat response from each follower that has missed an
-// append and is connected again. The leader then resends the entries.
+// retryLostAppends makes local leaders resend the appends that were lost while a follower was
+// disconnected. For each such follower that is connected again, it returns one synthetic heartbeat
+// response, which makes the leader resend the entries.
 //
-// Normally a real response does that. But while a leader has a read to confirm, it sends heartbeats
-// only to voters, so under constant reads a learner could wait for a long time.
+// Normally a real heartbeat response has that effect. But while a leader has a read to confirm, it
+// sends heartbeats only to voters. Under constant reads, a learner could therefore wait for a long
+// time.
 func (c *Chain) retryLostAppends(time.Time) (responses []raftpb.Message) {
 	c.lost.mu.Lock()
 	defer c.lost.mu.Unlock()

@@ -22,10 +22,13 @@ func (c *Chain) MemberOf(shard, replica uint64) (member uint64, seen bool) {
 	return member, seen
 }
 
-// checkSenders drops each incoming Raft message that comes from a member other than the one that
-// hosts the sending replica. It also drops the messages of replicas that do not exist yet.
-// Otherwise the member that sent them would later be mistaken for the replica's host. The remaining
-// messages of the batch are still delivered, because they may belong to another tenant.
+// checkSenders drops each incoming Raft message that was not sent by the member that hosts the
+// sending replica.
+//
+// It also drops the messages of replicas that do not exist yet. If it accepted such a message, its
+// sender would later be mistaken for the replica's host.
+//
+// The other messages of the batch are still delivered, because they may belong to another tenant.
 func (c *Chain) checkSenders(b Batch) Batch {
 	var last replicaKey
 	var accepted bool
