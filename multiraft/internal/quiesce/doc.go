@@ -19,13 +19,13 @@
 //
 // # Safety
 //
-// A replica with fewer ticks campaigns later and keeps its leader for longer. Safety depends on
-// neither. No replica gets additional ticks here, which read leases do depend on.
+// A replica with fewer ticks campaigns later and keeps its leader for longer. Neither affects
+// safety. Additional ticks would be unsafe for read leases, and this package never adds any.
 //
 // # Liveness
 //
-//   - An idle or throttled leader sends a heartbeat every 3/5 of an election timeout, so it keeps
-//     followers that get every tick, including those of older releases.
+//   - An idle or throttled leader sends a heartbeat every 3/5 of an election timeout, so even
+//     followers that get every tick do not time out. That includes followers on older releases.
 //   - Any request causes messages other than plain heartbeats, which make all replicas active.
 //   - A replica that hears nothing for longer than expected becomes active. Replacing a frozen
 //     leader therefore takes one or two ticks longer if the group is idle, 3 seconds longer if it
@@ -36,11 +36,12 @@
 //
 // # Falling asleep
 //
-// All replicas must agree. An idle follower without clients marks its heartbeat responses. An idle
-// leader without clients that has a marked response to each of its last heartbeats marks the next
-// ones, which announces the longer interval. Older releases ignore marks and send none, so their
-// groups stay awake, and so does a group with a replica that does not respond.
+// A group sleeps only if all replicas agree. An idle follower without clients flags its heartbeat
+// responses as "ready to sleep" ([SleepMark]). An idle leader without clients waits until all
+// responses to its last heartbeats have that flag. It then flags its next heartbeats, which
+// announces the longer heartbeat interval. Older releases neither send nor read the flag, so their
+// groups stay awake. A group also stays awake if one of its replicas does not respond.
 //
-// A follower wakes the leader by responding to the last heartbeat again, without the mark. It does
+// A follower wakes the leader by responding to the last heartbeat again, without the flag. It does
 // that before it gets ticks again, so one lost heartbeat does not cause an election.
 package quiesce

@@ -56,9 +56,10 @@ func (o *Overload) Stepped(worker uint64, now, tick time.Duration) {
 	}
 }
 
-// Update decides whether the host is overloaded, and must be called at each tick. active is the
-// number of replicas that were not quiescent at the previous tick. Once detected, an overload lasts
-// for as long as a group needs to become idle.
+// Update decides whether the host is overloaded, and must be called at each tick. The argument
+// active is the number of replicas that were not quiescent at the previous tick. Once detected, an
+// overload lasts for quietElections election timeouts, which is the time that a group needs to
+// become idle.
 func (o *Overload) Update(now, election uint64, active int) {
 	if o.late.Swap(false) && active >= minActive {
 		o.until = now + quietElections*election

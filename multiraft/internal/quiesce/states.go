@@ -12,7 +12,8 @@ const (
 	Overdue
 )
 
-// Quiescent reports whether a replica in this state has no work, and therefore has short queues.
+// Quiescent reports whether a replica in this state has no work. Such a replica's Dragonboat queues
+// are shrunk to save memory.
 func (s State) Quiescent() bool { return s == Idle || s == Asleep || s == Waking }
 
 // conditions is a set of facts about a replica at one tick.
@@ -22,8 +23,8 @@ const (
 	// quiet means that the replica knows its leader, and has had no activity for quietElections
 	// election timeouts.
 	quiet conditions = 1 << iota
-	// sleepAnnounced means that the leader's heartbeats carry SleepMark, which tells the group to
-	// sleep.
+	// sleepAnnounced means that the leader has told the idle group to sleep, that is, to run with
+	// almost no Raft ticks. The leader does that by flagging its heartbeats with SleepMark.
 	sleepAnnounced
 	// onTimeForIdle means that the last message arrived recently enough, given the heartbeat
 	// interval of an idle group. onTimeForSleep means the same for the longer heartbeat interval of

@@ -33,7 +33,8 @@ type Tracker struct {
 	// lastHeard is the tick at which the last message arrived. lastActive is the tick of the last
 	// activity. A heartbeat counts as activity only if it belongs to a ReadIndex request.
 	lastHeard, lastActive atomic.Uint64
-	// canSleep is set while the replica is quiescent and this member has no clients.
+	// canSleep is set while the replica is idle and no client of its group is connected to this
+	// member. The group may then sleep, that is, run with almost no Raft ticks.
 	canSleep atomic.Bool
 	// announced is set while the leader's heartbeats carry SleepMark, which tells the group to
 	// sleep.
@@ -49,7 +50,8 @@ type Decision struct {
 	State State
 	// Interval is n if the replica receives every nth Raft tick, and 0 if it receives no ticks.
 	Interval uint64
-	// ShrinkQueues is set when the replica becomes quiescent.
+	// ShrinkQueues asks the caller to shrink the replica's Dragonboat queues, to save memory. It is
+	// set when the replica becomes quiescent.
 	ShrinkQueues bool
 	// WakeLeader asks the caller to deliver the last heartbeat to this follower again. The
 	// follower's response wakes the sleeping leader.
@@ -61,7 +63,8 @@ type Decision struct {
 func (t *Tracker) Step(now, election uint64, role Role, hostOverloaded bool) Decision {
 	c := t.conditions(now, election, role, hostOverloaded)
 	rule := c.rule()
-	// Unattended takes a lock, so it is not called for active replicas.
+	// Check for clients only if the replica is quiescent, because the callback t.Unattended takes a
+	// lock.
 	canSleep := rule.state.Quiescent() && t.Unattended != nil && t.Unattended()
 	if t.canSleep.Store(canSleep); canSleep {
 		rule = (c | noClients).rule()
@@ -142,7 +145,8 @@ func (t *Tracker) Received(m *raftpb.Message, now uint64) {
 // Activate records activity, which ends quiescence at the next Step.
 func (t *Tracker) Activate(now uint64) { t.lastActive.Store(now) }
 
-// Asleep reports whether the leader has announced sleep and the replica has not woken up since.
+// Asleep reports whether the leader has told the idle group to sleep (to run with almost no Raft
+// ticks), and this replica has not woken up since.
 func (t *Tracker) Asleep() bool { return t.announced.Load() }
 
 // LastHeard returns the tick at which the last message from another member arrived.
