@@ -42,8 +42,9 @@ func (p *Pending) CommittedBy(commit uint64) bool {
 }
 
 // SyncedIndex returns the index up to which the leader's log must be on disk before the leader
-// sends the append m. It returns 0 if no removal is involved. It also inspects the entries of m,
-// because they may not have been passed to Append yet.
+// sends the append m. This requirement applies only while a replica is being removed, and otherwise
+// the result is 0. SyncedIndex also looks for a removal among the entries of m, because those
+// entries may not have been passed to p.Append yet.
 func (p *Pending) SyncedIndex(m *raftpb.Message) uint64 {
 	for i := range m.Entries {
 		if p.replica != 0 || Target(&m.Entries[i]) != 0 {
