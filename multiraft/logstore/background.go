@@ -99,9 +99,11 @@ func (r *replica) onlyAppendsLocked(u *raftpb.Update) bool {
 		!slices.ContainsFunc(u.EntriesToSave, func(e raftpb.Entry) bool { return e.Type == raftpb.ConfigChangeEntry })
 }
 
-// beginBackground starts to delay the acknowledgements for the given leaders, whose appends will be
-// synced in the background. It returns false, and changes nothing, if Raft has already been given
-// an acknowledgement of an entry that is not synced.
+// beginBackground prepares to sync the given leaders' new entries in the background. From then on,
+// the followers' acknowledgements of those entries are delayed until the sync.
+//
+// It returns false, and changes nothing, if Raft has already been given an acknowledgement of an
+// unsynced entry. The caller must then wait for the sync.
 func beginBackground(appends []leaderAppend) bool {
 	for i, a := range appends {
 		a.r.mu.Lock()
@@ -127,8 +129,9 @@ func (a leaderAppend) synced() {
 	r.mu.Lock()
 	b := &r.mu.background
 	b.writes--
-	// Advance the synced position only if this write is still the newest. A synchronous write may
-	// have been recorded first, and in a later term that write may have truncated the log.
+	// Advance the replica's synced index only if this background write is still its newest synced
+	// write. A later synchronous write may have been recorded first. If that write had a later
+	// term, it may have truncated the log.
 	if on := &r.mu.synced; on.term == a.term && on.last < a.last {
 		on.advance(a.term, a.last)
 	}

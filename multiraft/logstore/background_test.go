@@ -66,7 +66,7 @@ func (l *slowLeader) durable() uint64 {
 	return last
 }
 
-func TestFollowerAcksAreDelayedUntilLeadersBackgroundSync(t *testing.T) {
+func TestAcksFromFollowersAreDelayedUntilLeaderHasSyncedTheEntry(t *testing.T) {
 	l := newSlowLeader(t)
 	position := encoded(l.table)
 	l.stall.Lock()

@@ -253,7 +253,7 @@ func TestPowerLossIsNotReportedAsCorruption(t *testing.T) {
 
 // With NoSync, acknowledged writes have reached the operating system, so they survive a process
 // kill.
-func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
+func TestWritesSurviveProcessKillEvenIfFsyncIsDisabled(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	opts := smallOptions(fs)
 	opts.NoSync = true

@@ -2,10 +2,9 @@
 // member in one Pebble database. It implements Dragonboat's raftio.ILogDB.
 //
 // It replaces Dragonboat's own log store for three reasons. First, that store syncs every update,
-// even one that only advances the commit index, which raft does not need to persist. Those are two
-// of the three syncs between one proposal and the next on each replica. Second, it cannot be told
-// to leave syncing to the operating system. Third, the location of its files depends on the host
-// name.
+// even one that only advances the commit index, which raft does not need to persist. Such updates
+// cause two of the three syncs that each replica makes per proposal. Second, it cannot be told to
+// leave syncing to the operating system. Third, the location of its files depends on the host name.
 //
 // # Guarantees
 //
@@ -16,8 +15,8 @@
 //     record of any kind, or on Close. As in etcd, the commit index on disk is therefore never
 //     older than the last durable entry. The exception is an update that applies a membership
 //     change. It is synced, so that a restart does not take the change back.
-//   - Each write of SaveRaftState includes the lineage table, and its position is in that table
-//     before the call returns (lineage.go).
+//   - Each write of SaveRaftState includes the lineage table, which detects rolled-back logs. The
+//     table records the write's position before the call returns (lineage.go).
 //   - A commit index that is read back is never below the replica's snapshot, because the snapshot
 //     proves that its entries are committed.
 //   - After a crash, a replica finds either a log without gaps from its snapshot on, or an error.
@@ -36,8 +35,8 @@
 // # Format
 //
 // Keys are kind[1] shard[8] replica[8], followed by index[8] for entries. All numbers are
-// big-endian, and Pebble's default comparer is used. The ledger is the file "synced" in the same
-// directory. From level 4 on, large commands are stored in "*.cmds" files next to the write-ahead
-// log, which costs one more sync per write. large_commands.go explains why a crash cannot lose such
-// a command.
+// big-endian, and Pebble's default comparer is used. The file "synced" in the same directory (the
+// ledger) records how far Pebble's logs have been synced. From cluster compatibility level 4 on,
+// large commands are stored in "*.cmds" files next to the write-ahead log, which costs one more
+// sync per write. large_commands.go explains why a crash cannot lose such a command.
 package logstore

@@ -34,10 +34,12 @@ const (
 	replicaKeyLen = 1 + 8 + 8
 	entryKeyLen   = replicaKeyLen + 8
 
-	// stateVersion is the newest version of the state record, stored in its first byte. Older
-	// versions stay readable. A new version needs a new compatibility level, and is written only
-	// once the data directory has that level. An older kvd rejects such a directory, so an unknown
-	// version here means corruption.
+	// stateVersion is the newest format version of a replica's state record. The version is stored
+	// in the record's first byte. Older versions stay readable.
+	//
+	// A new version needs a new compatibility level, and is written only once the data directory
+	// has that level. An older kvd refuses to open such a directory, so it never reads the new
+	// version. An unknown version in a record therefore means corruption.
 	stateVersion = 1
 	stateLen     = 1 + 4*8
 )

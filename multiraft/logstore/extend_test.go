@@ -10,7 +10,7 @@ import (
 )
 
 // Extend appends in the current term, commits the whole log, and is atomic across replicas.
-func TestExtendAppendsAndCommitsAtomically(t *testing.T) {
+func TestExtendingLogsOfflineAppendsAndCommitsEntriesAtomically(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	for replica, last := range map[uint64]uint64{1: 5, 2: 3} {

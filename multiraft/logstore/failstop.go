@@ -7,9 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// failStopFS ends the process with an error message when the write-ahead log cannot be written.
-// Pebble cannot continue after such an error either, but it panics if the error arrives while it
-// switches to a new file or between two writes, and it may do so on a goroutine of its own.
+// failStopFS exits the process with an error message when the write-ahead log cannot be written.
+// Pebble cannot continue after such an error either, but it may panic instead of returning the
+// error. That happens if the error arrives between two writes, or while Pebble switches to a new
+// file. The panic may occur on one of Pebble's own goroutines.
 type failStopFS struct {
 	vfs.FS
 	// stop exits the process and does not return. It is nil while the store opens or closes, and

@@ -17,34 +17,42 @@ import (
 
 // Large commands
 //
-// Pebble copies a row eight times between the write-ahead log and a table, and writes it to disk at
-// least twice, although a log entry is soon deleted. From level 4 on, large commands are therefore
-// "filed": written once to the spool, a set of files next to the write-ahead log. The entry's row
-// then holds the command's location (its place) instead of the command. A second row (kindFiled)
-// holds only the location, so that Open finds all filed commands without scanning the logs.
+// Pebble copies a row eight times on its way from the write-ahead log to a table, and writes it to
+// disk at least twice. That is wasteful for a log entry, which is soon deleted. From cluster
+// compatibility level 4 on, a large command is therefore written only once, to separate command
+// files next to the write-ahead log. The code calls these files the spool, and such a command
+// "filed".
+//
+// The entry's row in Pebble then holds the command's location (type place) instead of the command.
+// A second row (kindFiled) holds only the location, so that Open finds all filed commands without
+// scanning the logs.
 //
 // Invariants:
 //  1. A command is durable before its rows are written. Its two rows are always written and deleted
 //     in the same batch.
-//  2. Whenever Store.gate is not held, replica.mu.filed lists exactly the replica's kindFiled rows,
-//     none of them beyond the end of its log, and each spool file's live bytes are the sum of the
-//     listed commands in it.
-//  3. Only tidy releases a spool file for reuse or removal. It holds the gate exclusively, and
-//     first makes the deletion of all rows that refer to the file durable. A reader holds the gate
-//     from reading a row until it has read the command.
+//  2. Whenever the lock Store.gate is not held, memory and disk agree. replica.mu.filed lists
+//     exactly the replica's kindFiled rows, and none of them is beyond the end of its log. Each
+//     spool file's count of live bytes is the total size of the listed commands in that file.
+//  3. Only Store.tidy releases a spool file for reuse or removal. It holds Store.gate exclusively,
+//     and first makes the deletion of all rows that refer to the file durable. A reader holds
+//     Store.gate from reading a row until it has read the command.
 //
 // After any crash, every row on disk therefore refers to a complete command, and a mismatch means
-// corruption. All replicas share the spool, so a rarely truncated log could pin many files with a
-// few commands. tidy moves such commands back into their rows.
+// corruption.
+//
+// All replicas share the spool. A few commands of a rarely truncated log could therefore keep many
+// files from being freed. Store.tidy prevents that by moving such commands back into their rows.
 
 const (
 	// filedBytes is the minimum size of a command that is stored in a separate command file (the
 	// spool) instead of in Pebble.
 	filedBytes = 8 << 10
 	// Writing commands to the separate command files (the spool) costs an extra sync. A write
-	// therefore uses them only if its large commands total at least worthBytes, and at least the
-	// duration of a sync times assumedDiskRate (in bytes per second). The second condition matters
-	// on slow disks.
+	// therefore uses these files only if the total size of its large commands meets two conditions:
+	//
+	//   - It is at least worthBytes.
+	//   - It is at least what the disk could write during one sync, at assumedDiskRate bytes per
+	//     second. This condition matters on slow disks.
 	worthBytes      = 128 << 10
 	assumedDiskRate = 200 << 20
 )
@@ -151,8 +159,9 @@ func (s *Store) entry(row []byte, index uint64) (raftpb.Entry, error) {
 	return e, err
 }
 
-// readEntry is like entry, but an unreadable command file is a fatal error, just like a corrupt
-// Pebble table.
+// readEntry decodes the row of a log entry, and reads its command from a separate command file if
+// necessary. Unlike the method entry, it treats an unreadable command file as a fatal error, just
+// like a corrupt Pebble table.
 func (s *Store) readEntry(row []byte, index uint64) (raftpb.Entry, error) {
 	e, err := s.entry(row, index)
 	if err != nil && bytes.HasPrefix(row, []byte{filedMark}) {
@@ -239,7 +248,8 @@ func (s *Store) tidy() error {
 // makeDurable returns once all earlier writes would survive a power loss.
 func (s *Store) makeDurable() error {
 	if s.opts.NoSync {
-		// Flushed tables are synced even with NoSync.
+		// With NoSync, the write-ahead log is never synced. Flush the memtables instead, because
+		// Pebble syncs the resulting tables even with NoSync.
 		return s.db.Flush()
 	}
 	b := s.db.NewBatch()

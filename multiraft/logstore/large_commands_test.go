@@ -119,7 +119,7 @@ func checkFiled(t *testing.T, s *Store) {
 
 // Separate command files are not used below compatibility level 4, with NoSync, or if the extra
 // sync costs more than it saves. One log may have commands both in Pebble and in separate files.
-func TestCommandIsStoredOutsidePebbleOnlyIfSupportedAndWorthTheSync(t *testing.T) {
+func TestCommandStaysInPebbleIfSeparateFileIsUnsupportedOrSlower(t *testing.T) {
 	fs := vfs.NewMem()
 	var want tail
 	for _, c := range []struct {
@@ -231,7 +231,7 @@ func TestLogsWithLargeCommandsStayConsistentThroughCrashes(t *testing.T) {
 // A log that is never truncated has one command in each command file, and a busy log fills the rest
 // of the files. The number of files must stay bounded, while reads, writes and truncations run
 // concurrently.
-func TestUntruncatedLogKeepsFewLargeCommandFilesOnDisk(t *testing.T) {
+func TestNumberOfCommandFilesStaysBoundedIfOneLogIsNeverTruncated(t *testing.T) {
 	const rounds = 60
 	fs := vfs.NewCrashableMem()
 	s := openFiling(t, filingOptions(fs, version.Level4))

@@ -16,14 +16,17 @@ import (
 )
 
 // ledger is a small file that records how many bytes of the newest write-ahead logs and manifests
-// have been synced. It distinguishes a torn write at the end of a log, which is normal after a
-// crash, from the loss of acknowledged data.
+// have been synced. These lengths distinguish a torn write at the end of a log, which is normal
+// after a crash, from the loss of acknowledged data.
 //
-//   - It is written after each sync, before the sync call returns, and is usually not synced
-//     itself. It is exact after a process crash, and may be out of date after a power loss.
-//   - It therefore never claims more than is durable, and older contents remain valid. Write errors
-//     can be ignored, and writes alternate between two slots so that one stays intact.
-//   - Claims about write-ahead logs apply only to the logs that the manifest still needs.
+//   - The ledger is written after each sync, before the sync call returns. The ledger itself is
+//     usually not synced. It is therefore exact after a process crash, but may be out of date after
+//     a power loss.
+//   - A recorded length never exceeds what is durable, so an out-of-date ledger is still valid.
+//     Errors in writing the ledger can therefore be ignored.
+//   - The file holds two copies. Writes alternate between them, so that one copy stays intact.
+//   - The recorded length of a write-ahead log applies only while the manifest still needs that
+//     log.
 type ledger struct {
 	file vfs.File
 
@@ -187,8 +190,8 @@ func (l *ledger) forget(number uint64) {
 type notingFS struct {
 	vfs.FS
 	ledger *ledger
-	// lazy skips the syncs of write-ahead logs, so a commit only passes its data to the operating
-	// system.
+	// lazy makes the file system skip the syncs of write-ahead logs. A Pebble commit then only
+	// passes its data to the operating system.
 	lazy bool
 	// erasing is set while deleted entries are being erased from disk. New write-ahead logs are
 	// then created empty, instead of recycling an old file.

@@ -30,13 +30,13 @@ const (
 	lineageSlots      = 32
 
 	// lineageDelay is how long the lineage table, which detects rolled-back logs, may stay unsaved
-	// after an entry has committed. The delay lets the table be saved as part of the next regular
-	// write.
+	// after a Raft entry has committed. The delay lets the table be saved as part of the next
+	// regular write.
 	//
-	// A disk image that is taken during the delay has an outdated table, which does not record the
-	// followers' acknowledgements of the entry. But the image also lacks the new commit index. The
-	// entry therefore counts as uncommitted in the image, unless the shard's store has been flushed
-	// in the meantime.
+	// A disk image that is taken during the delay has an outdated table, which does not show that
+	// the followers have acknowledged the entry. That is usually harmless, because the image also
+	// lacks the new commit index, so the entry counts as uncommitted there. The exception is an
+	// image in which the shard's store has already been flushed with the entry applied.
 	lineageDelay = 250 * time.Millisecond
 )
 
@@ -45,8 +45,9 @@ const (
 type lineageWriter struct {
 	db    *pebble.DB
 	table *lineage.Table
-	// slots has the state of each step worker's own copy of the table. Workers are numbered from 1,
-	// and the flush method uses slot 0.
+	// slots has one element per Dragonboat step worker, because each worker stores its own copy of
+	// the lineage table. Workers are numbered from 1. Element 0 is for the flush method, which
+	// writes the table without any log entries.
 	slots [lineageSlots]lineageSlot
 	// needed is the version that the lineage table had when a Raft entry last committed. saved is a
 	// version of the table that is known to be on disk.
@@ -57,7 +58,8 @@ type lineageWriter struct {
 }
 
 type lineageSlot struct {
-	// Mutex is held until the Pebble batch with this slot's row is committed.
+	// Mutex protects one step worker's stored copy of the lineage table, which detects rolled-back
+	// logs. It is held until the Pebble batch that updates this copy is committed.
 	sync.Mutex
 	// base is the version of the lineage table that this step worker last stored in full. The
 	// worker's later writes store only the changes since that version.
@@ -129,8 +131,9 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 	raise(&w.saved, version)
 	position := uint64(b.SeqNum())
 	if position == 0 {
-		// Pebble takes ownership of a batch that is larger than half a memtable, and clears its
-		// sequence number. Get a position from an extra write instead.
+		// The batch has no sequence number, because Pebble clears it for a batch that is larger
+		// than half a memtable. (Pebble takes ownership of such a batch.) Make an extra write, and
+		// use that write's sequence number as the log position.
 		position, err = takePosition(w.db, commitSynced)
 	}
 	w.table.Synced(position)
@@ -151,9 +154,10 @@ func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 	w.table.Synced(position)
 }
 
-// flush writes the lineage table to disk. Unlike other writes, it does not advance this member's
-// synced log position in the table. Otherwise idle members would never stop writing: each flush
-// would change the table, and the peers would then have to flush that change.
+// flush writes the lineage table, which records how far each member's log is synced, to disk.
+// Unlike other writes, it does not advance this member's own position in the table. Otherwise idle
+// members would never stop writing: each flush would change the table, and the peers would then
+// have to flush that change.
 func (w *lineageWriter) flush(b *pebble.Batch) error {
 	version, err := w.save(b, 0, func() error { return commitSynced(b) })
 	if err != nil {
@@ -163,9 +167,11 @@ func (w *lineageWriter) flush(b *pebble.Batch) error {
 	return nil
 }
 
-// save adds the lineage table to a batch, writes the batch by calling the function commit, and
-// returns the table's version. That function does not have to sync. The step worker's later writes
-// follow this batch in the write-ahead log, so they cannot become durable without it.
+// save adds the lineage table, which detects rolled-back logs, to a batch. It then calls the commit
+// callback to write the batch, and returns the table's version.
+//
+// The callback does not have to sync. The step worker's later writes follow this batch in the
+// write-ahead log, so they cannot become durable without this batch.
 func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error) (version uint64, err error) {
 	if w == nil {
 		return 0, commit()

@@ -54,7 +54,7 @@ func TestRolledBackLogIsDetectedButPowerLossIsAccepted(t *testing.T) {
 	require.NoError(t, upgraded.Merge(2, encoded(peer)))
 }
 
-func TestIdleStoreStillPersistsPeersLogPositionsAfterACommit(t *testing.T) {
+func TestLogPositionsOfPeersAreSavedAfterCommitWithoutFurtherWrites(t *testing.T) {
 	fs, peer, restoredPeer := vfs.NewCrashableMem(), newLineage(2), newLineage(2)
 	s, table := openWithLineage(t, fs)
 	peer.Begin(1)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPendingReplicaRemovalDelaysAppendsAndDeniesVotes(t *testing.T) {
+func TestWhileReplicaIsBeingRemovedAppendsWaitForSyncAndItGetsNoVote(t *testing.T) {
 	log := entries(1, 1, 4)
 	log[1].Type, log[1].Cmd = raftpb.ConfigChangeEntry, raftpb.MustMarshal(&raftpb.ConfigChange{Type: raftpb.RemoveNode, ReplicaID: 2})
 	fs := vfs.NewCrashableMem()

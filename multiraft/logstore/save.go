@@ -66,10 +66,12 @@ type write struct {
 	// places lists the large commands that were written to separate command files, and whose
 	// entries have not been added to batch yet.
 	places []filed
-	// slow is set if the disk is slow. A separate goroutine (the syncer) then syncs the batch, and
-	// the next two fields apply. mustWait is set if the caller must wait for that sync, because the
-	// batch has data other than leaders' new entries. The field appends lists the leaders' new
-	// entries, which may be synced in the background.
+	// The flag slow is set if the disk is slow. A separate goroutine (the syncer) then syncs the
+	// batch. The other two fields apply only in that case.
+	//
+	// mustWait is set if the caller must wait for that sync, because the batch has data other than
+	// leaders' new entries. The field appends lists the leaders' new entries, which may be synced
+	// in the background.
 	slow, mustWait bool
 	appends        []leaderAppend
 }
@@ -112,7 +114,8 @@ func (s *Store) save(w *write, r *replica, u *raftpb.Update) error {
 	}
 	b := w.batch
 	if restored {
-		// The log restarts after the snapshot.
+		// The replica has received a snapshot, which replaces its log. The next entry follows the
+		// snapshot's index.
 		rec.last = u.Snapshot.Index
 		r.mu.background.membership = rec.last
 		r.mu.terms, r.mu.removal = terms{}, removal.Pending{}
@@ -212,8 +215,9 @@ func (s *Store) SaveSnapshots(updates []raftpb.Update) error {
 	return nil
 }
 
-// saveSnapshot holds the replica's lock until the record is durable, so that it cannot overwrite
-// the record of a newer snapshot received from another member.
+// saveSnapshot stores the record of a replica's snapshot, unless the stored snapshot is at least as
+// new. It holds the replica's lock until the record is durable. Otherwise it could overwrite the
+// record of a newer snapshot that has arrived from another member in the meantime.
 func (s *Store) saveSnapshot(r *replica, snapshot *raftpb.Snapshot) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -264,8 +268,8 @@ func (s *Store) SaveBootstrapInfo(shard, replica uint64, info raftpb.Bootstrap) 
 	return nil
 }
 
-// RemoveEntriesTo implements raftio.ILogDB. It keeps the entry at index until the next call, so
-// that the log is never empty.
+// RemoveEntriesTo implements raftio.ILogDB. It deletes the entries below index. The entry at index
+// itself stays until a later call, so that the log is never empty.
 func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
 	filed, err := s.removeEntries(raftio.NodeInfo{ShardID: shard, ReplicaID: replica}, index)
 	if err != nil || filed == 0 {

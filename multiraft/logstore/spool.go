@@ -23,8 +23,8 @@ const (
 	// one snapshot frees. Overwriting a file is cheaper than creating one and syncing its growing
 	// length.
 	spareFiles = 6
-	// wastedFiles is how much space obsolete commands may always occupy in the files of large
-	// commands, in multiples of the size limit of one file.
+	// wastedFiles is the disk space that obsolete commands may occupy without triggering a
+	// compaction of the files that store large commands. The unit is the size limit of one file.
 	wastedFiles = 4
 	// Limits on the number of files that store large Raft commands. These files share a disk with
 	// the write-ahead log, and that disk may be small. Up to baseFiles files are allowed on any
@@ -108,8 +108,8 @@ func (p *spool) path(number uint64) string {
 	return p.fs.PathJoin(p.dir, fmt.Sprintf("%06d%s", number, spoolSuffix))
 }
 
-// claim marks a command that was written before the store was opened as still needed, and returns
-// its file.
+// claim marks a large command in an existing file as still needed, and returns that file. It is for
+// commands that were written before the store was opened.
 func (p *spool) claim(at place) (*spoolFile, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -233,12 +233,12 @@ func (p *spool) read(at place) ([]byte, error) {
 	return cmd, nil
 }
 
-// emptiest picks the file of large commands that is best to compact: the one with the fewest bytes
-// that are still needed. It ignores the file that is being appended to, and files without needed
-// commands.
+// emptiest picks the file of large commands that is best to compact: the file with the fewest live
+// bytes. A command is live if a log entry still refers to it. emptiest ignores the file that is
+// being appended to, and files without live commands.
 //
-// It returns nil if compaction is not worthwhile. Compaction is worthwhile once the obsolete bytes
-// in the considered files exceed their needed bytes by more than wastedFiles times the file size.
+// It returns nil if compaction is not worthwhile. Compaction is worthwhile if, in the files
+// considered, obsolete bytes > live bytes + wastedFiles * p.fileBytes.
 func (p *spool) emptiest() (found *spoolFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -259,7 +259,8 @@ func (p *spool) emptiest() (found *spoolFile) {
 	return found
 }
 
-// unneeded returns the full files that have no live commands.
+// unneeded returns the command files that can be freed: they are no longer appended to, and no log
+// entry refers to any of their commands.
 func (p *spool) unneeded() (all []*spoolFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

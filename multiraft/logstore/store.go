@@ -42,7 +42,8 @@ const (
 	memtables  = 8
 	blockBytes = 16 << 20
 	slowDisk   = 2 * time.Second
-	// deletedAfter is the maximum delay before a deletion of entries is flushed.
+	// deletedAfter is how long Pebble may wait after a range deletion of log entries before it
+	// flushes the memtable. The flush lets Pebble free the disk space of those entries.
 	deletedAfter = 10 * time.Second
 	// spareLifetime is how long a flushed memtable is kept for reuse. Reuse matters if memtables
 	// fill up in less than this time, because the page faults of newly allocated memtables would
@@ -64,7 +65,8 @@ const Name = "kvd-logstore"
 type Options struct {
 	// Dir is the store's directory. WALDir, if set, holds its write-ahead log.
 	Dir, WALDir string
-	// Used is set if the store was opened before, so a missing store means data loss.
+	// Used is set if the store has been opened before. If the store is then missing, Open reports
+	// data loss.
 	Used bool
 	// NoSync disables syncing. Writes survive a process crash, but not a machine crash.
 	NoSync bool
@@ -95,7 +97,8 @@ type Store struct {
 	busy  *busyNotifier
 	// writes is a histogram of the durations of synced Pebble commits.
 	writes *histogram.Histogram
-	// commits tracks the commits in progress.
+	// commits tracks the Pebble batch commits that are in progress, so that a stalled disk can be
+	// detected.
 	commits progress.Work
 	syncer  syncer
 	// watch is the handle of Pebble's disk health checks. Closing it stops those checks.
@@ -109,10 +112,10 @@ type Store struct {
 	// flushed is when the last flush ended, or nil before the first.
 	flushed atomic.Pointer[time.Time]
 
-	// spool stores large Raft commands in files outside Pebble (see large_commands.go).
+	// spool stores large Raft commands in separate files outside Pebble (see large_commands.go).
 	//
-	// The lock s.gate is held for reading while log entries are read or changed. It comes first in
-	// the lock order.
+	// The lock s.gate keeps those files from being freed while they are in use. It is read-locked
+	// while log entries are read or changed, and must be taken before any other lock.
 	//
 	// The flag s.unsure is set after a failed write. The replicas' in-memory lists of large
 	// commands may then differ from the disk.
@@ -186,7 +189,8 @@ func Open(opts Options) (*Store, error) {
 	o := s.pebbleOptions()
 	if opts.OpenTables > 0 {
 		o.FileCache = pebble.NewFileCache(1, opts.OpenTables)
-		// The database takes its own reference.
+		// Release this function's reference to the file cache. Pebble takes its own reference when
+		// it opens the database.
 		defer o.FileCache.Unref()
 	}
 	db, err := pebble.Open(opts.Dir, o)
@@ -246,10 +250,12 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		},
 	}
 	o.Experimental.ReadSamplingMultiplier = -1
-	// Only one compaction runs at a time, so the next can be scheduled when it ends. Pebble's
-	// default scheduler would also poll ten times per second.
+	// Use a compaction scheduler that does not poll. Pebble's default scheduler polls ten times per
+	// second. That is unnecessary here: only one compaction runs at a time, so the next one can be
+	// scheduled when the current one ends.
 	o.Experimental.CompactionScheduler = pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()
-	// The write-ahead log's directory may be moved. inspect verifies that no file is missing.
+	// Turn off Pebble's check for missing write-ahead log directories, because that directory may
+	// be moved. Store.inspect verifies instead that no file is missing.
 	o.Unsafe.AllowMissingWALDirs = true
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 32 << 10
@@ -332,8 +338,9 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	return nil
 }
 
-// syncLog syncs all earlier writes. It returns a Pebble sequence number that follows those writes,
-// for the lineage table, or 0 if the store has no such table.
+// syncLog syncs all earlier writes. It returns a Pebble sequence number that is higher than those
+// of the writes. The lineage table, which detects rolled-back logs, records that number as the
+// log's synced position. If the store has no lineage table, syncLog returns 0.
 func (s *Store) syncLog() (position uint64, err error) {
 	if s.lineage == nil {
 		return 0, s.Probe()

@@ -25,9 +25,10 @@ func (s *synced) advance(term, last uint64) {
 // HoldAppend checks whether the local leader may send the append m. It returns nil if the append
 // may be sent now. Otherwise it returns a channel that the leader's next sync closes.
 //
-// The append may be sent if the leader's term and its log up to the commit index are on disk. While
-// a replica is being removed, the rules of package removal apply in addition. If the store does not
-// know the leader's replica, the append may always be sent.
+// The append may be sent once the leader has synced its term, and its log up to the commit index.
+// While a replica is being removed, the leader must also have synced the entries in m, and any
+// commit index that commits the removal (see package removal). If the store does not know the
+// leader's replica, the append may always be sent.
 func (s *Store) HoldAppend(m *raftpb.Message) <-chan struct{} {
 	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.From})
 	if r == nil {

@@ -12,8 +12,9 @@ const (
 	// workers leave syncing to a separate goroutine (syncer). On a faster disk, that goroutine
 	// would cost more than it saves.
 	slowSync = 500 * time.Microsecond
-	// maxQueuedWrites and maxSyncStall limit how far step workers run ahead of the disk. A leader
-	// with a stalled disk thus stops sending heartbeats, and another replica takes over.
+	// A step worker blocks once maxQueuedWrites writes wait for a sync, or once the disk has made
+	// no progress for maxSyncStall. A leader with a stalled disk thus stops sending heartbeats, and
+	// another replica takes over.
 	maxQueuedWrites = 1024
 	maxSyncStall    = 200 * time.Millisecond
 
@@ -23,8 +24,9 @@ const (
 	// workers run those shards.
 	gatherDivisor = 16
 	maxGather     = time.Millisecond
-	// gatherWrites is the number of consecutive writes by a single step worker after which syncs
-	// are no longer delayed to wait for other workers.
+	// gatherWrites decides when to stop delaying syncs. A sync is delayed briefly so that it can
+	// cover the writes of several step workers. The delay is skipped once a single worker has made
+	// this many writes in a row.
 	gatherWrites = 4
 	// gatherYields limits the iterations of the busy loop that delays a sync. The limit matters if
 	// time does not advance, as in the simulator.
@@ -39,7 +41,8 @@ type syncer struct {
 
 	mu struct {
 		sync.Mutex
-		// queue has the writes that wait for the next sync. active is set while run is running.
+		// queue holds the writes that wait for the next sync. active is set while the syncer's
+		// goroutine is running.
 		queue  []unsyncedWrite
 		active bool
 		// worker is the step worker that made the last write. The field gather is a countdown:

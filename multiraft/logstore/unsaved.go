@@ -50,7 +50,9 @@ func (s *Store) growLocked(r *replica, n int64) {
 	s.unsaved.Add(n)
 }
 
-// shrinkLocked subtracts the bytes that a snapshot at index covers, assuming entries of equal size.
+// shrinkLocked reduces the tracked size of a replica's log after a new snapshot at index. It
+// estimates the size of the entries that the snapshot covers by assuming that all entries have the
+// same size.
 func (s *Store) shrinkLocked(r *replica, index uint64) {
 	last, before := r.mu.record.last, r.mu.snapshot
 	left := int64(0)
@@ -60,8 +62,9 @@ func (s *Store) shrinkLocked(r *replica, index uint64) {
 	s.growLocked(r, left-r.mu.unsaved)
 }
 
-// measure estimates the size of a replica's log after its snapshot. It counts only flushed tables,
-// which hold all entries right after Open.
+// measure estimates the size of the entries that follow the snapshot in a replica's log. It counts
+// only Pebble's sstables and ignores the memtables. That is accurate right after Open, when all
+// entries have been flushed.
 func (s *Store) measure(r *replica) (int64, error) {
 	if r.mu.record.last <= r.mu.snapshot {
 		return 0, nil
