@@ -89,7 +89,8 @@ func (m *Mesh) urls(to uint64) []string {
 	defer w.Unlock()
 	secure := slices.ContainsFunc(listed, secured)
 	for _, u := range w.announced {
-		// An announcement never downgrades a TLS member to plaintext.
+		// Add the URLs that the member has announced in its handshake. If the member list has a TLS
+		// URL for the member, ignore plaintext URLs, so that an announcement cannot turn off TLS.
 		if !slices.Contains(all, u) && (secured(u) || !secure) {
 			all = append(all, u)
 		}

@@ -175,7 +175,7 @@ func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	})
 }
 
-func TestPeerURLsAreDialedInOrderOfWherePeerWasLastSeen(t *testing.T) {
+func TestURLAtWhichPeerWasLastSeenIsDialedFirst(t *testing.T) {
 	for _, row := range []struct {
 		what         string
 		listed, told []string

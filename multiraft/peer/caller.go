@@ -2,8 +2,8 @@ package peer
 
 import "crypto/tls"
 
-// TLSState returns the state of a gRPC call's connection, or nil without TLS. It lets the audit log
-// name the certificate of a process that joins.
+// TLSState returns the TLS state of a gRPC call's connection, or nil without TLS. The audit log
+// uses it to record the certificate of a process that joins the cluster.
 func (i handedInfo) TLSState() *tls.ConnectionState {
 	if i.conn == nil {
 		return nil

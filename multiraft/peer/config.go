@@ -111,14 +111,15 @@ type Config struct {
 	// Members returns the cluster's members and their peer URLs. It is used to prevent a member
 	// from impersonating another with its own certificate. Nil accepts any verified certificate.
 	Members func() iter.Seq2[uint64, []string]
-	// Began reports whether a member has already run in the cluster, in which case its Probe is
-	// rejected. If Began is nil, no member counts as having run.
+	// Began reports whether a member has already run in the cluster. If it has, a [Probe], the
+	// check that a member makes before it bootstraps, is rejected for that member. If Began is nil,
+	// no member counts as having run.
 	Began func(member uint64) bool
 	// Level returns the cluster compatibility level known to this member. Peers that do not support
 	// that level are rejected. Nil means level 0.
 	Level func() version.Level
-	// Open lists the full names of the gRPC methods that a process may call before it is a member
-	// and knows the cluster ID.
+	// Open lists the full names of the gRPC methods that non-members may call. A process can call
+	// them before it has joined the cluster or knows the cluster ID.
 	Open []string
 	// Unknown handles members' calls to services that are not registered. If it is nil, such calls
 	// are rejected.
@@ -139,8 +140,8 @@ type Config struct {
 	// OnOutlived is called when a peer reports that this process runs on an old image or a copy of
 	// its data directory. The error wraps ErrOutlived. It must not block.
 	OnOutlived func(error)
-	// Heartbeat is the Raft heartbeat interval, 100 ms by default. Connections are pinged no more
-	// often than that. But if Heartbeat exceeds 500 ms, they are still pinged every 500 ms (see
+	// Heartbeat is the Raft heartbeat interval, 100 ms by default. It is also the minimum interval
+	// between a connection's pings. However, the ping interval never exceeds 500 ms (see
 	// pingEvery).
 	Heartbeat time.Duration
 	// DeadAfter is how long a connection may make no progress before it is closed. Zero means 3 s

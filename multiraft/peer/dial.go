@@ -114,8 +114,8 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 	return r.incarnation, nil
 }
 
-// greet sends the hello and returns the reply. Canceling ctx aborts the exchange, but does not
-// affect the connection after greet has returned.
+// greet sends the handshake request (hello) and returns the peer's reply. Canceling ctx aborts the
+// exchange, but does not affect the connection after greet has returned.
 func greet(ctx context.Context, conn net.Conn, h hello) (reply, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/internal/invariants"
 )
 
-// A frame is length[4] checksum[4] payload[length]. The upper four bits of the length word are the
-// kind; the checksum is CRC-32C of the payload, because TCP's own is too weak for what is written
-// to every replica's log.
+// A frame has the layout length[4] checksum[4] payload[length]. The upper four bits of the length
+// field hold the frame's kind. The checksum is the CRC-32C of the payload. TCP's own checksum is
+// too weak for data that is written to every replica's log.
 const (
 	frameHeader = 8
 	kindShift   = 28
@@ -29,8 +29,8 @@ const (
 
 	pingPayload = 8
 	// receipt is the payload of an unsolicited pong, with which the receiver confirms that bytes
-	// are arriving. Older releases read it as a timestamp in the future, and ignore its round-trip
-	// time.
+	// are arriving. A normal pong carries the send time of its ping. Older releases therefore read
+	// this value as a send time in the future, and record no round-trip time for it.
 	receipt = math.MaxInt64
 
 	readBuffer = 64 << 10
@@ -69,8 +69,9 @@ type frameReader struct {
 	start, end int
 	// max is the largest payload that is accepted.
 	max int
-	// lent is the payload that the next method last returned, which the following call overwrites
-	// to expose late uses. It is set only if assertions are enabled.
+	// lent is the payload of the last frame that was returned to the caller. Reading the following
+	// frame overwrites that payload, so that tests detect code that still uses it. lent is set only
+	// if assertions are enabled.
 	lent []byte
 }
 

@@ -34,7 +34,7 @@ const (
 	protocolVersion = 1
 
 	magicLen = 8
-	// helloBody is the minimum length of a hello's body.
+	// helloBody is the minimum length, in bytes, of the body of a handshake request (hello).
 	helloBody    = 36
 	levelLen     = 2
 	maxHelloBody = 512
@@ -197,7 +197,7 @@ func readLevel(b []byte) version.Level {
 	return version.Level(binary.BigEndian.Uint16(b))
 }
 
-// readHello reads the part of a hello that follows the magic bytes.
+// readHello reads a handshake request (hello), whose leading magic bytes have already been read.
 func readHello(r io.Reader) (hello, error) {
 	var length [2]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {

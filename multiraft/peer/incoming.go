@@ -24,7 +24,8 @@ type incomingSlot struct {
 	mu   sync.Mutex
 	conn net.Conn
 	done chan struct{}
-	// incarnation is the peer's incarnation, and at is the URL that the peer dialed.
+	// incarnation identifies the peer's process, and changes each time the peer restarts. The field
+	// at is the URL that the peer dialed to reach this member.
 	incarnation uint64
 	at          string
 	// heard counts the bytes that arrived.
@@ -231,7 +232,8 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 	return false
 }
 
-// judge validates a hello and returns the status and reason for the reply.
+// judge validates a peer's handshake request (hello). It returns the status code and the reason to
+// send in the reply.
 func (m *Mesh) judge(h hello) (status uint8, reason string) {
 	switch {
 	case h.version < oldestVersion || h.version > protocolVersion:
@@ -424,7 +426,8 @@ type sniffedConn struct {
 	prefix []byte
 	once   sync.Once
 	forget func()
-	// member is the member most recently admitted on the connection, or 0.
+	// member is the ID of the last member whose gRPC call was accepted on this connection, or 0 if
+	// there is none.
 	member atomic.Uint64
 	// The field read counts the bytes received before the first gRPC call of a cluster member was
 	// accepted on this connection. Only the Read method uses it.

@@ -16,7 +16,7 @@ func lineageAt(member, position uint64) *lineage.Table {
 	return table
 }
 
-func TestMemberWithRolledBackLogStopsWhicheverSideDials(t *testing.T) {
+func TestMemberStopsIfItsLogWasRolledBackRegardlessOfWhoDials(t *testing.T) {
 	n, delivered := newTestNet(t), make(chan uint64, 1)
 	start := func(id, number, chance uint64, table *lineage.Table) (*Mesh, chan error) {
 		runs, _ := run(t, t.TempDir(), 0)

@@ -63,7 +63,8 @@ type remote struct {
 	// member sent in a recent handshake, or nil. consultWitnesses compares it with other members'
 	// tables to detect a Raft log that was rolled back.
 	offered atomic.Pointer[[]byte]
-	// rtts is the histogram of round-trip times. Status reports it and the following counters.
+	// rtts is the histogram of ping round-trip times. The counters sent, received and failures
+	// count bytes sent, bytes received and errors. Status reports all four.
 	rtts                     *histogram.Histogram
 	sent, received, failures atomic.Uint64
 }
@@ -186,10 +187,12 @@ func (m *Mesh) Send(to uint64, ch Channel, frame []byte) error {
 	return o.send(frame)
 }
 
-// SendWith is Send for a caller that marshals in place. fill writes a frame of at most n bytes into
-// the connection's buffer and returns its length. Instead of returning ErrBacklog, SendWith waits
-// until the queue has drained or the connection is lost. fill runs under the connection's lock and
-// must not call the mesh.
+// SendWith is like Send, but lets the caller encode the frame directly into the connection's
+// buffer. The callback fill writes a frame of at most n bytes and returns its length. fill runs
+// under the connection's lock and must not call the Mesh.
+//
+// If the send queue is full, SendWith does not return ErrBacklog. It waits until the queue has
+// drained or the connection is lost.
 func (m *Mesh) SendWith(to uint64, ch Channel, n int, fill func(b []byte) (int, error)) error {
 	o, err := m.outgoing(to, ch)
 	if err != nil {

@@ -80,7 +80,7 @@ func TestLargeFramesArriveIntactInBothDirections(t *testing.T) {
 
 // A member that has just restarted may send to a peer that is not in its member list yet, because
 // it has not applied that peer's addition. The failed dial must not make the peer look down later.
-func TestPeerAddedToMemberListAfterFailedDialCountsAsAlive(t *testing.T) {
+func TestFailedDialOfUnknownPeerDoesNotMarkItDownAfterItJoins(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	for _, m := range []*Mesh{a, b} {
@@ -334,7 +334,7 @@ func TestNewReportsAllConfigErrors(t *testing.T) {
 }
 
 // Status.Since is reset by a lost connection, but not by the first dial of another channel.
-func TestConnectedSinceResetsOnlyAfterConnectionLoss(t *testing.T) {
+func TestConnectionTimeInPeerStatusIsResetOnlyByADisconnect(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	b.Handle(ChannelRaft, ignore)

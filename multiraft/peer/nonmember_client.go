@@ -18,7 +18,8 @@ func Ask(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	c, err := grpc.NewClient("passthrough:///"+url,
-		// dialURL sets up TLS itself, as it does between members.
+		// Disable gRPC's own TLS, because dialURL sets up TLS itself. Connections between members
+		// work the same way.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dialURL(ctx, url, clientTLS) }),
 		grpc.WithNoProxy(),

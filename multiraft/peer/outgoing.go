@@ -44,8 +44,8 @@ type outgoing struct {
 	// progress is when the peer last accepted or sent data, as a monotonic timestamp from the
 	// function now.
 	progress atomic.Int64
-	// receipts is set once the peer has sent an unsolicited pong (a receipt) on the current
-	// connection. That shows that the peer's release confirms incoming data.
+	// receipts is set once the peer has sent a receipt on the current connection. A receipt is an
+	// unsolicited pong that confirms that data is arriving. Older releases send no receipts.
 	receipts atomic.Bool
 	// dialedLineage is set if the last handshake exchanged the tables that detect rolled-back Raft
 	// logs (see lineage.go). Only the dialing goroutine uses it.
@@ -57,7 +57,8 @@ type outgoing struct {
 		// ended.
 		drained *sync.Cond
 		conn    net.Conn
-		// incarnation is the peer's incarnation.
+		// incarnation identifies the peer's process that conn leads to. It changes each time the
+		// peer restarts.
 		incarnation uint64
 		// via is the member that relays conn; 0 if conn is direct or nil.
 		via     uint64
@@ -208,7 +209,8 @@ func (o *outgoing) try(url string) {
 	o.mu.trying = url
 }
 
-// prefer cancels a dial in progress, unless it is a dial of the given URL.
+// prefer cancels the dial in progress if that dial is to a URL other than the given one, so that
+// dialing starts over.
 func (o *outgoing) prefer(url string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -229,7 +231,9 @@ func (o *outgoing) dropIfStale(incarnation uint64) {
 	}
 }
 
-// demandLocked starts the dialing goroutine if necessary, and returns why there is no connection.
+// demandLocked starts the goroutine that dials the member, unless it is already running. It returns
+// the error for the caller that found no connection: ErrNotConnected, or ErrClosed if the mesh is
+// closed.
 func (o *outgoing) demandLocked() error {
 	if !o.mu.running {
 		if o.m.ctx.Err() != nil {

@@ -23,7 +23,8 @@ import (
 // Raft, requests and gRPC therefore work unchanged, and the relay can neither read the traffic nor
 // impersonate a member. A relay connects only to members, at the URL where it has found them
 // itself. It accepts only while its own direct link to the target is healthy, so a path has at most
-// one relay. Older releases send no receipts and are never chosen as relay or target.
+// one relay. A member shows that it supports relaying by confirming incoming data with unsolicited
+// pongs (receipts). Older releases send no receipts, so they are never chosen as relay or target.
 
 // maxRelayed limits how many connections a member relays for other members. Bypassing one broken
 // link between two members takes six connections.
@@ -103,8 +104,9 @@ func (m *Mesh) serveRelay(conn net.Conn) {
 	}
 }
 
-// spliceIdle is how long a relayed stream may be silent in one direction. Mesh connections carry
-// pings several times per DeadAfter, and gRPC carries keep-alives every 10 seconds.
+// spliceIdle is how long a relayed stream may be silent in one direction before the relay closes
+// it. A healthy stream is never silent for that long: mesh connections carry several pings per
+// Config.DeadAfter, and gRPC sends a keep-alive every 10 seconds.
 const spliceIdle = time.Minute
 
 // splice copies in both directions until one direction ends, and closes both connections.
@@ -132,8 +134,9 @@ func splice(a, b net.Conn) {
 	<-done
 }
 
-// serveRelayed serves a connection on channelRelayed, whose payload is another member's connection.
-// The inner connection must use TLS if the outer one does.
+// serveRelayed serves a connection from a relay (channelRelayed). That connection tunnels the
+// connection of a member that cannot reach this member directly. If the relay's connection uses
+// TLS, the tunneled connection must use TLS too.
 func (m *Mesh) serveRelayed(raw, conn net.Conn, identified func()) (handed bool) {
 	var secure *tls.Config
 	if _, ok := conn.(*tls.Conn); ok {

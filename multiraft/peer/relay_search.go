@@ -116,8 +116,9 @@ func (o *outgoing) interruptDial() {
 	o.kickDial()
 }
 
-// awaitDirect probes the direct link while the connection is relayed, and breaks the connection
-// when the link works again. The returned function ends the probing.
+// awaitDirect probes the direct link to the member in the background while the connection is
+// relayed. Once the direct link works again, it closes the relayed connection, so that the member
+// is dialed directly. The returned function ends the probing.
 func (o *outgoing) awaitDirect(via uint64) (stop func()) {
 	o.m.log.Warn("cannot connect to peer directly; relaying through another member. Check the network between the two members",
 		zap.String("member", fmt.Sprintf("%016x", o.r.id)), zap.String("relay", fmt.Sprintf("%016x", via)), zap.Stringer("channel", o.ch))

@@ -120,7 +120,7 @@ func callerSeenBy(t *testing.T, from *Mesh, to uint64) string {
 	return status.Convert(err).Message()
 }
 
-func TestARelayConnectsOnlyToMembersThatItReaches(t *testing.T) {
+func TestRelayRejectsTargetToWhichItHasNoHealthyDirectLink(t *testing.T) {
 	a, _, _, _, _ := triangle(t, func(uint64, *Config) {})
 	for _, target := range []uint64{0, 3, 9} {
 		eventually(t, "the relay refuses", func() bool {
@@ -132,7 +132,7 @@ func TestARelayConnectsOnlyToMembersThatItReaches(t *testing.T) {
 }
 
 // The target checks the dialler's own certificate, not the relay's.
-func TestTargetOfRelayedConnectionChecksDialersCertificate(t *testing.T) {
+func TestRelayedConnectionIsAuthenticatedByCertificateOfTheDialer(t *testing.T) {
 	ca := testcert.NewCA(t, "authority")
 	cert := ca.Issue(t, "member", "127.0.0.1").Certificate
 	a, _, _, _, _ := triangle(t, func(id uint64, c *Config) {

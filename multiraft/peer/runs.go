@@ -17,23 +17,28 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// ErrOutlived means that this data directory is an old image or a copy. The member has since run on
-// another directory, so this one may lack acknowledged writes.
+// ErrOutlived means that this data directory is an old disk image or a copy. The member has since
+// run with another data directory, so this directory may lack acknowledged writes.
 var ErrOutlived = errors.New("this data directory is not the newest one of its member")
 
-// Runs numbers the runs (process starts) of this member's data directory, and records the last run
-// of every other member. A process started from an old image reuses a run number and is rejected.
-// Otherwise it could vote twice in a term and would lack entries that its member has acknowledged.
+// Runs detects a member that was started from an old disk image of its data directory. Such a
+// member could vote twice in a term, and would lack entries that it has acknowledged.
 //
-//   - The run number is persisted just before the first handshake, so a number that peers may have
-//     seen is never reused. A run without a handshake does not count, so an old image cannot catch
-//     up by restarting repeatedly.
-//   - The number is part of the incarnation, which every handshake carries. kvd's first release
-//     uses random incarnations and treats those of other members as opaque.
-//   - A directory that was refused is marked, and not used again.
-//   - If two processes run as the same member, the one that is already active wins (Mesh.rival).
+// A run is one process start. Runs numbers the runs of this member's data directory, and records
+// the last run of every other member. A process that starts from an old image reuses a run number,
+// so its peers reject it.
 //
-// An image from the last run has the right number. Package lineage detects it.
+//   - The run number is saved just before the first handshake, so a number that peers may have seen
+//     is never reused. A run without a handshake does not count, so an old image cannot reach the
+//     current number by restarting repeatedly.
+//   - The run number is part of the incarnation ID, which every handshake carries. kvd's first
+//     release uses random incarnation IDs, and does not interpret those of other members.
+//   - A data directory that a peer has rejected is marked as outdated, and is not used again.
+//   - If two processes run as the same member, peers keep the one that is already connected and
+//     reject the other (Mesh.rival).
+//
+// An image that was taken during the last run has the right run number, so Runs cannot detect it.
+// Package lineage detects that case.
 //
 // A nil *Runs remembers nothing.
 type Runs struct {
@@ -62,9 +67,14 @@ type storedRuns struct {
 	PeerURLs []string `json:"peer-urls,omitempty"`
 }
 
-// An incarnation ID consists of the constant countedMark (19 bits), the run number, which counts
-// process starts (20 bits), and 24 random bits. The first release uses fully random IDs, which
-// match countedMark about once in half a million times.
+// An incarnation ID identifies one process start of a member. It has three parts:
+//
+//   - the constant countedMark (19 bits), which shows that the ID contains a run number;
+//   - the run number, which counts the member's process starts (20 bits);
+//   - 24 random bits.
+//
+// kvd's first release uses fully random IDs. About one in half a million of those IDs contains
+// countedMark by accident.
 const (
 	chanceBits  = 24
 	runBits     = 20
@@ -101,8 +111,8 @@ func OpenRuns(path string) (*Runs, error) {
 	return r, nil
 }
 
-// Incarnation returns the incarnation ID of this process, which combines its run number with the
-// random number chance.
+// Incarnation returns the ID of this process start (the incarnation ID). The ID combines the number
+// of process starts so far with the argument, which must be a random number.
 func (r *Runs) Incarnation(chance uint64) uint64 {
 	return countedMark<<(chanceBits+runBits) | r.run<<chanceBits | chance&(1<<chanceBits-1)
 }
@@ -123,8 +133,8 @@ func (r *Runs) NotePeerURLs(urls []string) error {
 	})
 }
 
-// Renew forgets the other members and clears the outdated mark, for a member that starts a new
-// cluster from its data.
+// Renew prepares the data directory for starting a new cluster from its data. It forgets the other
+// members' process starts, and clears the flag that marks the directory as outdated.
 func (r *Runs) Renew() error {
 	return r.change(func(s *storedRuns) bool {
 		known := s.Outlived != "" || len(s.Others) > 0
@@ -193,7 +203,9 @@ func (r *Runs) check(member, incarnation uint64) error {
 func (r *Runs) checkLocked(member, incarnation uint64) error {
 	last, err := strconv.ParseUint(r.mu.stored.Others[formatID(member)], 16, 64)
 	run, known := runOf(incarnation), runOf(last)
-	// Run numbers saturate at lastRun, and can then no longer be compared.
+	// Accept the process unless its run number (its count of process starts) is outdated. Run
+	// numbers stop growing at lastRun, so they cannot be compared once they have reached that
+	// value.
 	if err != nil || run == 0 || run > known || incarnation == last || known == lastRun {
 		return nil
 	}
@@ -254,9 +266,10 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 	return nil
 }
 
-// rememberRun records a member's incarnation after it has passed all checks. A rejected incarnation
-// must not be recorded, because the member's up-to-date data directory will use the same run number
-// at its next start.
+// rememberRun records the incarnation ID of a member's process, once that process has passed all
+// checks. The ID contains the number of process starts. The ID of a rejected process must not be
+// recorded: the member's up-to-date data directory will use the same number at its next start, and
+// would then be rejected too.
 func (m *Mesh) rememberRun(member, incarnation uint64) {
 	runs := m.cfg.Runs
 	// Write in the background, because the file is needed only after this process restarts.

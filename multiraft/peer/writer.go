@@ -63,8 +63,9 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	return err
 }
 
-// maxPingInterval is the longest interval between pings. It is half of rivalWait, the silence after
-// which a peer considers this process dead.
+// maxPingInterval is the longest interval between pings. It must be well below rivalWait. A peer
+// that hears nothing from this process for rivalWait considers it dead, and lets another process
+// connect with the same member ID.
 const maxPingInterval = rivalWait / 2
 
 // pingEvery returns the ping interval. Pings only detect stalled connections, so a few pings within
@@ -133,9 +134,9 @@ func (o *outgoing) flush(conn net.Conn, b []byte) error {
 		}
 		o.r.sent.Add(uint64(n))
 		if !o.receipts.Load() {
-			// The peer does not confirm incoming data, so count a successful write as progress. The
-			// kernel also accepts writes for a broken link, but older releases give no better
-			// signal.
+			// The peer has not confirmed any incoming data, and may run an older release that never
+			// does. So count a successful write as progress. This signal is weak, because the
+			// kernel also accepts writes for a broken link, but no better one is available.
 			o.progress.Store(now())
 		}
 		b = b[n:]
