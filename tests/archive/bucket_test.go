@@ -16,9 +16,9 @@ import (
 
 type assert = testify.CollectT
 
-// TestS3 runs all S3 tests against one server, because starting the server takes longer than most
-// of the tests.
-func TestS3(t *testing.T) {
+// TestContinuousBackupWorksWithRealS3Server runs all S3 tests against one server, because starting
+// the server takes longer than most of the tests.
+func TestContinuousBackupWorksWithRealS3Server(t *testing.T) {
 	w := startSeaweed(t)
 	t.Run("storage away", func(t *testing.T) { testStorageAway(t, w) })
 	t.Run("guides", func(t *testing.T) { testGuides(t, w) })
