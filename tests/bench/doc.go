@@ -19,17 +19,19 @@
 // # The gate and the published figures
 //
 // A floor is a performance threshold that kvd must meet, expressed as a ratio to etcd (floors.go).
-// groups.go lists the important cells, in groups that share their clusters. -floors measures the
-// cells that have a floor. -figures measures all listed cells, checks the same floors, and saves
-// each finished group with the build and the machine (results.go). -render turns the saved results
+// The most important cells are predefined, in groups that share their clusters (groups.go). The
+// -floors flag measures the cells that have a floor. The -figures flag measures all predefined
+// cells and checks the same floors. It saves the results of each finished group, together with a
+// description of the build and the machine (results.go). The -render flag turns the saved results
 // into the tables of docs/performance.md and the README's chart (page_tables.go).
 //
 // A published value is a system's median over the rounds, and a published ratio is the quotient of
 // two such values, so that readers can check it. Floors apply to the median of the ratios within
 // rounds, which is less sensitive to a machine whose speed drifts.
 //
-// The simulator's scenarios round-trips and concurrent-puts limit the round trips and syncs of
-// requests, which virtual time makes exact.
+// The numbers of round trips and disk syncs per request are not checked here. The scenarios
+// round-trips and concurrent-puts in tests/simulation check them, because virtual time makes those
+// counts exact.
 //
 // # Other benchmarks
 //
@@ -55,10 +57,11 @@
 //
 // # Values
 //
-// Values repeat one byte, or are random bytes in the put cells. Where compression matters, they are
-// more realistic: list uses JSON-like documents, while sizes, kubernetes and stores with several
-// versions per key use objects that are half incompressible. Only random bytes would be unfair to a
-// store that compresses, and only text to one that does not.
+// By default, values repeat one byte, except that the put cells write random bytes. Where
+// compression matters, the values are more realistic. The list benchmark uses JSON-like documents.
+// The sizes and kubernetes benchmarks, and stores with several versions per key, use objects that
+// are half incompressible. Purely random values would be unfair to a store that compresses, and
+// pure text would be unfair to a store that does not.
 //
 // # Options
 //
@@ -66,11 +69,12 @@
 // are loaded. Use a multiple of the number of members for -conns, so that each member gets the same
 // load.
 //
-// Clients share a connection in groups of ten. A single client connects to a follower. A single
-// client's puts on 8 shards and keys-only ranges are within noise of their floors.
+// Ten clients share each connection. In cells with a single client, that client connects to a
+// follower. Two results are so close to their floors that noise can decide the outcome: a single
+// client's puts on 8 shards, and keys-only ranges.
 //
-// With -sync, strace delays each sync. It stops a thread for tens of microseconds each time, and
-// its CPU time counts as that of other programs.
+// With -sync, strace delays each fsync. strace itself stops the calling thread for tens of
+// microseconds each time. Its CPU time counts as interference from other programs.
 //
 // With a memory limit, every member of every system runs in its own control group from the start.
 // These groups are children of the benchmark's own group, so its limits also apply to them, and

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// endpoints returns the client URLs, with the leader's first or last. A single client uses the
-// first one. Its requests take one more hop on a follower, so without this order the outcome of
-// each system's election would decide the comparison.
+// endpoints returns the members' client URLs, with the leader's URL either first or last. A
+// benchmark with a single client uses the first URL, and requests to a follower take one more
+// network hop. The fixed order therefore keeps the result independent of which member won the
+// election.
 func (s *system) endpoints(ctx context.Context, leaderFirst bool) ([]string, error) {
 	all := s.cluster.Endpoints()
 	if s.kind == kindEmpty || len(all) == 1 {

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// toolCommands lists the arguments with which the etcd-tool benchmark runs etcd's own
-// tools/benchmark. The first two commands write a single key, because the tool's key space has one
-// key by default. txn-mixed reads all keys, so it comes before the commands that add many keys.
+// toolCommands lists the command lines with which etcd's own benchmark tool (tools/benchmark) is
+// run. The first two commands write only one key, which is the tool's default. txn-mixed reads all
+// keys, so it runs before the commands that add many keys.
 var toolCommands = []struct{ name, args string }{
 	{"put", "--conns=100 --clients=1000 put --key-size=8 --sequential-keys --val-size=256 --total=40000"},
 	{"txn-put", "--conns=10 --clients=100 txn-put --total=20000"},
@@ -37,8 +37,9 @@ func scaleTotal(args string, share float64) string {
 
 var toolRate = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
 
-// parseToolOutput returns the requests per second in the tool's output. txn-mixed reports reads and
-// writes separately. For watch, the result is the events per second.
+// parseToolOutput extracts the requests per second from the output of etcd's benchmark tool. The
+// txn-mixed command reports reads and writes separately, so their rates are added. For the watch
+// command, it returns the events per second.
 func parseToolOutput(out string) (rate float64, err error) {
 	if _, errs, failed := strings.Cut(out, "Error distribution:"); failed {
 		return 0, fmt.Errorf("requests have failed: %.500s", strings.TrimSpace(errs))

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// Floors are the performance limits that -gate enforces. Each is a ratio to etcd, and is looser
-// than the result in docs/performance.md to allow for noise.
+// This file defines the performance thresholds (floors) that kvd must meet when the benchmark runs
+// with -gate. Each threshold is a ratio of kvd's result to etcd's. To allow for noise, it is less
+// strict than the published result in docs/performance.md.
 
-// sizeFloors holds the minimum ratio of kvd's put throughput to etcd's, for the value sizes whose
-// minimum is not the default of 1.
+// sizeFloors maps a value size to the minimum ratio of kvd's put throughput to etcd's. For sizes
+// that are not listed, the minimum is 1.
 var sizeFloors = map[string]float64{"12 kB": 1.1, "1.4 MB": 0.95}
 
 // crossShardFloors holds the maximum ratio of kvd's median latency to etcd's, for cross-shard
@@ -51,9 +52,9 @@ const (
 // 1 or 8 shards.
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
 
-// floor reports whether a result has a performance threshold (checked), and whether the result
-// meets it (kept). Unless a table above says otherwise, kvd must match etcd's throughput with 100
-// clients or more, and etcd's median latency with one client.
+// floor reports whether a result has a performance threshold, and whether the result meets it. By
+// default, kvd must match etcd's throughput with 100 clients or more, and etcd's median latency
+// with one client. memoryFloors, sizeFloors and crossShardFloors define the exceptions.
 func (l line) floor() (checked, kept bool) {
 	if limit, ok := memoryFloors[l.system]; l.cell.memory {
 		return ok && l.rssToEtcd > 0, l.rssToEtcd <= limit

@@ -7,7 +7,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-func TestBenchmarkFailsIfTimeRatioToEtcdExceedsLimit(t *testing.T) {
+func TestBenchmarkFailsIfKvdIsTooSlowComparedWithEtcd(t *testing.T) {
 	systems := []*system{{name: "etcd", kind: kindEtcd}, {name: "kvd/1", kind: kindKvd}}
 	columns := []column[float64]{{"keys-only, ms", func(v float64) float64 { return v }, true}}
 	for kvd, want := range map[float64]bool{14: true, 16: false} {

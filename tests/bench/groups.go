@@ -22,15 +22,17 @@ type group struct {
 	steps   []step
 }
 
-// A step is one part of a [group]. It runs the benchmarks that its command-line flags select. Its
-// -shards flag selects which of the group's shared kvd clusters take part.
+// A step is one invocation of the benchmark within a [group], described by its command-line flags.
+// If the group's steps share clusters, the step's -shards flag selects the kvd clusters to measure,
+// by their shard count.
 type step struct {
 	flags string
-	// floor is the minimum throughput ratio to etcd for the step's request benchmarks; see
-	// cell.floor. The -floors mode skips a step whose floor is noFloor.
+	// floor is the performance threshold for the step's request benchmarks: the minimum ratio of
+	// kvd's throughput to etcd's (see cell.floor). If it is noFloor, a run with -floors skips the
+	// step.
 	floor float64
-	// run measures the step on the group's shared clusters. It is nil for plain request benchmarks,
-	// and for steps that start their own clusters.
+	// run is a custom function that measures the step on the group's shared clusters. It is nil if
+	// the step runs only the standard request benchmarks, or starts its own clusters.
 	run func(ctx context.Context, o *options, r *report, systems []*system) error
 }
 
@@ -45,9 +47,9 @@ const (
 // members or TLS.
 var basicSteps = []step{{flags: "-cells get,put"}, {flags: "-cells txn-far2", floor: evenFloor}}
 
-// groups lists all benchmark groups. Benchmarks whose results are close to their threshold run more
-// rounds. Within a group, the steps that write the least come first, so that the compared systems
-// still hold similar data.
+// groups lists all benchmark groups. A benchmark whose result is close to its performance threshold
+// is repeated more often (-pairs). Within a group, the steps that write the least come first, so
+// that etcd and kvd hold similar data for as long as possible.
 var groups = []group{
 	{name: "requests", clusters: "-shards 1,8", steps: []step{
 		{flags: "-cells get,range -clients 1,100"},
@@ -65,8 +67,9 @@ var groups = []group{
 		{flags: "-cells put,txn-far2 -shards 64", floor: noFloor},
 		{flags: "-cells put,txn-far2,txn-far8 -shards 8", floor: noFloor, run: runSpread},
 	}},
-	// Retries are off, because the CPU time of the delay proxy and strace counts as interference
-	// from other programs, so every round would be repeated.
+	// Do not repeat measurements that other programs have disturbed (-retries 0). With -cloud, the
+	// CPU time of the delay proxy and of strace counts as such a disturbance, so every measurement
+	// would be repeated.
 	{name: "cloud", clusters: "-cloud -retries 0 -shards 1,8 -keys 5000", steps: []step{
 		{flags: "-cells get,put-hot"},
 		{flags: "-cells put -pairs 7", floor: cloudPutFloor},
@@ -117,7 +120,8 @@ func groupNames() (names []string) {
 	return names
 }
 
-// options parses flags on top of those of the group. The user's arguments override both.
+// options returns the options for one step. It parses the group's flags, then the given flags of
+// the step, and then the user's arguments. Later flags override earlier ones.
 func (g group) options(flags string, args []string) (*options, error) {
 	o, err := parseOptions(append(strings.Fields(groupFlags+" "+g.clusters+" "+flags), args...))
 	if err != nil {
@@ -129,7 +133,8 @@ func (g group) options(flags string, args []string) (*options, error) {
 	return o, nil
 }
 
-// measure runs the group's steps with the binaries and the directory of base.
+// measure runs the group's steps. It takes the paths of the binaries and the working directory from
+// the options in base.
 func (g group) measure(ctx context.Context, base *options, args []string) (*report, error) {
 	// The default of -cells is invalid with -secure, so name a benchmark that is always valid.
 	shared, err := g.options("-cells get", args)

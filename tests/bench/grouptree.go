@@ -97,8 +97,8 @@ func (t groupTree) removeLeftovers() {
 		if err != nil {
 			continue
 		}
-		// Errors are ignored: rmdir fails for control files, and for cgroups that still have
-		// processes, and both must stay.
+		// Ignore errors. rmdir fails for a cgroup's control files and for cgroups that still have
+		// processes, and neither of them should be removed.
 		for _, group := range append(members, dir) {
 			_ = syscall.Rmdir(group)
 		}
@@ -110,8 +110,9 @@ func (t groupTree) removeLeftovers() {
 const besides = "besides"
 
 // delegate enables the memory controller for the members' cgroups. In cgroup v2, a cgroup can
-// enable a controller for its children only while it has no processes itself. So if systemd has
-// delegated the benchmark's cgroup, delegate first moves its processes into a separate cgroup.
+// enable a controller for its children only while it contains no processes. If necessary, delegate
+// therefore first moves the processes out of the benchmark's own cgroup. It does that only if
+// systemd has delegated that cgroup to the benchmark.
 func (l *memoryLimit) delegate() error {
 	if !l.tree.unified {
 		return nil
@@ -143,8 +144,8 @@ func (l *memoryLimit) delegate() error {
 	return nil
 }
 
-// moveBack disables the memory controller again, and returns the processes that delegate moved to
-// their original cgroup.
+// moveBack undoes [memoryLimit.delegate]. It disables the memory controller, and moves the
+// processes back into their original cgroup.
 func (l *memoryLimit) moveBack() error {
 	return errors.Join(
 		setGroup(l.dir, "cgroup.subtree_control", "-memory"),

@@ -10,7 +10,8 @@ import (
 // idleTime is the minimum duration of an idle measurement.
 const idleTime = 5 * time.Second
 
-// idleSample is the CPU that idle members used, in thousandths of a core.
+// idleSample is the CPU use of idle members, in thousandths of a core: the mean per member, and the
+// use of the busiest member.
 type idleSample struct{ each, busiest float64 }
 
 // measureIdle measures the CPU use of members that have no clients.

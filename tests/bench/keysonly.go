@@ -21,8 +21,8 @@ const (
 	leasedPrefix = "leased/"
 	// expiryTTL is the shortest TTL that etcd grants, in seconds.
 	expiryTTL = 2
-	// listRepeats is the number of keys-only ranges in a round. The time of a single one varies by
-	// a factor of two in both systems.
+	// listRepeats is how often the keys-only range request is repeated in each measurement. It is
+	// repeated because its latency varies by a factor of two, in both etcd and kvd.
 	listRepeats = 9
 )
 
@@ -31,7 +31,8 @@ type keysOnlySample struct {
 	list, count, compare, remove, revoke, expiry time.Duration
 }
 
-// measureKeysOnly measures requests that need no values, over keys with large values.
+// measureKeysOnly fills the stores with large values, and measures the requests that do not need to
+// read those values, such as keys-only ranges and counts.
 func measureKeysOnly(ctx context.Context, o *options, r *report, members int) error {
 	big := *o
 	// Overwrite the keys, to show whether old versions slow down these requests.
@@ -45,7 +46,8 @@ func measureKeysOnly(ctx context.Context, o *options, r *report, members int) er
 	return runKeysOnly(ctx, &big, r, systems)
 }
 
-// runKeysOnly measures requests that need no values on running systems.
+// runKeysOnly runs the keys-only benchmark on systems that are already running. It measures the
+// requests that do not need to read values, such as keys-only ranges and counts.
 func runKeysOnly(ctx context.Context, o *options, r *report, systems []*system) error {
 	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (keysOnlySample, error) { return s.keysOnly(ctx, o.load) })
 	if err != nil {

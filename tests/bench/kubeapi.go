@@ -19,8 +19,8 @@ const (
 	apiServers = 3
 	// pageKeys is the page size, in objects, with which an API server lists a kind.
 	pageKeys = 500
-	// askEvery is the interval between an API server's watch progress requests, which rotate over
-	// the kinds.
+	// askEvery is the interval between an API server's watch progress requests. Each request goes
+	// to the watch of the next kind of object.
 	askEvery = 100 * time.Millisecond
 )
 
@@ -141,7 +141,8 @@ func (a *apiServer) caughtUp(ctx context.Context, revision int64, writes *[len(k
 	return nil
 }
 
-// list reads all objects of a kind in pages, all as of one revision, and counts them.
+// list reads all Kubernetes objects of kind k, and returns their number. It reads them in pages,
+// which all use the same revision.
 func (a *apiServer) list(ctx context.Context, k int) (objects int, err error) {
 	next := []byte(kinds[k].prefix)
 	var p page

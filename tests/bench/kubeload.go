@@ -72,8 +72,8 @@ type kubeSample struct {
 	problem           error // why the run failed, or nil
 }
 
-// runKubernetes runs the workload of all nodes in w and measures it. Unless whole is set, the run
-// stops as soon as too many renewals have been late.
+// runKubernetes runs and measures the workload of all simulated Kubernetes nodes in w. It stops
+// early if too many lease renewals are late, unless the last argument is true.
 func runKubernetes(ctx context.Context, s *system, w *world, cfg loadConfig, whole bool) (out kubeSample, err error) {
 	apis, closeAll, err := connectAPIServers(s)
 	if err != nil {
@@ -144,9 +144,9 @@ func runKubernetes(ctx context.Context, s *system, w *world, cfg loadConfig, who
 	return out, nil
 }
 
-// jobs schedules the nodes' jobs until the measurement window closes. The load is open-loop: a due
-// job is queued at the node's API server without waiting for earlier jobs, and its time in that
-// queue counts as latency.
+// jobs schedules the periodic tasks of the simulated Kubernetes nodes until the measurement ends.
+// The load is open-loop: when a task is due, it is queued at the node's API server, even if earlier
+// tasks have not finished. Time in that queue counts as latency.
 func (r *kubeRun) jobs(ctx context.Context) {
 	type due struct {
 		job  *job
@@ -200,8 +200,8 @@ func (r *kubeRun) jobs(ctx context.Context) {
 	workers.Wait()
 }
 
-// wait sets the time at which the next node runs the job. Nodes are independent, so the intervals
-// are exponentially distributed.
+// wait schedules the next run of the job, given the number of Kubernetes nodes. The nodes act
+// independently, so the intervals between runs are exponentially distributed.
 func (j *job) wait(nodes int) {
 	j.next = j.next.Add(time.Duration(rand.ExpFloat64() * float64(j.every) / float64(nodes)))
 }
@@ -264,8 +264,9 @@ func (r *kubeRun) write(ctx context.Context, a *apiServer, k, node, i int, op fu
 	return nil
 }
 
-// chores runs the API servers' occasional tasks, once per run. Each API server lists a different
-// kind, and the first one compacts up to the revision that was current at the previous compaction.
+// chores runs the API servers' occasional tasks, each once per measurement. Each API server lists a
+// different kind of object. The first API server also compacts, up to the revision that was current
+// at its previous compaction.
 func (r *kubeRun) chores(ctx context.Context) {
 	length := r.win.end.Sub(r.win.start)
 	for i := range 2 * len(kinds) {

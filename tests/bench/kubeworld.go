@@ -15,7 +15,7 @@ type kind struct {
 	prefix string
 	// least and most are the minimum and maximum value size in bytes.
 	least, most int
-	// each is the number of such objects per node.
+	// each is the number of objects of this kind per Kubernetes node.
 	each int
 }
 
@@ -40,8 +40,9 @@ func (k *kind) key(node, i int) []byte {
 	return fmt.Appendf(nil, "%snode-%08x-%d", k.prefix, uint32(node)*2_654_435_761, i)
 }
 
-// kubeCut returns a split key that has the given fraction of the key space below it. Each kind
-// counts as an equal part of the key space.
+// kubeCut returns a shard split key for the Kubernetes benchmark, such that the given fraction of
+// the key space sorts before that key. Each kind of object counts as an equal part of the key
+// space.
 func kubeCut(share float64) string {
 	at := share * float64(len(kinds))
 	return fmt.Sprintf("%snode-%08x", kinds[int(at)].prefix, uint32((at-float64(int(at)))*(1<<32)))
@@ -55,7 +56,8 @@ type world struct {
 	revisions [len(kinds)][]int64
 	// values is a pool of values for each kind, all of the kind's maximum size.
 	values [len(kinds)][][]byte
-	// compacted is the target revision of the next compaction.
+	// compacted is the revision up to which the next compaction will compact. It is the revision of
+	// the newest write at the time of the previous compaction.
 	compacted int64
 }
 
@@ -77,8 +79,9 @@ func (w *world) value(k int) []byte {
 func (w *world) known(k, node, i int) *int64 { return &w.revisions[k][node*kinds[k].each+i] }
 
 const (
-	// nodesInTxn is the number of nodes that one transaction creates or deletes. That is about a
-	// hundred objects, which stays within the members' transaction limits.
+	// nodesInTxn is the number of simulated Kubernetes nodes whose objects one transaction creates
+	// or deletes. These nodes have about a hundred objects, which is within the members'
+	// transaction limits.
 	nodesInTxn = 25
 	// resizers is the number of concurrent transactions in resize.
 	resizers = 8
@@ -112,8 +115,8 @@ func (w *world) resize(ctx context.Context, kv etcdserverpb.KVClient, nodes int)
 	return all
 }
 
-// place creates or deletes all objects of the nodes in [from, to), in one transaction. It creates
-// them if the parameter "there" is true.
+// place creates or deletes all objects of the Kubernetes nodes numbered [from, to), in one
+// transaction. Pass true to create the objects, and false to delete them.
 func (w *world) place(ctx context.Context, kv etcdserverpb.KVClient, from, to int, there bool) error {
 	var txn etcdserverpb.TxnRequest
 	var known []*int64

@@ -25,11 +25,13 @@ const (
 	minStages     = 5
 	// putTimeout limits a put with all its retries.
 	putTimeout = 2 * time.Minute
-	// splitTimeout limits the time from the last put to the last split.
+	// splitTimeout is how long kvd may take after the last put to finish splitting its oversized
+	// shards.
 	splitTimeout = 10 * time.Minute
 )
 
-// putStats holds the measurements of consecutive puts.
+// putStats holds the measurements of a series of puts, including the bytes written and the CPU time
+// used.
 type putStats struct {
 	result
 	bytes, diskWrites int64
@@ -147,8 +149,8 @@ func (l *largeRun) growInStages(ctx context.Context, probes *probes) (stages []*
 	return stages, nil
 }
 
-// putObjects writes objects from concurrent clients until the run's total number of puts reaches
-// puts.
+// putObjects writes objects from concurrent clients. It stops when the total number of puts,
+// including those of earlier calls, reaches the given count.
 func (l *largeRun) putObjects(ctx context.Context, conns []*grpc.ClientConn, templates [][]byte, puts int) (*putStats, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -203,9 +205,9 @@ func (s *putStats) put(ctx context.Context, kv etcdserverpb.KVClient, req *etcds
 	return nil
 }
 
-// waitForSplits waits until kvd has split every oversized shard. The check allows 2.5 times the
-// split threshold, because the threshold applies only to live data, which is half of a shard here,
-// and which kvd only estimates.
+// waitForSplits waits until kvd has split every oversized shard. A shard counts as oversized only
+// above 2.5 times the split threshold, for two reasons. The threshold applies only to current
+// values, which are half of the data in this benchmark. Also, kvd only estimates their size.
 func (l *largeRun) waitForSplits(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, splitTimeout)
 	defer cancel()

@@ -29,9 +29,9 @@ func appendObjectKey(dst []byte, n int) (key []byte, size int) {
 	return key, minObjectBytes + pick(maxObjectBytes-minObjectBytes+1)
 }
 
-// objectOfPut returns the number of the object that the put with the given index writes. Puts
-// alternate between a new object and a random earlier one, so half of the store is old versions at
-// any size.
+// objectOfPut maps the index of a put to the number of the object that the put writes. Even puts
+// create a new object, and odd puts overwrite a random existing one. Half of the stored data is
+// therefore always old versions.
 func objectOfPut(put int) int {
 	if put%2 == 0 {
 		return put / 2

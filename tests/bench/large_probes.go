@@ -82,7 +82,8 @@ func (p *probes) write(ctx context.Context, cli *clientv3.Client, id int) {
 				p.fail(fmt.Errorf("get of %s after a put of %s returned %v", key, value, resp.Get().Kvs))
 			}
 		}
-		// The later steps count the keys, so the delete is retried until it succeeds.
+		// Retry the delete until it succeeds, because a leftover key would break the later checks
+		// that count the keys.
 		for ctx.Err() == nil {
 			if resp, ok := p.do(ctx, cli, clientv3.OpDelete(key)); ok {
 				p.deleted.Add(resp.Del().Deleted)

@@ -154,9 +154,9 @@ func (l *largeRun) replace(ctx context.Context) error {
 	})
 }
 
-// changeMembership retries a membership change until it succeeds, or fails with alreadyDone.
-// Retries are needed because a request to a dead leader is lost, and because etcd and kvd both
-// reject changes until they have been connected to the other members for a while.
+// changeMembership retries a membership change until it succeeds. The error alreadyDone also counts
+// as success. Retries are needed for two reasons. A request to a dead leader is lost. Also, etcd
+// and kvd both reject changes until they have been connected to the other members for a while.
 func changeMembership(ctx context.Context, alreadyDone error, change func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestHalfOfLargeStorePutsOverwriteExistingKeys(t *testing.T) {
+func TestLargeStoreBenchmarkOverwritesAKeyInEverySecondPut(t *testing.T) {
 	template := objects(maxObjectBytes)[0]
 	keys := map[string]bool{}
 	var previous []byte

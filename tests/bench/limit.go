@@ -16,9 +16,9 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// These environment variables make the benchmark's binary start a member inside a cgroup. groupEnv
-// holds the cgroup's path without the member's name at the end. programEnv holds the server binary
-// to execute.
+// These environment variables make the benchmark's binary act as a launcher that starts a member
+// inside a cgroup. groupEnv holds a path prefix, to which the member's name is appended to get the
+// cgroup's path. programEnv holds the path of the server binary.
 const (
 	groupEnv   = "KVD_BENCH_GROUP"
 	programEnv = "KVD_BENCH_PROGRAM"
@@ -34,8 +34,8 @@ type memoryLimit struct {
 	bytes int64
 	tree  groupTree
 	dir   string // the group of this run
-	// moved is set if delegate had to move processes out of the cgroup in which the benchmark was
-	// started.
+	// moved is set if [memoryLimit.delegate] had to move processes out of the cgroup in which the
+	// benchmark was started.
 	moved  bool
 	killed []string // members that needed more
 }

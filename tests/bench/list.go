@@ -15,8 +15,8 @@ const (
 	listLimit = 500
 	// listTimes is the number of range requests from which a median latency is computed.
 	listTimes = 100
-	// listPause is the pause between the range requests right after a restart and the final series
-	// of range requests.
+	// listPause is the pause between the two series of range requests in the list benchmark. The
+	// first series runs right after a restart.
 	listPause = 10 * time.Second
 )
 
@@ -82,8 +82,8 @@ func (s *system) list(ctx context.Context, keys int) (out listSample, err error)
 		return out, err
 	}
 	defer cli.Close()
-	// Establish the connection before measuring. The restart has already read this key, so the read
-	// warms no cache.
+	// Send one read to establish the connection before measuring. The restart check has already
+	// read this key, so this read loads nothing new into a cache.
 	if _, err := cli.Get(ctx, string(benchKey(0))); err != nil {
 		return out, err
 	}

@@ -41,7 +41,7 @@ type cell struct {
 	floor float64
 }
 
-// name returns the cell's name in reports.
+// name returns the name of the benchmark case, as shown in reports.
 func (c cell) name() string {
 	if c.memory {
 		return "memory"
@@ -62,8 +62,8 @@ type loadConfig struct {
 	values [][]byte
 	// versions is how often each key was written before anything is measured.
 	versions int
-	// cut returns the split key that has the given fraction of all keys below it. It is nil if the
-	// keys come from benchKey.
+	// cut returns a shard split key such that the given fraction of all keys sorts before it. cut
+	// is nil if the benchmark uses the default keys, which benchKey generates.
 	cut func(share float64) string
 	// bulk is set for stores with very many keys. Large transactions load the keys into pre-split
 	// shards, and the values are JSON-like documents, so that disk usage is realistic.
@@ -174,8 +174,8 @@ func dial(secure *tls.Config) connector {
 	}
 }
 
-// dialDirect opens clients of package direct, which send each request to the owner of its key. Each
-// client connects to all members.
+// dialDirect returns a connector for kvd's own client (package direct), which sends each request
+// straight to the owner of the key's shard. Each client connects to all members.
 func dialDirect(secure *tls.Config) connector {
 	return func(endpoints []string, n int) ([]*grpc.ClientConn, func(), error) {
 		return dialEach(direct.New, secure, slices.Repeat([][]string{endpoints}, max(1, n/len(endpoints))))
@@ -224,8 +224,8 @@ type worker struct {
 	// is empty if the value never changes.
 	values  [][]byte
 	valueAt int
-	// more holds the byte offsets in the request of a transaction's keys after the first. step is
-	// the difference between the numbers of consecutive keys.
+	// For a transaction, the field more holds the byte offsets of the second and later keys in the
+	// encoded request. The field step is the difference between the numbers of consecutive keys.
 	more    []int
 	step    int
 	picks   int // number of choices for the first key
@@ -277,9 +277,9 @@ func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *w
 	return w
 }
 
-// txnCells describes the benchmarks of transactions that put several keys. The keys are either
-// adjacent, and so in one shard of kvd, or spread over the whole store (far). In txn-hot, the first
-// key is always the same.
+// txnCells describes the benchmarks of transactions that put several keys. If the field far is set,
+// the keys are spread over the whole store. Otherwise they are adjacent, so kvd has them in one
+// shard. In the benchmark txn-hot, all transactions have the same first key.
 var txnCells = map[string]struct {
 	keys int
 	far  bool
@@ -295,7 +295,8 @@ const (
 	// zipfExponent is the skew of the Zipf key distribution. The hottest of 50,000 keys gets 14% of
 	// the requests.
 	zipfExponent = 1.1
-	// zipfStride is a prime that scatters the hot keys over the shards.
+	// zipfStride is a prime by which each Zipf-distributed key number is multiplied. That spreads
+	// the hottest keys over all shards.
 	zipfStride = 1_000_003
 )
 

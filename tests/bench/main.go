@@ -116,8 +116,8 @@ func main() {
 	}
 }
 
-// leastKeys is the minimum number of keys in the store. It is enough for multi-key transactions,
-// and small enough for a store with the largest values.
+// leastKeys is the minimum number of keys in the store. Multi-key transactions need enough distinct
+// keys, but the store must stay small even with the largest value size.
 const leastKeys = 100
 
 func parseOptions(args []string) (*options, error) {
@@ -431,8 +431,8 @@ func startAll(ctx context.Context, o *options, members int) (systems []*system, 
 			if !o.direct {
 				continue
 			}
-			// Add a second entry for the same cluster, whose clients send each request directly to
-			// the shard's owner.
+			// List the same cluster a second time as a separate system. The clients of this system
+			// send each request directly to the shard's owner.
 			again := *systems[len(systems)-1]
 			again.name, again.connect = again.name+" direct", dialDirect(again.tls)
 			if !o.stock {

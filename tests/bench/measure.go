@@ -107,9 +107,9 @@ func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, er
 	return out, err
 }
 
-// measure repeats benchmark case c on all systems until o.pairs rounds have run without
-// interference from other programs. After o.retries extra rounds, it returns the rounds with the
-// least interference.
+// measure runs benchmark case c in rounds, in each of which every system is measured once. It needs
+// o.pairs rounds in which other programs did not use too much CPU. If it does not have them after
+// o.retries extra rounds, it returns the least disturbed rounds.
 func measure(ctx context.Context, o *options, systems []*system, c cell, progress func(string)) ([]round, error) {
 	var rounds []round
 	calm := 0

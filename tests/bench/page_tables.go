@@ -7,13 +7,14 @@ type row struct{ label, group, figure string }
 // pageTable is a generated table of docs/performance.md.
 type pageTable struct {
 	heading string
-	// bothShardCounts gives the table columns for kvd with 1 shard and with 8 shards. The result
-	// names in rows then omit the system prefix, such as "kvd/8: ".
+	// If bothShardCounts is set, the table has columns for kvd with 1 shard and for kvd with 8
+	// shards. The rows must then name their results without a system prefix such as "kvd/8: ".
 	bothShardCounts bool
 	rows            []row
 }
 
-// These suffixes complete the name of a request benchmark's saved result, as in "put" + throughput.
+// The name of a saved result consists of the request type and one of these suffixes. For example,
+// "put" + throughput names the put throughput.
 const (
 	throughput = ", 100 clients, per second"
 	latency    = ", 1 clients, p50, ms"
@@ -92,7 +93,8 @@ var pageTables = map[string]pageTable{
 	}},
 }
 
-// chartPanels are the parts of the README's chart. They include kvd's weakest cases.
+// chartPanels lists the panels of the performance chart in the README. They include the benchmarks
+// in which kvd does worst.
 var chartPanels = []struct {
 	heading string
 	rows    []row

@@ -20,7 +20,8 @@ type report struct {
 	lines []line
 	notes []string
 	more  []string // cells that have a table of their own, in Markdown
-	// missed holds a message for each performance threshold that kvd missed in the tables in more.
+	// missed holds a message for each performance threshold that kvd missed in a benchmark with its
+	// own result table (see the field more).
 	missed  []string
 	figures figures
 }

@@ -92,8 +92,9 @@ func loadResults(docs string) (*results, error) {
 	return all, nil
 }
 
-// resume loads the saved results so that a run can add to them. It fails if their setup differs
-// from the current one (now). It returns empty results if fresh is set or nothing was saved.
+// resume loads the saved results so that this run can add to them. It fails if they were measured
+// with other binaries or on another machine than the given setup. It returns empty results if fresh
+// is set or nothing was saved.
 func resume(docs string, now setup, fresh bool) (*results, error) {
 	if _, err := os.Stat(docs); err != nil {
 		return nil, fmt.Errorf("-docs: %w", err)

@@ -37,7 +37,7 @@ func TestDiskUsageCountsEachBlockOnce(t *testing.T) {
 	}
 }
 
-func TestIdleDetectionChecksCPUAndDisk(t *testing.T) {
+func TestClusterCountsAsIdleOnlyIfCPUIsLowAndDiskUsageIsStable(t *testing.T) {
 	before := usage{cpu: time.Minute, disk: 1 << 30}
 	for _, c := range []struct {
 		what string
@@ -57,7 +57,7 @@ func TestIdleDetectionChecksCPUAndDisk(t *testing.T) {
 	}
 }
 
-func TestCPUClockCountsWork(t *testing.T) {
+func TestProcessCPUTimeIncreasesDuringComputation(t *testing.T) {
 	before, err := cpuClock(os.Getpid())
 	if err != nil {
 		t.Fatal(err)

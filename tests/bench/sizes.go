@@ -14,11 +14,12 @@ const (
 	// benchmarks that compare value sizes.
 	sizeClients = 100
 	sizeConns   = 10
-	// sizesBytes limits the data that is loaded before each value size is measured.
+	// sizesBytes limits the total size of the values that are preloaded into the store, for each
+	// value size that is benchmarked.
 	sizesBytes = 64 << 20
-	// Values of at least largeBytes are written by only largeClients clients, because a hundred
-	// clients would wait for seconds in any store. The warm-up and the measurement are then longer
-	// by the factor largeTimes.
+	// Values of largeBytes or more are benchmarked with only largeClients clients. With a hundred
+	// clients, each put would take seconds in both etcd and kvd. For these values, the warm-up and
+	// the measurement are longer by the factor largeTimes.
 	largeBytes   = 1 << 20
 	largeClients = 10
 	largeTimes   = 2
@@ -39,8 +40,9 @@ func valueSizes(list string) (all []int, err error) {
 }
 
 // measureSizes measures puts with several value sizes. Each size gets a fresh cluster, so that
-// background work from one size does not affect the next. Work that a store defers in one round
-// still counts, because it runs in that store's next round.
+// background work from one size does not affect the next. The repeated measurements of one size
+// share a cluster. Work that a store postpones during one measurement therefore still counts in its
+// next one.
 func measureSizes(ctx context.Context, o *options, r *report, members int) error {
 	for _, size := range o.sizes {
 		sized := *o

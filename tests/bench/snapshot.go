@@ -250,8 +250,9 @@ func (s *system) steadyLoad(ctx context.Context, o *options, beside func(context
 	return all.quantile(0.99), err
 }
 
-// putSteadily runs one goroutine of the steady load. It sends puts at the interval every until stop
-// is closed. Puts that are scheduled before began are the warm-up, and are not recorded in h.
+// putSteadily runs one goroutine of the steady load. It sends puts at the given interval until stop
+// is closed, and records their latencies in h. Puts that are scheduled before the given start time
+// are a warm-up, and are not recorded.
 func putSteadily(ctx context.Context, cli *clientv3.Client, p int, o *options, value string,
 	began time.Time, every time.Duration, stop <-chan struct{}, h *histogram) error {
 	due := time.Now().Add(every * time.Duration(p) / putters)
@@ -273,8 +274,8 @@ func putSteadily(ctx context.Context, cli *clientv3.Client, p int, o *options, v
 	}
 }
 
-// snapshotTable returns the snapshot results as a Markdown table, with each system's medians and
-// the medians of its per-round ratios to etcd.
+// snapshotTable formats the results of the snapshot benchmark as a Markdown table. For each system,
+// it shows the median values and the median ratios to etcd.
 func snapshotTable(o *options, systems []*system, took [][]snapshotSample, members int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Snapshots of %d members with %d keys of %d bytes and %d updates, medians of %d; p99 of %d puts/s, alone and while snapshots are saved. "+

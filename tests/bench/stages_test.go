@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestProfileTracesAreSummedByStage(t *testing.T) {
+func TestProfiledCPUTimeIsSummedForEachStageOfAPut(t *testing.T) {
 	sums, err := sumTraces([]byte(`File: kvd
 Type: cpu
 Duration: 2s, Total samples = 730ms (36.48%)

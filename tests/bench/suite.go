@@ -114,8 +114,9 @@ func runSuite(ctx context.Context, o *options, args []string) error {
 	return failed
 }
 
-// measure runs the selected benchmark groups and adds their results to all. With -figures, it saves
-// the results after each group. It skips a group that is already saved, unless -groups names it.
+// measure runs the selected benchmark groups and stores their results in the receiver. With the
+// -figures flag, it saves the results to disk after each group. It skips a group whose results are
+// already saved, unless the -groups flag names that group.
 func (all *results) measure(ctx context.Context, s suiteOptions, selected []group, measure func(group) (*report, error)) (failed error) {
 	for _, g := range selected {
 		if _, saved := all.Groups[g.name]; saved && s.groups == nil {

@@ -22,10 +22,10 @@ type system struct {
 	shards  int // number of shards, for kvd only
 	cluster *cluster.Cluster
 	connect connector
-	// tls is nil without -secure.
+	// tls is the clients' TLS configuration. It is nil unless the -secure flag is set.
 	tls *tls.Config
-	// limit is nil without -memory-limit. groups is the common path prefix of the members' control
-	// groups.
+	// limit enforces the -memory-limit flag, and is nil if that flag is not set. groups is the
+	// common path prefix of the members' cgroups.
 	limit  *memoryLimit
 	groups string
 }
@@ -137,7 +137,8 @@ func (s *system) start(ctx context.Context, o *options) (err error) {
 	if err := s.preload(ctx, o.load); err != nil {
 		return err
 	}
-	// With spread or bulk, --initial-split-keys has already created the shards.
+	// With the -spread flag or a bulk load, the members were started with --initial-split-keys, so
+	// the shards already exist.
 	if !o.spread && !o.load.bulk {
 		if err := s.split(ctx, o); err != nil {
 			return err
@@ -155,12 +156,14 @@ const (
 	bulkTxn   = 2000
 	bulkBytes = 1 << 20
 
-	// nextVersion is the distance in the value pool between consecutive versions of a key.
+	// nextVersion makes each version of a key get a different value. It is added to the index into
+	// the list of prepared values for each new version.
 	nextVersion = 61
 )
 
-// preload writes all keys in order, once for each version. Each transaction has 100 keys, or
-// bulkTxn in a bulk load, up to bulkBytes. Loading is fastest before the store is split.
+// preload writes all keys in order, and repeats that for each of cfg.versions. A transaction holds
+// up to 100 keys, or up to bulkTxn keys in a bulk load. Its size is also limited to bulkBytes.
+// Loading is fastest before the store is split into shards.
 func (s *system) preload(ctx context.Context, cfg loadConfig) error {
 	cli, err := s.cluster.Client()
 	if err != nil {

@@ -10,12 +10,13 @@ import (
 type column[S any] struct {
 	name  string
 	value func(S) float64
-	// ratio adds a column with the ratio to etcd.
+	// If ratio is set, the table gets an additional column with this metric's ratio to etcd.
 	ratio bool
 }
 
-// medianRatio divides the column's value in each of rounds by its value in the same round of base,
-// and returns the median of these ratios.
+// medianRatio compares two systems in this column's metric. It divides each sample of the first
+// system by the base system's sample from the same measurement round, and returns the median of
+// these ratios.
 func (c column[S]) medianRatio(rounds, base []S) float64 {
 	var ratios []float64
 	for n, sample := range rounds {
@@ -24,8 +25,9 @@ func (c column[S]) medianRatio(rounds, base []S) float64 {
 	return median(ratios)
 }
 
-// table renders a Markdown table with each system's medians over the rounds, and the medians of its
-// per-round ratios to etcd. took[i] holds the samples of systems[i].
+// table renders a Markdown table with one row per system. For each metric, it shows the median of
+// the system's samples, and optionally the median ratio to etcd's samples. took[i] holds the
+// samples of systems[i].
 func table[S any](systems []*system, took [][]S, columns []column[S]) string {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	var b strings.Builder

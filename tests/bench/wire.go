@@ -15,12 +15,13 @@ import (
 // frame is an encoded request. It must not be modified while its call is in flight.
 type frame struct {
 	bytes []byte
-	// keyAt and endAt are the offsets of the key and the range end, which package direct needs for
-	// routing. They are 0 if the request has no such field, or several.
+	// keyAt and endAt are the byte offsets of the request's key and range end. kvd's direct client
+	// (package direct) needs these fields to route the request. An offset is 0 unless the request
+	// has exactly one such field.
 	keyAt, endAt int
 }
 
-// GetKey returns the key of a request for one key or range.
+// GetKey returns the request's key, if the request is for a single key or a single range.
 func (f *frame) GetKey() []byte { return f.key(f.keyAt) }
 
 // GetRangeEnd returns the end of a range.
@@ -36,8 +37,8 @@ func (f *frame) key(at int) []byte {
 // answer records only the encoded length of a response, which is enough to detect an empty one.
 type answer struct{ size int }
 
-// watchBatch is the decoding target for one watch response. Decoding calls event for each event
-// that has a value. The value is valid only during that call.
+// watchBatch receives the decoded fields of one watch response. The decoder calls the function in
+// the event field for each event that has a value. The value is valid only during that call.
 type watchBatch struct {
 	event   func(watchID int64, value []byte)
 	at      time.Time // when it arrived
