@@ -77,8 +77,8 @@ func (r *round) sequencer(ctx context.Context) (*cluster.Member, error) {
 	return m, nil
 }
 
-// reserveSplit counts one more shard split, and reports whether this test round has still made at
-// most maxSplits splits.
+// reserveSplit counts a shard split that is about to start, and reports whether it is allowed. One
+// test run may make at most maxSplits splits.
 func (r *round) reserveSplit() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,10 +17,10 @@
 // deterministic, so a seed replays the same plan but not the same interleaving. A plan that failed
 // once usually fails again within a few tries.
 //
-// A fault targets a role: the owner of some shard, the sequencer, the owner that anchors the most
-// transactions, or any member. The role is resolved to a member when the fault is injected. Only
-// disk faults need privileges, for a loop mount. If the machine does not allow that, the round
-// reports it and continues without them.
+// A fault targets a role: the owner of some shard, the sequencer, the owner of the shard that
+// records most commit decisions of cross-shard transactions, or any member. The role is resolved to
+// a member when the fault is injected. Only disk faults need privileges, for a loop mount. If the
+// machine does not allow that, the round reports it and continues without disk faults.
 //
 // The package only terminates processes that it started. It leaves nothing behind unless a round
 // fails. In that case it keeps the members' directories and the recorded history, and the error

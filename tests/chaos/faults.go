@@ -304,17 +304,17 @@ func move(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) 
 	return nil, nil
 }
 
-// rebuild rebuilds a healthy replica from the others. Like a move, it must survive the loss of the
-// member that received the request.
+// rebuild makes the cluster rebuild a healthy replica from the shard's other replicas. It runs in
+// the background. The rebuild must finish even if the member that received the request fails.
 func rebuild(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, pick := traffic.Key(rng.IntN(traffic.Keys)), rng.Uint64()
 	r.runInBackground(ctx, "rebuild of a replica of the shard of "+key, func(ctx context.Context) error { return r.rebuild(ctx, key, pick) })
 	return nil, nil
 }
 
-// compact compacts the store at a random recent revision. It stays at or up to 100 revisions below
-// the position of the slowest watch of all keys. Those watches record the events for the final
-// checks, so the compaction must not make them miss any.
+// compact compacts the store at a random recent revision. The test's full-range watches record the
+// events for the final checks, and must not miss any. The compaction revision is therefore up to
+// 100 revisions below the revision that the slowest of these watches has reached.
 func compact(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	rev := r.watchers.Position() - rng.Int64N(100)
 	if rev < 2 {

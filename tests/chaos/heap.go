@@ -13,9 +13,11 @@ import (
 
 const (
 	// pebbleAllocator is the name of the function that allocates Pebble's memtables and block
-	// cache. The leak check ignores this memory, because it has its own limits and grows with the
-	// data. The memory is on the Go heap in builds without cgo, and in a random half of the
-	// processes that run with the race detector.
+	// cache. The leak check ignores this memory, because it grows with the data and has its own
+	// limits.
+	//
+	// The memory appears in Go heap profiles in two cases: always in builds without cgo, and with a
+	// probability of one half in a process that runs with the race detector.
 	pebbleAllocator = "github.com/cockroachdb/pebble/v2/internal/manual.New"
 	// heapSampleBytes is the average number of allocated bytes between two samples of a Go heap
 	// profile.

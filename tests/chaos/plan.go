@@ -58,8 +58,8 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	return plan, nil
 }
 
-// executeUnderLoad injects the planned faults while the round's custom workload runs, if the round
-// has one.
+// executeUnderLoad injects the planned faults. If the test has a custom workload (r.load), it runs
+// that workload at the same time.
 func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Result) error {
 	if r.load == nil {
 		return r.execute(ctx, plan, result)
@@ -67,8 +67,8 @@ func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Resul
 	stop, stopped := make(chan struct{}), make(chan error)
 	go func() { stopped <- r.load(ctx, r, stop) }()
 	// Run the workload without faults at first, to exercise the parallel commit protocol.
-	// Cross-shard transactions use that protocol while one member owns all shards, which is the
-	// case until the first ownership transfer.
+	// Cross-shard transactions use that protocol while one member owns all shards. That holds only
+	// until the first ownership transfer.
 	pause.For(ctx, r.cfg.Faults/2)
 	err := r.execute(ctx, plan, result)
 	close(stop)

@@ -28,8 +28,8 @@ const (
 	snapshotEntries = 200
 	catchUpEntries  = 20
 	maxSplits       = 5
-	// requestInterval is the interval between a client's requests, for a few hundred requests per
-	// second in all.
+	// requestInterval is the interval between a client's requests. All clients together send a few
+	// hundred requests per second.
 	requestInterval = 10 * time.Millisecond
 	// defaultRecovery is the allowed recovery time on an idle machine after all faults are healed.
 	defaultRecovery = 10 * time.Second
@@ -44,7 +44,8 @@ type Config struct {
 	Binary string
 	// Seed determines all random choices.
 	Seed uint64
-	// Faults is how long faults are injected. The round takes about 15 s longer.
+	// Faults is the duration of the fault injection. The whole call of [Run] takes about 15 s
+	// longer.
 	Faults time.Duration
 	// Recovery is the allowed recovery time after all faults are healed. 0 means 10 s.
 	Recovery time.Duration
