@@ -14,10 +14,10 @@ func (r *release) awaitUsers() {
 		"-l", "app.kubernetes.io/instance="+r.name+",app.kubernetes.io/component=users")
 }
 
-// TestEnablingAuthKeepsJobsAndScalingWorking enables authentication in a running release. Probes,
-// jobs and scaling must keep working, and a user must have only its prefixes.
+// TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled enables authentication in a running release.
+// Probes, jobs and scaling must keep working, and a user must have only its prefixes.
 // TestHelmReleaseRecoversFromBackupAndFromQuorumLoss installs with authentication enabled.
-func TestEnablingAuthKeepsJobsAndScalingWorking(t *testing.T) {
+func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
 	r := newRelease(t, "guarded", "backup.enabled=true", "backup.size=1Gi", "tls.peer.enabled=true",
 		"tls.client.enabled=true", "tls.client.serverOnly=true", "tls.client.secret=guarded-client")
 	r.jobs = append(r.jobs, "guarded-kvd-tenants")

@@ -98,10 +98,10 @@ func compacts(t *testing.T, tenant *clientv3.Client, beyond int64) (revision int
 	return revision
 }
 
-// TestRestoringTenantDoesNotAffectOtherTenantsAPIServer runs two API servers, each of which
+// TestRestoringOneTenantDoesNotDisturbTheAPIServerOfAnother runs two API servers, each of which
 // compacts its own tenant. One tenant is restored from a snapshot while its API server runs. The
 // other API server must be unaffected.
-func TestRestoringTenantDoesNotAffectOtherTenantsAPIServer(t *testing.T) {
+func TestRestoringOneTenantDoesNotDisturbTheAPIServerOfAnother(t *testing.T) {
 	onNode(t) // not parallel: starting an API server would delay the writes of other tests
 	node, teamA := dialTenant(t, "node", "/run/node/pki/apiserver-etcd-client"), startSecond(t)
 	const days = `-o=jsonpath={range .items[*]}{.metadata.name}={.data.day} {end}`
