@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 )
 
-// Binary returns the path of one of kvd's programs. If the environment variable is set, it holds
-// the path. Otherwise Binary builds cmd/NAME into dir.
+// Binary returns the path of the kvd program with the given name. If the given environment variable
+// is set, Binary returns its value. Otherwise it builds cmd/NAME into dir.
 func Binary(dir, variable, name string) (string, error) {
 	return Program(dir, variable, name, "github.com/kvd-io/kvd/cmd/"+name)
 }

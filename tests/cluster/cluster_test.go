@@ -161,7 +161,7 @@ func TestStopTimesOutWhileMemberProcessIsPaused(t *testing.T) {
 	assert.NoError(t, m.Stop(testContext(t)))
 }
 
-func TestStartReportsLogOfExitedMember(t *testing.T) {
+func TestStartErrorIncludesTheLogIfAMemberExits(t *testing.T) {
 	o := memberOptions()
 	o.Env = []string{roleEnv + "=" + failingRole}
 	_, err := Start(testContext(t), o)

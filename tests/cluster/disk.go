@@ -20,7 +20,8 @@ type Disk struct {
 
 const (
 	diskBytes = 1 << 30 // size of the sparse image file
-	// FIFREEZE and FITHAW of linux/fs.h: _IOWR('X', 119, int) and _IOWR('X', 120, int).
+	// These are the ioctl requests that freeze and thaw a file system. linux/fs.h defines them as
+	// FIFREEZE, _IOWR('X', 119, int), and FITHAW, _IOWR('X', 120, int).
 	fiFreeze = 0xc0045877
 	fiThaw   = 0xc0045878
 )

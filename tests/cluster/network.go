@@ -11,11 +11,12 @@ import (
 )
 
 // Network injects faults into the traffic between members. Each member advertises the address of a
-// TCP proxy as its peer URL, and listens on another port. The proxies need no privileges. As with
-// TCP on a bad link, data is only ever delayed, unless its whole connection is closed.
+// TCP proxy as its peer URL, and listens on another port. The proxies need no privileges. Like TCP
+// on a bad link, they delay data but never drop it, unless the whole connection is closed.
 //
 // A fault applies to one direction between two members, regardless of which member opened the
-// connection. Cut(0, 1) blocks both member 0's requests to member 1 and its responses to member 1.
+// connection. For example, Cut(0, 1) blocks everything that member 0 sends to member 1, both
+// requests and responses.
 type Network struct {
 	cluster *Cluster
 

@@ -27,7 +27,8 @@ type Options struct {
 	ClientTLS *Certs
 	// PeerTLS, if set, makes members use mutual TLS with each other.
 	PeerTLS *Certs
-	// Network puts proxies between the members, which tests can cut, slow down and make lossy.
+	// If Network is set, the traffic between members goes through proxies. Tests can then cut
+	// links, delay them and simulate packet loss.
 	Network bool
 	// TenantPorts is how many ports each member has for tenants.
 	TenantPorts int
