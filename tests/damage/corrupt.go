@@ -90,8 +90,9 @@ func (s Store) Spoil(k Kind, rng *rand.Rand) error {
 	return nil
 }
 
-// files returns the sorted paths of the store's files whose names contain part. It skips empty
-// files. Marker files are always empty, and are listed only if part starts with "marker".
+// files returns the sorted paths of the store's non-empty files whose names contain the given
+// substring. Pebble's marker files are a special case, because they are always empty. They are
+// returned only if the substring starts with "marker".
 func (s Store) files(part string) (paths []string, err error) {
 	entries, err := os.ReadDir(s.Dir)
 	if err != nil {
