@@ -13,7 +13,7 @@
 //     revision.
 //   - Every watch saw every revision once and in order, and all watches saw the same events.
 //   - Ranges over all shards at several old revisions match the recorded puts.
-//   - Revisions are dense, except for bounded gaps between the kill and the new ownership.
+//   - No revision is skipped, except for a limited number during the failover after the kill.
 //
 // It exits with a non-zero code if a check fails. It uses only its own temporary directory and
 // loopback.

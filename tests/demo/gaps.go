@@ -31,9 +31,9 @@ func findGaps(events []seen, first int64) []gap {
 
 // limits describes which revisions a failover may skip, and how many.
 type limits struct {
-	// after is the lower bound for skipped revisions: every gap must be above it. It is the highest
-	// revision that was acknowledged before any of the puts that were in flight at the member's
-	// kill had started.
+	// after is the lower bound for skipped revisions: every gap must be above it. To compute it,
+	// take the oldest put that was in flight when the member was killed. The bound is the highest
+	// revision that was acknowledged before that put started.
 	after int64
 	// before is the upper bound for skipped revisions: every gap must be below it. It is the lowest
 	// revision of a put that began once all shards had recovered, or 0 if there is no such put.

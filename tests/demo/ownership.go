@@ -52,9 +52,10 @@ func (o *observer) run(ctx context.Context) {
 	}
 }
 
-// record processes one sample of the summed changeCounters, scraped between began and ended, and
-// records an ownership change if the sum has increased. The first sample is only a baseline. A sum
-// that has decreased comes from a restarted process, whose counters began at zero.
+// record processes one metrics scrape, given the sum of changeCounters and the scrape's start and
+// end times. It records an ownership change if the sum has increased since the previous scrape. The
+// first scrape is only a baseline. If the sum has decreased, the process has restarted, so record
+// compares the sum with zero.
 func (o *observer) record(count float64, began, ended time.Duration) {
 	if count < o.last {
 		o.last = 0

@@ -10,7 +10,7 @@ import (
 
 // The observer must date an ownership change between the start of the last metrics scrape that did
 // not show it and the end of the first scrape that did.
-func TestObserverBoundsTimeOfOwnerChangeByScrapesBeforeAndAfterIt(t *testing.T) {
+func TestOwnershipChangeIsDatedBetweenTwoMetricsScrapes(t *testing.T) {
 	o := &observer{member: &cluster.Member{Name: "m1"}}
 	ms := time.Millisecond
 	for _, scrape := range []struct {

@@ -26,7 +26,7 @@ func sample() (*model, *history) {
 	return m, &history{model: m, puts: m.snapshot(), first: 2, events: []seen{{2, 0}, {3, 1}, {4, 3}, {6, 4}}}
 }
 
-func TestChecksAcceptValidHistory(t *testing.T) {
+func TestDemoVerificationAcceptsValidHistoryOfPuts(t *testing.T) {
 	m, h := sample()
 	if n, err := h.checkAnswered(); err != nil || n != 1 {
 		t.Errorf("%d resolved, %v", n, err)
@@ -52,7 +52,7 @@ func TestChecksAcceptValidHistory(t *testing.T) {
 	}
 }
 
-func TestChecksRejectInvalidHistory(t *testing.T) {
+func TestDemoVerificationRejectsLostDuplicatedOrReorderedPuts(t *testing.T) {
 	for name, mutate := range map[string]func(*history){
 		"an answered put is missing":      func(h *history) { h.events = h.events[1:] },
 		"a put happened twice":            func(h *history) { h.events = append(h.events, seen{7, 3}) },
