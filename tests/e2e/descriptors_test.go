@@ -16,10 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestOpenFileLimitCausesNewConnectionsAndShardSplitsToBeRejected checks that connections and
-// splits beyond the open file limit are rejected, while the member and its existing clients keep
-// working.
-func TestOpenFileLimitCausesNewConnectionsAndShardSplitsToBeRejected(t *testing.T) {
+// TestMemberAtOpenFileLimitRejectsNewConnectionsAndSplits checks that connections and splits beyond
+// the open file limit are rejected, while the member and its existing clients keep working.
+func TestMemberAtOpenFileLimitRejectsNewConnectionsAndSplits(t *testing.T) {
 	onlyKvd(t)
 	limited := filepath.Join(t.TempDir(), "kvd")
 	require.NoError(t, os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n 256 && exec '%s' \"$@\"\n", binaries.server), 0o700))

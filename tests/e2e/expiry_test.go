@@ -13,10 +13,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestKeepAlivesSkipRaftAndManyLeasesExpireOnTime checks that keep-alives cause no Raft writes, and
-// that when many leases expire at once, none expires early and the last is not very late. `make
-// bench-leases` measures the effect on other writes.
-func TestKeepAlivesSkipRaftAndManyLeasesExpireOnTime(t *testing.T) {
+// TestLeasesRenewWithoutRaftWritesAndExpireOnTimeInBulk checks that keep-alives cause no Raft
+// writes, and that when many leases expire at once, none expires early and the last is not very
+// late. `make bench-leases` measures the effect on other writes.
+func TestLeasesRenewWithoutRaftWritesAndExpireOnTimeInBulk(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=expiry/lease/000250,expiry/writer/")})
 	cli := testcluster.Client(t, c)

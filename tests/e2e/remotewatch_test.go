@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestIdleRemoteShardDoesNotBlockWatchEventsOfOtherShard checks that a watch on a member without
+// TestWatchOnTwoRemoteShardsDeliversEventsWhileOneIsIdle checks that a watch on a member without
 // replicas delivers one shard's writes, while another watched shard is idle and its log grows
 // without events.
-func TestIdleRemoteShardDoesNotBlockWatchEventsOfOtherShard(t *testing.T) {
+func TestWatchOnTwoRemoteShardsDeliversEventsWhileOneIsIdle(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=m"}})
 	c := e.cluster
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
