@@ -1,5 +1,8 @@
-// Package direct tests package direct against clusters of real members. Its clients must see no
-// errors and lose no data while shards and owners change, their requests must take no extra hop
-// once the cluster is stable, and their responses during member failures must pass the same checks
-// as those of stock clients (tests/history).
+// Package direct tests kvd's direct client, which sends each request to the shard's owner, against
+// clusters of real members. The tests check that:
+//
+//   - Clients see no errors and lose no data while shards and owners change.
+//   - Requests take no extra network hop once the cluster is stable.
+//   - Responses during member failures pass the same checks as those of etcd's client
+//     (tests/history).
 package direct
