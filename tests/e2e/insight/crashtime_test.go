@@ -14,7 +14,7 @@ import (
 
 // A key is written just before the member crashes. When the History service resolves a time during
 // the outage to a revision, that revision must include the write.
-func TestHistoryLookupByTimeIncludesWriteJustBeforeCrash(t *testing.T) {
+func TestRevisionLookedUpByTimeIncludesLastWriteBeforeCrash(t *testing.T) {
 	o := start(t, cluster.Options{Members: 1})
 	ctx := testcluster.Context(t)
 	require.Eventually(t, func() bool {

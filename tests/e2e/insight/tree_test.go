@@ -23,9 +23,9 @@ func names(resp *kvdpb.TreeResponse) (all []string, keys []int64) {
 	return all, keys
 }
 
-// TestKeyTreeListsAllShardsButOnlyReadableKeys checks that listings include shards without a
-// replica on the queried member, and only keys that the user may read.
-func TestKeyTreeListsAllShardsButOnlyReadableKeys(t *testing.T) {
+// TestKeyTreeCoversAllShardsAndHidesKeysTheUserMayNotRead checks that listings include shards
+// without a replica on the queried member, and only keys that the user may read.
+func TestKeyTreeCoversAllShardsAndHidesKeysTheUserMayNotRead(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{
 		"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,/registry/pods/ns4/pod,h",
 	}})
