@@ -82,7 +82,7 @@ func TestMemberExitsWhenItsFilesAreRemovedWhileRunning(t *testing.T) {
 	}
 }
 
-func TestDeletedShardAndTenantStoresAreRebuiltWithoutRestart(t *testing.T) {
+func TestRunningMemberRebuildsShardsAndTenantsWhoseFilesWereDeleted(t *testing.T) {
 	t.Parallel()
 	p := start(t, cluster.Options{Members: 3, TenantPorts: 1})
 	m := p.Members[0]

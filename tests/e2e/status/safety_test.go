@@ -23,9 +23,9 @@ func page(t *testing.T, m *cluster.Member, path string) (code int, body string) 
 	return code, body
 }
 
-// TestSafeToStopAgreesWithStatusAndReadiness checks that safe-to-stop, status, member removal and
-// readiness agree with each other and are correct.
-func TestSafeToStopAgreesWithStatusAndReadiness(t *testing.T) {
+// TestSafeToStopCommandAgreesWithStatusCommandAndReadyz checks that safe-to-stop, status, member
+// removal and readiness agree with each other and are correct.
+func TestSafeToStopCommandAgreesWithStatusCommandAndReadyz(t *testing.T) {
 	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	m1, m2, m3 := p.Members[0], p.Members[1], p.Members[2]
 	both := []*cluster.Member{m1, m2}
