@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-func TestUndeleteCommandPrintedByRestoreWorks(t *testing.T) {
+func TestTenantRestorePrintsAWorkingUndeleteCommand(t *testing.T) {
 	t.Parallel()
 	var cas [3]*cluster.Certs
 	for i := range cas {
@@ -33,9 +33,10 @@ func TestUndeleteCommandPrintedByRestoreWorks(t *testing.T) {
 	require.Contains(t, h.run("--tenant a-old get k"), "later")
 }
 
-// TestTenantListReportsTenantPortThatIsInUse blocks a tenant's port on the one host that runs no
-// member of that tenant. The tenant list must report the problem until the port is free again.
-func TestTenantListReportsTenantPortThatIsInUse(t *testing.T) {
+// TestListingTenantsReportsAPortThatAnotherProgramUses blocks a tenant's port on the one host that
+// runs no member of that tenant. The tenant list must report the problem until the port is free
+// again.
+func TestListingTenantsReportsAPortThatAnotherProgramUses(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 1})
 	h.run("tenant create a")

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-func TestTenantApplyConvergesToExportedDefinitions(t *testing.T) {
+func TestKvctlTenantApplyMakesTenantsMatchTheGivenFile(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{TenantPorts: 2})
 	m := h.Members[0]

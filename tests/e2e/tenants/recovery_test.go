@@ -66,10 +66,10 @@ func TestOldTenantHostNamesAreRejectedAfterDomainChange(t *testing.T) {
 	}
 }
 
-// TestForceNewClusterRecoversTenantEvenIfHostClusterLostItsShard loses the host cluster's only
-// shard. A host that never had a replica of that shard must still be able to recover the tenant
-// that it runs.
-func TestForceNewClusterRecoversTenantEvenIfHostClusterLostItsShard(t *testing.T) {
+// TestTenantIsRecoverableAfterHostClusterLosesItsOnlyShard loses the host cluster's only shard. A
+// host that never had a replica of that shard must still be able to recover the tenant that it
+// runs.
+func TestTenantIsRecoverableAfterHostClusterLosesItsOnlyShard(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4})
 	for _, name := range []string{"a", "b"} {
@@ -101,7 +101,7 @@ func TestForceNewClusterRecoversTenantEvenIfHostClusterLostItsShard(t *testing.T
 	require.Contains(t, h.run("get own"), "again")
 }
 
-func TestTenantPortsAreExclusiveAndRepeatedRestoresSucceed(t *testing.T) {
+func TestTenantsCannotShareAPortAndCanBeRestoredRepeatedly(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{TenantPorts: 2})
 	second := h.Members[0].TenantURL(2)

@@ -113,9 +113,10 @@ func TestCorruptTenantMemberIsRebuilt(t *testing.T) {
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"))
 }
 
-// TestSafeToStopProtectsTenantQuorum checks that safe-to-stop and member removal protect a
-// tenant's quorum, even if the five-member host cluster itself could lose a second member.
-func TestSafeToStopProtectsTenantQuorum(t *testing.T) {
+// TestMemberIsNotSafeToStopIfATenantWouldLoseQuorum checks that safe-to-stop and member removal
+// protect a tenant's quorum, even if the five-member host cluster itself could lose a second
+// member.
+func TestMemberIsNotSafeToStopIfATenantWouldLoseQuorum(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 5})
 	testcluster.SetReplicas(t, h.Cluster, 3)
