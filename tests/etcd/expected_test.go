@@ -55,7 +55,7 @@ func TestReportListsOnlyUnexpectedTestResults(t *testing.T) {
 	}, wrong)
 }
 
-func TestEtcdTestsAreSelectedByPatternAndCrossShardList(t *testing.T) {
+func TestRunnerSelectsEtcdTestsByNameOrOnlyCrossShardTests(t *testing.T) {
 	all := append([]string{"TestOther"}, acrossShards...)
 	names, err := choose(all, regexp.MustCompile("."), true)
 	require.NoError(t, err)

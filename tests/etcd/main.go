@@ -14,13 +14,16 @@ import (
 	"time"
 )
 
-// splitKeys are the shard boundaries for mode split, in the syntax of --initial-split-keys. They
-// spread the keys that etcd's tests use over several shards: a, b, c, d, c/abc, foo, foo/abc, foo1
-// to foo3, fop, key, key1 to key3, and 1st_test to 4th_test. Each boundary is either one of those
-// keys or lies between two of them.
+// splitKeys are the shard boundaries for -mode=split, in the syntax of --initial-split-keys. They
+// are chosen so that the keys in etcd's tests fall into several shards. Each boundary equals one of
+// those keys or lies between two of them.
+//
+// etcd's tests use these keys: a, b, c, d, c/abc, foo, foo/abc, foo1 to foo3, fop, key, key1 to
+// key3, and 1st_test to 4th_test.
 const splitKeys = `2,b,c,c/,foo,foo/,foo2,fop,key1,key2`
 
-// mode is one way to start the clusters.
+// mode is a configuration of kvd on which etcd's tests run, such as one shard, several shards or a
+// tenant.
 type mode struct {
 	name string
 	env  []string
@@ -34,12 +37,13 @@ var modes = []mode{
 	{name: "tenant", onTenant: true},
 }
 
-// isMeant reports whether word, a mode name from the -mode flag or from expected.txt, selects this
-// mode. The word "both" selects the modes one and split.
+// isMeant reports whether the given mode name selects m. The name comes from the -mode flag or from
+// expected.txt. The special name "both" selects the modes "one" and "split".
 func (m mode) isMeant(word string) bool { return word == m.name || (word == "both" && !m.onTenant) }
 
-// acrossShards lists the tests that are most useful in mode split, because their keys span several
-// shards or they use state that is kept per shard. They are about half of all tests.
+// acrossShards lists the etcd tests that are most useful on a cluster with several shards
+// (-mode=split). Either their keys span several shards, or they use state that is kept per shard.
+// They are about half of all tests.
 var acrossShards = []string{
 	"TestAlarm",
 	"TestAuthWriteKey", "TestAuthTxn", "TestAuthPrefixPerm", "TestAuthRoleRevokeDuringOps", "TestAuthRevokeWithDelete",

@@ -24,8 +24,8 @@ type result struct {
 	last map[string]string
 }
 
-// skippedOnEtcd matches tests that etcd has not implemented yet. They do nothing but skip
-// themselves.
+// skippedOnEtcd matches the tests in etcd's suite that are only placeholders. They always skip
+// themselves, even when run against etcd.
 var skippedOnEtcd = regexp.MustCompile(`^Test(Downgrade|MoveLeader|Snapshot)With(No|Invalid|Root|User)Auth$`)
 
 // maxLines limits how many lines of a test's output are kept in memory. The log file has the full

@@ -25,8 +25,8 @@ type suite struct {
 	bin  string // etcd, etcdctl, etcdutl, common.test
 	logs string
 	// work is the directory that holds fixtures/ and one working directory for each test. The
-	// members that a test starts inherit its working directory, by which they can be told apart
-	// from all other processes on the machine.
+	// members that a test starts inherit the test's working directory. That directory therefore
+	// identifies them among all processes on the machine.
 	work string
 	// apart is set if each test runs in its own network namespace.
 	apart bool
