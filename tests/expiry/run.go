@@ -36,7 +36,8 @@ type Report struct {
 	Leases int
 	// Early counts the leases whose key was deleted before the TTL had passed.
 	Early int
-	// Late has the time from each lease's deadline to the deletion event of its key.
+	// Late holds how late each lease expired: the time from the end of its TTL until the watch
+	// delivered the deletion of its key.
 	Late []time.Duration
 	// Quiet holds the write latencies before any lease expired. Storm holds the write latencies
 	// while the leases were expiring.
