@@ -9,10 +9,11 @@ import (
 )
 
 // attributeRevisions finds the cause of each revision in the event log that no acknowledged write
-// accounts for. Such a revision must come from a write with an unknown outcome, or from a lease
-// expiry or revocation, and the function returns how many of each it found. Any other revision is a
-// violation: a rejected request took effect, a request was applied twice, or the store invented a
-// write.
+// explains. There are two valid causes: a write with an unknown outcome, and the expiry or
+// revocation of a lease. The function returns how many of each it found.
+//
+// A revision with any other cause is a violation. It means that a rejected request took effect, a
+// request was applied twice, or the store invented a write.
 func (c *checker) attributeRevisions() (happened, ended int) {
 	byValue := map[string]*Operation{}
 	deletes := c.leaseEnds() // candidates for the revisions that only delete keys
@@ -76,8 +77,9 @@ func (c *checker) producesEvents(op *Operation, rev int64) bool {
 	return sameEvents(events, c.log.Events(rev))
 }
 
-// deadlines returns, for each entry of c.log.Revisions, the latest time at which its write can have
-// been sent: the time of the first response that showed this revision or a later one.
+// deadlines returns one time for each revision in c.log.Revisions: the time of the first response
+// that showed this revision or a later one. The write that created the revision must have been sent
+// by then.
 func (c *checker) deadlines() []int64 {
 	deadline := make([]int64, len(c.log.Revisions))
 	for i := range deadline {

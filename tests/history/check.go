@@ -91,7 +91,8 @@ func (c *checker) checkResponse(op *Operation) {
 	case rev <= 0:
 		c.violate("an answer without a revision: %s", op)
 	case op.Request.Compact != nil:
-		// A compaction has no position in revision order. checkCompactions covers it.
+		// Nothing to do: a compaction neither reads nor creates a revision. checkCompactions checks
+		// its effects.
 	case op.Response.Wrote():
 		if other := c.owner[rev]; other != nil {
 			c.violate("revision %d was given to two writes:\n  %s\n  %s", rev, other, op)

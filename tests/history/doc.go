@@ -7,9 +7,9 @@
 //
 // # Checking requests
 //
-// Checking linearizability is hard when the order of operations has to be guessed. Here it does
-// not: etcd reports the revision of every write and read, so a correct store reveals the only order
-// that can explain its history. [Check] therefore works by revision:
+// Checking linearizability is hard when the order of operations has to be guessed. Here no guessing
+// is needed: etcd reports the revision of every write and read, so a correct store reveals the only
+// order that can explain its history. [Check] therefore works by revision:
 //
 //  1. The [Log] holds the events of each revision, as seen by watches of the whole key space. If
 //     members disagree about it, the check fails immediately.

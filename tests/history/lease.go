@@ -99,20 +99,21 @@ func (r *Recorder) lease(l *LeaseCall, do func(*LeaseCall) error) error {
 
 // leaseLifetime holds what the recorded calls prove about one lease.
 type leaseLifetime struct {
-	// aliveUntil is the time before which the lease must not expire: the maximum of send time plus
-	// TTL over all successful grants and keep-alives. by is the call that gave that maximum.
+	// aliveUntil is the earliest time at which the lease may expire. Each successful grant or
+	// keep-alive guarantees the lease until its send time plus the TTL, and aliveUntil is the
+	// latest of these times. The field by is the call that gave this guarantee.
 	aliveUntil int64
 	by         *LeaseCall
-	// revoked is the send time of the first revocation that may have taken effect. ended is the
-	// successful revocation that returned first, or nil.
+	// revoked is the time at which the first revocation that may have taken effect was sent. ended
+	// is the first revocation that returned successfully, or nil if there is none.
 	revoked int64
 	ended   *LeaseCall
 	calls   []*LeaseCall
 }
 
-// leaseEnds returns one synthetic operation per lease that deletes the lease's keys. Its outcome is
-// unknown, and its call time is the earliest time at which the lease could have expired or been
-// revoked.
+// leaseEnds returns one synthetic operation per lease, which stands for the lease's expiry or
+// revocation and deletes its keys. The operation has an unknown outcome. Its call time is the
+// earliest time at which the lease could have expired or been revoked.
 func (c *checker) leaseEnds() (ends []*Operation) {
 	c.lifetimes = map[int64]*leaseLifetime{}
 	for _, l := range c.leases {
@@ -140,9 +141,13 @@ func (c *checker) leaseEnds() (ends []*Operation) {
 	return ends
 }
 
-// checkLeases checks that a lease is gone for good once it has expired or been revoked: it has no
-// keys after its revocation, no later put attaches a key, and no keep-alive succeeds after the
-// revocation. An early expiry is detected elsewhere, through the call times that leaseEnds assigns.
+// checkLeases checks that a lease stays gone once it has expired or been revoked:
+//   - The lease has no keys after its revocation.
+//   - No later put attaches a key to the lease.
+//   - No keep-alive succeeds after the revocation.
+//
+// It does not check for leases that expire too early. leaseEnds covers that, because it gives each
+// expiry an earliest possible time.
 func (c *checker) checkLeases() {
 	dead := map[int64]int64{} // the revision at which each lease ended
 	for rev, op := range c.owner {

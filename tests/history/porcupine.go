@@ -14,7 +14,8 @@ import (
 // prunes the search so much that tens of thousands of operations take only seconds.
 const porcupineTimeout = 2 * time.Minute
 
-// step is an operation as porcupine's model sees it.
+// step is one recorded operation, in the form that the Porcupine linearizability checker passes to
+// the model.
 type step struct {
 	op     *Operation
 	before int64 // the revision of the state that the operation ran on
@@ -29,10 +30,12 @@ type modelState struct {
 	reads int
 }
 
-// model is the Porcupine model of etcd. It starts empty and executes the requests itself. It uses
-// the operations' revisions only to prune the search: the store never returns to an earlier state,
-// so all reads of a state must come before the next write. Without that rule, Porcupine would try
-// every subset of the concurrent reads before each write.
+// model is the model of etcd for the Porcupine linearizability checker. It starts with an empty
+// store and executes the requests itself.
+//
+// It uses the operations' revisions only to speed up the search. The store never returns to an
+// earlier state, so the model requires all reads of one revision to come before the next write.
+// Without that rule, Porcupine would try every subset of the concurrent reads before each write.
 var model = porcupine.Model{
 	Init: func() any { return modelState{State: newState()} },
 	Step: func(state, input, output any) (bool, any) {
@@ -49,9 +52,9 @@ var model = porcupine.Model{
 		}
 		return true, modelState{State: s.after(in.rev, events)}
 	},
-	// Comparing revisions is enough, because the model is deterministic and so has one state per
-	// revision. Porcupine compares two states only after the same set of operations, so their read
-	// counts are equal too.
+	// Two model states are equal if their revisions are equal, because the model is deterministic.
+	// Their read counts need no comparison: Porcupine compares only states that result from the
+	// same set of operations.
 	Equal:             func(a, b any) bool { return a.(modelState).Revision == b.(modelState).Revision },
 	Hash:              func(s any) uint64 { return uint64(s.(modelState).Revision) },
 	DescribeOperation: func(input, _ any) string { return input.(step).op.String() },

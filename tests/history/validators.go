@@ -20,10 +20,10 @@ type Validator struct {
 // Evidence is the recorded data that watches are checked against.
 type Evidence struct {
 	Log *Log
-	// Operations is used to find the compactions that were requested.
+	// Operations holds all recorded requests. The validators search it for compactions.
 	Operations []*Operation
-	// Complete is set if every watch had time to receive the whole log, unless the server canceled
-	// it.
+	// Complete is set if the test waited for all watches to catch up. Every watch must then have
+	// received all its events, unless the server canceled the watch.
 	Complete bool
 }
 

@@ -166,7 +166,7 @@ func TestCompactionMayCancelOnlyWatchesThatNeedOldRevisions(t *testing.T) {
 
 // If a watch has received events beyond the end of the event log, Watch.Until must truncate it so
 // that it passes the checks.
-func TestWatchPassesChecksOnceTrimmedToTheLastLoggedRevision(t *testing.T) {
+func TestWatchThatIsAheadOfEventLogIsValidAfterTruncation(t *testing.T) {
 	d := newFakeStore(t)
 	for i := range 5 {
 		d.do(put("a", fmt.Sprint(i)))

@@ -44,8 +44,8 @@ func (w *Watch) String() string {
 	return fmt.Sprintf("watch of client %d on %s of [%q, %q) from %d", w.Client, w.Member, w.Request.Key, w.Request.End, w.Request.Revision)
 }
 
-// Until returns the watch with its responses cut off before the first one that has an event above
-// rev.
+// Until returns a truncated version of the watch. It drops the first response that has an event
+// with a revision above rev, and all later responses.
 func (w *Watch) Until(rev int64) *Watch {
 	for i, r := range w.Responses {
 		if n := len(r.Events); n > 0 && r.Events[n-1].Kv.ModRevision > rev {
@@ -57,12 +57,14 @@ func (w *Watch) Until(rev int64) *Watch {
 	return w
 }
 
-// start returns the first revision that the watch must deliver. The result known is false if the
-// watch has no start revision and the server never confirmed its creation.
+// start returns the first revision that the watch must deliver, and two flags.
 //
-// The result loose is true if the watch may also deliver the preceding revision. That happens if
-// etcd's client reconnects before its first event, because it then resumes at the revision in the
-// creation response, not after it.
+// loose is true if the watch may also deliver the revision before that one. This happens if etcd's
+// client reconnects before it has received an event: the client then resumes at the revision in the
+// creation response, instead of after it.
+//
+// known is false if the first revision cannot be determined, because the request has no start
+// revision and the server never confirmed the watch's creation.
 func (w *Watch) start() (rev int64, loose, known bool) {
 	if w.Request.Revision > 0 {
 		return w.Request.Revision, false, true
@@ -120,8 +122,8 @@ func (r *Recorder) Watch(ctx context.Context, cli *clientv3.Client, client int, 
 		}
 	}
 	go func() {
-		// Call cli.Watch in this goroutine, because it blocks until the member responds, and the
-		// member may be down.
+		// Call cli.Watch in the background, because the call blocks until the member responds, and
+		// the member may be down.
 		for resp := range cli.Watch(ctx, req.Key, opts...) {
 			w.add(r.Now(), resp)
 		}
