@@ -25,7 +25,8 @@ var actions = []action{failCompare, swap, putAll, put, get, deleteRange, useLeas
 // Mix describes the request mix of one round of the stress test.
 type Mix struct {
 	Name string
-	// Keys is the number of keys. They are spread evenly over the keys of package traffic.
+	// Keys is the number of keys that the clients compete for. They are picked at even intervals
+	// from the test keys that [traffic.Key] returns.
 	Keys int
 	// Weights is the relative frequency of each action.
 	Weights map[action]int
