@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLoopMethodWaitsForEachResponseWhileRateMethodKeepsSending(t *testing.T) {
+func TestClosedLoopLoadWaitsForResponsesButFixedRateLoadDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var loop, rate Recorder
 		slow := func(r *Recorder) error {
@@ -31,7 +31,7 @@ func TestLoopMethodWaitsForEachResponseWhileRateMethodKeepsSending(t *testing.T)
 	})
 }
 
-func TestGeneratorReportsOnlyErrorsFromBeforeContextEnded(t *testing.T) {
+func TestLoadGeneratorIgnoresErrorsAfterItsContextIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		g := New(ctx)

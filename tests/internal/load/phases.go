@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// phase holds the measurements of one named period of a test: the latency of the requests that
-// started in the period, and the watch lag of the writes that were acknowledged in it. Watch lag is
-// the time from a write's acknowledgment to its event, or zero if the event arrives first. A
-// stalled watch shows up as the lag of the first write after the stall began.
+// phase holds the measurements of one named period of a test. It has the latency of the requests
+// that started in the period, and the watch lag of the writes that were acknowledged in it.
+//
+// Watch lag is the time from a write's acknowledgment to its watch event, or zero if the event
+// arrives first. If a watch stalls, the first write during the stall has a high lag.
 type phase struct {
 	name           string
 	began          time.Time
@@ -44,7 +45,8 @@ type Figures struct {
 	Slowest                 string
 	// WatchP999 and WatchLongest are times from the acknowledgment of a write to its event.
 	WatchP999, WatchLongest time.Duration
-	// WatchSlowest names the watch with the longest lag, and when that write was acknowledged.
+	// WatchSlowest identifies the longest delay from a write to its event. It gives the name of the
+	// watch, and the time at which the write was acknowledged.
 	WatchSlowest string
 }
 

@@ -72,7 +72,7 @@ type Steady struct {
 // write is one revision, as acknowledged to a writer or as delivered by a watch.
 type write struct {
 	revision int64
-	// events lists the revision's changes, one line per key, as the function event formats them.
+	// events lists the revision's changes as text, with one "key=value" line per key.
 	events string
 	at     time.Time
 }

@@ -68,7 +68,7 @@ func (w *watch) follow(ctx context.Context, cli *clientv3.Client, from int64, fa
 	}
 }
 
-// at waits for the i-th revision that the watch delivers.
+// at waits until the watch has delivered more than i revisions, and returns the one with index i.
 func (w *watch) at(ctx context.Context, i int) (write, error) {
 	for {
 		w.mu.Lock()
