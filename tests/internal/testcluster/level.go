@@ -10,8 +10,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// AwaitNewestLevel waits until every member reports the newest compatibility level. A new or
-// restored cluster serves requests before it has raised its level, but rejects backups and tenants.
+// AwaitNewestLevel waits until every member reports the newest cluster compatibility level. A new
+// or restored cluster already serves requests before it reaches that level, but until then it
+// rejects requests for backups and tenants.
 func AwaitNewestLevel(t testing.TB, c *cluster.Cluster) {
 	t.Helper()
 	for _, m := range c.Members {

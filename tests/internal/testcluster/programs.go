@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// These are the programs that tests run. Each can be overridden by an environment variable, which
-// the Makefile does for kvd and kvctl.
+// These are the programs that tests run. An environment variable can supply the path of each
+// binary. The Makefile sets these variables for kvd and kvctl.
 var (
 	Kvd     = program("KVD_TEST_BIN", "kvd", ".", "./cmd/kvd")
 	Kvctl   = program("KVD_TEST_KVCTL", "kvctl", ".", "./cmd/kvctl")
