@@ -75,9 +75,9 @@ func (s *signal) wait(until int64, done <-chan struct{}) {
 	}
 }
 
-// alarm wakes the goroutine that is reading a connection. Reads are the most frequent wait in a
-// simulation, so alarm is optimized: unlike signal, it allocates nothing, and it wakes the reader
-// only when data arrives, not when the data is sent.
+// alarm wakes the goroutine that is blocked reading a connection. It is an optimized alternative to
+// the [signal] type, because reads are the most frequent wait in a simulation. It allocates
+// nothing, and it wakes the reader only when data arrives, not already when the data is sent.
 type alarm struct {
 	raised chan struct{}
 	timer  *time.Timer

@@ -1,20 +1,23 @@
-// Package whole runs whole kvd members in one process, in virtual time, from a seed.
+// Package whole simulates complete kvd members in one process, in virtual time. A random seed
+// determines the whole run.
 //
-// The members are real: server, Dragonboat, Pebble and gRPC. The package replaces what is below
-// them. [World] has the clock and the [Network]. Each [Machine] has a disk (package disk), its own
-// clocks and at most one running member, which can be killed, paused or slowed down. The rounds
-// that use all this are in tests/simulation, and docs/testing.md explains how to run them.
+// The members run real code: package server, Dragonboat, Pebble and gRPC. This package simulates
+// the operating system below them. A [World] has the virtual clock and the [Network]. Each
+// [Machine] has a disk (package disk), its own clocks and at most one running member. A test can
+// kill, pause or slow down that member. The tests that use this package are in tests/simulation,
+// and docs/testing.md explains how to run them.
 //
-// It needs a test binary that was built with package overlay and the tag "simulation", and that
-// runs with GOMAXPROCS=1 and GOGC=off. One process runs one seed. The same binary and seed give the
+// The test binary must be built with package overlay and the build tag "simulation". It must run
+// with GOMAXPROCS=1 and GOGC=off. Each process runs one seed. The same binary and seed produce the
 // same run, as long as these rules hold:
 //
-//   - Nothing from the real machine enters a member. All its system calls end in this package.
-//   - Nothing allocates memory at a time that the seed does not decide, because heap addresses
-//     order maps with pointer keys.
+//   - A member gets no input from the real machine. This package handles all its system calls.
+//   - Memory is allocated only at times that the seed determines, because the iteration order of a
+//     map with pointer keys depends on heap addresses.
 //
-// The code here and in the rounds needs no locks: its goroutines are switched only where they wait.
+// This package and its tests need no locks, because the simulator switches goroutines only when
+// they block.
 //
-// Members share the package variables of the process. A killed member's goroutines never end and
-// its memory is never freed, so keep rounds short.
+// All members share the package-level variables of the process. A killed member's goroutines never
+// end and its memory is never freed, so keep simulations short.
 package whole

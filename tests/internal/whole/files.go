@@ -22,8 +22,8 @@ const SharedDir = "/shared"
 const firstDescriptor = 1 << 20
 
 // kernelFiles maps the paths of special files that exist on every simulated machine to their
-// contents. Without /proc/self/statm, a member would ask the Go runtime for its memory use, which
-// differs between runs.
+// contents. /proc/self/statm gives a member a fixed memory use. Without that file, the member would
+// ask the Go runtime, whose answer differs between runs.
 var kernelFiles = map[string]string{"/dev/null": "", "/proc/self/statm": "50000 25000 0\n"}
 
 // descriptors are the open files of a process.
@@ -43,8 +43,8 @@ type file struct {
 }
 
 // root returns the path at which this process sees the root of its disk. Each process gets a
-// different path, because Pebble remembers locked files by path, including the files of killed
-// members.
+// different path, because Pebble keeps a global list of the file paths that it has locked. That
+// list still contains the files of killed members.
 func (p *process) root() string { return fmt.Sprint("/run", p.id) }
 
 // resolve looks up a path on the simulated disk. A relative path starts at the open directory
@@ -269,7 +269,8 @@ func (p *process) stat(d *disk.Disk, n *disk.Node) unix.Stat_t {
 	return st
 }
 
-// setCount sets a field whose type depends on the architecture.
+// setCount assigns count to a field of a system call struct. The field is a uint32 or a uint64,
+// depending on the CPU architecture.
 func setCount[T uint32 | uint64](field *T, count int) { *field = T(count) }
 
 func statfs(d *disk.Disk) unix.Statfs_t {

@@ -139,7 +139,8 @@ func (p *process) run(cfg *config.Config) error {
 	return <-member.Stopped()
 }
 
-// exit ends the process from one of its own goroutines. It does not return.
+// exit ends the simulated process. It must be called from one of that process's goroutines, and
+// does not return.
 func (p *process) exit(err error) {
 	p.gate()
 	rt.enter(0)
@@ -176,8 +177,8 @@ func (h fatalHook) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) 
 }
 
 // settle lets all runnable goroutines run until they block. Call it before killing or pausing a
-// member, so that none of the member's goroutines is frozen while it holds a process-wide lock that
-// the other members need.
+// member. Otherwise one of the member's goroutines could be frozen while it holds a global lock,
+// which all simulated members share.
 func settle() { time.Sleep(time.Nanosecond) }
 
 // kill ends the simulated process, and reports whether the process was still alive. Pass true to

@@ -14,7 +14,8 @@ type Link struct {
 	// Cut blocks all traffic on the link. The data is delivered once the link is repaired, as TCP
 	// retransmission would do.
 	Cut bool
-	// Only, if set, limits Cut to one kind of connection. New connections can then still be opened.
+	// If Only is set, Cut blocks just that kind of connection, and new connections can still be
+	// opened.
 	Only ConnKind
 	// Delay is extra one-way latency, on top of the network's normal latency.
 	Delay time.Duration

@@ -12,17 +12,19 @@ import (
 type Event string
 
 const (
-	// Send is a write to a connection to another member, before the bytes leave.
+	// Send occurs when a member writes to a connection to another member, just before the bytes are
+	// sent.
 	Send Event = "message"
 	// Request occurs when a member writes to a connection that carries requests to another member,
 	// such as a step of a transaction. It is a special case of [Send].
 	Request Event = "request"
-	// Sync is a sync of a file or directory, before it takes effect.
+	// Sync occurs when a member starts to sync a file or directory, before the data is durable.
 	Sync Event = "sync"
 	// Synced is the moment when a sync has made data durable, but has not yet returned to the
 	// member.
 	Synced Event = "completed sync"
-	// Rename is a rename of a file or directory, after it is visible and before it is durable.
+	// Rename occurs when a member renames a file or directory. The new name is then visible, but
+	// not durable yet.
 	Rename Event = "rename"
 )
 
