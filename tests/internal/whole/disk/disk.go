@@ -87,7 +87,8 @@ func (d *Disk) Resolve(from *Node, path string, follow bool) (Place, syscall.Err
 	return at, 0
 }
 
-// Create creates an empty file, a directory, or a symbolic link if target is not empty.
+// Create creates an empty file. It creates a directory instead if dir is set, or a symbolic link if
+// target is not empty.
 func (d *Disk) Create(at Place, dir bool, target string) (*Node, syscall.Errno) {
 	n := &Node{Inode: d.inodes + 1, Target: target, Modified: time.Now()}
 	if dir {
@@ -160,7 +161,7 @@ func (d *Disk) change(entries ...entry) {
 	d.changes++
 }
 
-// apply sets the entry and returns its former value.
+// apply writes e into its directory, and returns the directory entry that it has replaced.
 func (e entry) apply() entry {
 	old := entry{e.dir, e.name, e.dir.entries[e.name]}
 	if old.node != nil {
