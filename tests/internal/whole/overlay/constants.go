@@ -15,8 +15,8 @@ import (
 type Constant struct {
 	// Name is the constant as the package refers to it, such as "maxReply" or "other.MaxBytes".
 	Name string
-	// Type is the Go type that the constant has wherever it is used. In a comparison with a
-	// variable, the variable's type is used instead.
+	// Type is the Go type of the expression that replaces each use of the constant. Where the
+	// constant is compared with a variable, that variable's type is used instead.
 	Type string
 	// Variable names the environment variable. The constant keeps its value if that is unset or 0.
 	Variable string

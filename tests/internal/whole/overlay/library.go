@@ -70,8 +70,8 @@ var libraryEdits = []edit{
 	after("sync/mutex.go", "func (m *Mutex) Unlock() {\n", "\tif m == SimGlobal {\n\t\tm = &simCopies[runtime.SimProcess()]\n\t}\n"),
 
 	// The iteration order of maps with pointer keys depends on heap addresses, so all allocations
-	// must happen at deterministic times. Disable the sources of other allocations: a second thread
-	// at startup, the scavenger and finalizers.
+	// must happen at deterministic times. Disable everything that allocates at unpredictable times:
+	// the second thread that the runtime creates at startup, the scavenger and finalizers.
 	{"runtime/proc.go", "\tlockOSThread()\n\n\tif mp != &m0 {", "\tif mp != &m0 {"},
 	{"runtime/proc.go", "\tneedUnlock = false\n\tunlockOSThread()\n", "\tneedUnlock = false\n"},
 	{"runtime/mgcscavenge.go", "released, workTime := scavenger.run()", "released, workTime := uintptr(0), 0.0"},
