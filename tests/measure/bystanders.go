@@ -38,17 +38,19 @@ const (
 // transactions on other keys must not slow them down.
 var bystanderKinds = [...]string{"put", "get", "watch"}
 
-// bystanders measures how stalled transactions affect unrelated clients.
+// bystanders measures how stalled transactions affect unrelated clients (bystanders).
 //
-// Three members serve eight shards, and the third member owns none of them. Bystanders put, read
-// and watch keys of five shards through the first two members. Other clients send transactions
-// across two other shards through the third member. Quiet phases alternate with two faults:
+// Three members serve eight shards, and the third member owns none of them. The bystanders put,
+// read and watch keys of five shards through the first two members. Other clients send transactions
+// across two other shards through the third member. Periods without a fault alternate with these
+// two faults:
 //
-//   - Abandoned: the third member is repeatedly paused and resumed, so the transactions that it
-//     coordinates stay prepared until they are recovered.
+//   - Abandoned: the third member is repeatedly paused and resumed. The transactions that it
+//     coordinates stay prepared until other members resolve them.
 //   - Slow: the third member's network is slow, so transactions hold their latches for a long time.
 //
-// It fails if a bystander's request fails, or if a median over the rounds violates a bound above.
+// The measurement fails if a bystander's request fails, or if a fault degrades the bystanders'
+// median results beyond minThroughputRatio or maxP99Ratio.
 func bystanders(opts *cluster.Options) func(context.Context) error {
 	r := &bystanderRun{throughput: map[string][]float64{}, p99: map[string][]float64{}}
 	rounds := flag.Int("rounds", 5, "number of phases with each fault")
@@ -173,8 +175,9 @@ func (r *bystanderRun) startLoad(ctx context.Context, clients []*clientv3.Client
 // and their p99 latency in seconds.
 type phaseResult struct{ rate, p99 float64 }
 
-// measure injects the fault for the length of one phase. It returns a result for each entry of
-// bystanderKinds, and the longest latency of a put to the transactions' keys.
+// measure injects the fault for the duration r.phase. It returns the throughput and latency of each
+// kind of request in bystanderKinds. It also returns the longest latency of a put to the keys that
+// the stalled transactions use.
 func (r *bystanderRun) measure(ctx context.Context, fault func(context.Context) error) ([]phaseResult, time.Duration, error) {
 	for i := range r.latencies {
 		r.latencies[i].Take()

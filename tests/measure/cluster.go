@@ -79,7 +79,8 @@ type usage struct {
 	fds   int
 }
 
-// idle measures the members while they have no work. Profiles need members with --enable-pprof.
+// idle measures the resource use of the members while they have no work. If o.profileDir is set, it
+// also saves their profiles, which requires members that run with --enable-pprof.
 func (b testbed) idle(ctx context.Context, o idleOptions) (u usage, err error) {
 	pause.For(ctx, o.settle)
 	before := make([]time.Duration, len(b.Members))

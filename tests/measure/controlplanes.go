@@ -26,7 +26,8 @@ const (
 	updateInterval = 200 * time.Millisecond
 )
 
-// controlPlane is the clients of one tenant, one for each kind of resource.
+// controlPlane simulates the Kubernetes control plane of one tenant. It holds one etcd client for
+// each kind of resource.
 type controlPlane []*clientv3.Client
 
 func kindPrefix(kind int) string { return fmt.Sprintf("/registry/%d/", kind) }
@@ -67,7 +68,8 @@ func (r *tenantRun) controlPlanes(ctx context.Context, n int) error {
 	return errors.Join(err, r.checkRejections(ctx))
 }
 
-// separateClusters runs a control plane on each of n clusters of its own, for comparison.
+// separateClusters starts n separate clusters, and simulates one Kubernetes control plane on each.
+// The result is a baseline for running the same control planes as tenants of one cluster.
 func (r *tenantRun) separateClusters(ctx context.Context, opts cluster.Options, n int) error {
 	var clusters []*cluster.Cluster
 	var members []*cluster.Member
@@ -87,11 +89,12 @@ func (r *tenantRun) separateClusters(ctx context.Context, opts cluster.Options, 
 	return err
 }
 
-// dialKind returns the client of control plane i for one kind of resource.
+// dialKind returns the etcd client that the i-th simulated Kubernetes control plane uses for one
+// kind of resource.
 type dialKind func(i, kind int) (*clientv3.Client, error)
 
-// measurePlanes starts n control planes, which run until ctx ends, and prints what their servers
-// use.
+// measurePlanes starts n simulated Kubernetes control planes, which run until ctx ends. It prints
+// their update rate, and the CPU and memory use of the given servers.
 func (r *tenantRun) measurePlanes(ctx context.Context, n int, servers []*cluster.Member, dial dialKind) ([]controlPlane, error) {
 	planes := make([]controlPlane, n)
 	if err := load.Each(ctx, n, 4, func(_ context.Context, i int) error { return planes[i].start(ctx, i, dial) }); err != nil {

@@ -29,8 +29,9 @@ const (
 	lightInterval = 300 * time.Millisecond
 
 	// These are the minimum throughputs of a heavily loaded tenant, as fractions of its throughput
-	// when it runs alone. They apply when its neighbors are nearly idle (light), send small puts
-	// steadily (quiet), or are equally loaded (busy).
+	// when it runs alone. Which minimum applies depends on the neighboring tenants: light tenants
+	// are nearly idle, a quiet tenant steadily sends small puts, and a busy tenant is equally
+	// loaded.
 	minNextToLight = 0.8
 	minNextToQuiet = 0.5
 	minNextToBusy  = 0.4
@@ -43,8 +44,8 @@ const (
 )
 
 // heavy sends each kind of load to a tenant without rate limits. It measures that tenant's
-// throughput and the latency of a quiet neighbor. It fails if a result violates one of the limits
-// at the top of this file.
+// throughput, and the latency of another tenant that sends only small puts. It fails if the
+// throughput is too low, or if the latency or a member's memory use is too high.
 func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []string) (failed error) {
 	header("Load", "Alone", "Next to light tenants", "Next to the quiet tenant", "Next to a busy tenant",
 		"Quiet p99 alone", "Quiet p99 with load", "Peak memory")
@@ -69,19 +70,21 @@ func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []str
 // heavyResult has the measurements for one kind of load.
 type heavyResult struct {
 	alone, nextToLight, nextToQuiet loadResult
-	// pair has the results of two equally busy tenants. otherAlone is the baseline of the second
-	// one, which needs its own because a different member may own its shards.
+	// pair holds the results of two tenants that run the same load at the same time. otherAlone is
+	// the result of the second tenant when it runs alone. Each tenant needs its own baseline,
+	// because different members may own the two tenants' shards.
 	pair                    [2]loadResult
 	otherAlone              loadResult
 	quietAlone, quietLoaded time.Duration
 	peakMemory              int64
 }
 
-// ratio compares a throughput with that of the busy tenant alone.
+// ratio returns r's throughput as a fraction of the throughput that the heavily loaded tenant
+// reaches when it runs alone.
 func (h *heavyResult) ratio(r loadResult) float64 { return r.Rate / h.alone.Rate }
 
-// slowerOfPair compares each of two busy tenants with its own throughput alone, and returns the
-// lower ratio.
+// slowerOfPair returns the relative throughput of the slower of two tenants that are loaded at the
+// same time. Each tenant's throughput is relative to its own throughput when it runs alone.
 func (h *heavyResult) slowerOfPair() float64 {
 	return min(h.ratio(h.pair[0]), h.pair[1].Rate/h.otherAlone.Rate)
 }
@@ -157,8 +160,9 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 	return err
 }
 
-// send runs a load for one phase. The load runs in a process of its own, by default at the lowest
-// priority, because real clients do not use the members' CPUs.
+// send sends one kind of load to a tenant for the duration r.phase. The load generator runs in a
+// separate process, by default at the lowest CPU priority, because real clients do not compete with
+// the members for CPU.
 func (r *tenantRun) send(ctx context.Context, kind string, tenant int, result *loadResult) error {
 	self, err := os.Executable()
 	if err != nil {

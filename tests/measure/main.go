@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// command is one measurement. Its setup function registers flags, and returns the function to run
-// after they are parsed. Both share the cluster options, in which main sets the binary.
+// command is a subcommand that runs one measurement. Its setup function registers the subcommand's
+// flags, and returns the function to run after they are parsed. setup receives a pointer to the
+// cluster options, in which main sets the path of the server binary.
 type command struct {
 	name, summary string
 	setup         func(*cluster.Options) func(context.Context) error
@@ -56,7 +57,8 @@ func main() {
 	}
 }
 
-// adminFlags registers the flags of measurements that change one cluster with kvctl.
+// adminFlags registers the flags -dir, -members and -kvctl, for the measurements that run kvctl
+// commands against one cluster. It returns the value of -kvctl.
 func adminFlags(opts *cluster.Options, members int) (kvctl *string) {
 	flag.StringVar(&opts.Dir, "dir", "", "`directory` in which to keep data and logs (default: a temporary one)")
 	flag.IntVar(&opts.Members, "members", members, "number of members")

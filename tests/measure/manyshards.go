@@ -50,7 +50,8 @@ func manyShards(opts *cluster.Options) func(context.Context) error {
 	}
 }
 
-// shardRun is the measurement of one cluster.
+// shardRun holds one cluster with a given number of shards, and the results that were measured on
+// it.
 type shardRun struct {
 	testbed
 	shards                   int

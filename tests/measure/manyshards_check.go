@@ -35,8 +35,9 @@ func (r *shardRun) putEach(ctx context.Context, cli *clientv3.Client, retry bool
 // requestTimes are the latencies of requests across shards.
 type requestTimes struct{ watch, scan, txn time.Duration }
 
-// verify checks requests across all shards of members that were started at the given time. It
-// returns how long after that time all shards accepted a write.
+// verify checks that requests across all shards work after the members have started. The time
+// argument is when the members were started. verify returns how long it took from then until every
+// shard had accepted a write.
 func (r *shardRun) verify(ctx context.Context, started time.Time) (ready time.Duration, took requestTimes, err error) {
 	logf("%d shards: members are healthy after %v", r.shards, since(started))
 	cli, err := r.Client() // a new client has no reconnection backoff

@@ -17,17 +17,24 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
-// timedTenants is how many of the last tenants are created one at a time, to measure the latency.
+// timedTenants is the number of tenants whose creation time is measured. These tenants are created
+// last, one at a time.
 const timedTenants = 10
 
-// manyTenants measures the cost of a thousand tenants on three members: the time to create a
-// tenant; idle memory, file descriptors and CPU; the effect of a noisy neighbor on a quiet tenant;
-// and the time until all tenants serve again after all members are killed. It fails if any written
-// data is lost.
+// manyTenants measures the cost of a thousand tenants on three members:
 //
-// With -heavy it instead sends the heaviest requests that the API allows, and checks the sender's
-// throughput, a quiet tenant's latency and the members' peak memory. With -control-planes it checks
-// that admission rejects nothing in many tenants that behave like Kubernetes.
+//   - the time to create a tenant
+//   - memory, file descriptors and CPU while the tenants are idle
+//   - the effect of a noisy neighbor on a quiet tenant
+//   - the time until all tenants serve again after all members are killed
+//
+// It fails if any written data is lost.
+//
+// With -heavy, it instead sends the heaviest requests that the API allows to one tenant. It then
+// checks that tenant's throughput, a quiet tenant's latency and the members' peak memory.
+//
+// With -control-planes, it instead simulates a Kubernetes control plane in each of many tenants,
+// and checks that kvd's admission control rejects no request.
 func manyTenants(opts *cluster.Options) func(context.Context) error {
 	r := &tenantRun{idleOptions: idleFlags(25*time.Second, 20*time.Second)}
 	flag.IntVar(&r.tenants, "tenants", 1000, "number of tenants")
@@ -90,7 +97,8 @@ func (r *tenantRun) connect(i int) (*clientv3.Client, error) {
 	return r.TenantClient(tenantName(i), nil, r.Members[i%len(r.Members)])
 }
 
-// with calls use with a temporary client of tenant i.
+// with opens a client of tenant i, passes the client to the given function, and closes it
+// afterward.
 func (r *tenantRun) with(i int, use func(*clientv3.Client) error) error {
 	cli, err := r.connect(i)
 	if err != nil {
@@ -133,10 +141,11 @@ func (r *tenantRun) create(ctx context.Context) error {
 	return nil
 }
 
-// unused measures members whose tenants have no clients.
+// unused prints the members' resource use while no client is connected to any tenant.
 func (r *tenantRun) unused(ctx context.Context) error { return r.printIdle(ctx, "without clients") }
 
-// watched measures members whose tenants each have a client that watches, like an idle API server.
+// watched measures the members' resource use while each tenant has one client with an open watch,
+// like an idle Kubernetes API server.
 func (r *tenantRun) watched(ctx context.Context) (err error) {
 	clients := make([]*clientv3.Client, r.tenants)
 	for i := range clients {
@@ -228,8 +237,8 @@ func (r *tenantRun) killAll(ctx context.Context) error {
 			return err
 		})
 	}
-	// Read from the last tenant first. That tenant would normally start last, so this measures how
-	// fast a client's request gets a tenant started.
+	// Read from the last tenant first. After a restart, that tenant would normally be started last.
+	// The read therefore measures how quickly kvd starts a tenant when a client requests it.
 	if err := read(ctx, r.tenants-1); err != nil {
 		return err
 	}

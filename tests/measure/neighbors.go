@@ -16,7 +16,8 @@ import (
 
 const quietTenant, noisyTenant, otherTenant = 0, 1, 2
 
-// rateLimited measures a quiet tenant alone, and next to a noisy one with and without a rate limit.
+// rateLimited measures the put latency of a quiet tenant in three cases: alone, next to a noisy
+// tenant with a rate limit, and next to a noisy tenant without a rate limit.
 func (r *tenantRun) rateLimited(ctx context.Context) error {
 	const clients, interval, duration = 100, 10 * time.Millisecond, 20 * time.Second
 	alone, err := r.quietP99(ctx, interval, duration)
@@ -63,7 +64,8 @@ func (r *tenantRun) quietP99(ctx context.Context, interval, duration time.Durati
 func (r *tenantRun) putP99(ctx context.Context, tenant int, interval, duration time.Duration) (time.Duration, error) {
 	var puts load.Recorder
 	err := r.with(tenant, func(cli *clientv3.Client) error {
-		// The first put connects, and wakes the tenant.
+		// Do not time the first put, because it also opens the connection and wakes the tenant if
+		// it is idle.
 		if _, err := cli.Put(ctx, "quiet", "v"); err != nil {
 			return err
 		}

@@ -32,8 +32,9 @@ import (
 
 const (
 	allLoads = "ranges,txns,scans,streams,watches,snapshots,gateway,puts"
-	// faulty is a suffix that may be appended to the name of each load in faultyLoads. The suffix
-	// adds clients whose requests never complete, so such a load has no meaningful throughput.
+	// faulty is a suffix for the name of a load, as in "txns+faulty". It adds clients whose
+	// requests never complete, so the throughput of such a load is meaningless. faultyLoads lists
+	// the loads that accept the suffix.
 	faulty      = "+faulty"
 	faultyLoads = "txns,streams,watches"
 	// These constants size the noisy tenant's data. The tenant has smallKeys keys with the prefix
@@ -94,8 +95,8 @@ type loadResult struct {
 	LastRefusal string
 }
 
-// sendLoad sends one kind of load to a tenant, for warmUp and then for a duration. It prints a
-// loadResult as JSON.
+// sendLoad sends one kind of load to a tenant. After a warm-up, it measures the load for the given
+// duration, and prints the loadResult as JSON.
 func sendLoad(ctx context.Context, kind, address string, tenant int, duration time.Duration) (err error) {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {

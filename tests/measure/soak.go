@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// soak runs rounds of package chaos, each with a new seed, and stops at the first failure. It then
-// prints the seed and the location of the evidence.
+// soak runs the fault injection test of package chaos repeatedly, each time with a new random seed.
+// At the first failure, it stops and prints the seed and the directory that holds the logs and the
+// recorded history.
 func soak(opts *cluster.Options) func(context.Context) error {
 	var cfg chaos.Config
 	duration := flag.Duration("duration", 10*time.Minute, "how long to start new rounds")
