@@ -5,9 +5,9 @@
 //
 // Once all members run the current build, tenants are also created, renamed, deleted, undeleted and
 // restored. Each tenant has its own clients and bulk data, and is checked like the host cluster.
-// The clients of some tenants connect only to hosts with a member of that tenant. The others
-// connect to any host, and may notice when a host stops, because it may be relaying their
-// connections.
+// The clients of some tenants connect only to hosts that run a member of that tenant. The clients
+// of the other tenants connect to any host. They may notice when a host stops, because that host
+// may be relaying their connections.
 //
 // The operator relies only on what the tools report. Before it stops a member, one of the
 // documented checks must say that this is safe: `kvctl member safe-to-stop`, `kvctl status`, or
@@ -26,10 +26,11 @@
 //     status` says so, and writes must resume within etcd's election timeout.
 //   - Following the advice of `kvctl status` always leads back to a healthy cluster.
 //
-// An overloaded machine also delays requests. To account for that, a control in the same process
+// An overloaded test machine also delays requests. To account for that, a probe in the test process
 // does what every write needs, without kvd: it wakes on a timer and syncs a few bytes to the
-// members' disk. The control's delay during a request is subtracted from the request's latency,
-// once for each time that a write depends on these steps. See control in package traffic.
+// members' disk. The delay that the probe measures during a request is subtracted from the
+// request's latency. It is subtracted several times, because a write waits for the CPU and the disk
+// several times. See the control type in package traffic.
 //
 // With -faults=2, two faults happen at once, which can include the loss of quorum. Writes may then
 // stop, but no data may be lost, and the cluster must recover when the members return.
