@@ -12,8 +12,8 @@ import (
 // an integer that a float64 can represent exactly.
 const positions = 1 << 53
 
-// encodedKey returns the key at a position. The first and last positions map to the bounds of the
-// real key space.
+// encodedKey converts a position in the simulated key space into a real key. The first and last
+// positions map to the bounds of kvd's key space.
 func encodedKey(position uint64) []byte {
 	switch position {
 	case 0:

@@ -1,22 +1,30 @@
 // Package sim runs kvd's decision logic in virtual time, with more members and shards than one
-// machine can run. It uses the same code as a real member (scheduling.Schedule,
-// clusterstate.GiveUps, package placement/balance and the sequencer's core), and applies the
+// machine can run. It uses the same code as a real member: scheduling.Schedule,
+// clusterstate.GiveUps, package placement/balance and the sequencer's core. It applies their
 // decisions to a clusterstate.State.
 //
 // # What is real and what is simulated
 //
-// Real: the placement group's replicated state with its rejections, views and range maps; replica
-// changes, splits and transfers with their phases; the settings and the rates that they allow; the
-// sequencer with its lease, window and responses; and the sizes of messages and records.
+// These parts are real:
 //
-// Simulated: member failures and recoveries, elections among the remaining voters, shard copies
-// that share their members' bandwidth, data growth, skewed and shifting write load, measurement
-// error, and raft latency.
+//   - the placement group's state machine, including its rejection of commands, its read-only views
+//     and its maps from key ranges to shards
+//   - replica changes, shard splits and ownership transfers, with all their phases
+//   - the cluster settings, and the rate limits that they put on these operations
+//   - the sequencer, including its lease, its reservation of revisions and its responses
+//   - the sizes of messages and records
+//
+// These parts are simulated:
+//
+//   - member failures and recoveries, and elections among the remaining voters
+//   - the copying of shards, which shares each member's bandwidth
+//   - data growth, and a skewed write load that shifts over time
+//   - measurement error and Raft latency
 //
 // # Guarantees
 //
-//   - A seed produces a bit-identical run on every machine. A run uses no clock, goroutine or map
-//     iteration order.
+//   - A seed produces a bit-identical run on every machine. A run does not depend on a real clock,
+//     on goroutines or on map iteration order.
 //   - Every command that the placement group rejects is counted.
 //
 // [Scenarios] are the runs described in results/README.md, which `make sim` generates. A short

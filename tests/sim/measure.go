@@ -14,8 +14,8 @@ import (
 // Spread is the minimum, mean and maximum of a quantity over the running members.
 type Spread struct{ Min, Mean, Max float64 }
 
-// spreadOf returns the minimum, mean and maximum of a slice that has one value per member. It
-// includes only the members for whose ID the given function returns true.
+// spreadOf returns the minimum, mean and maximum of a slice that has one value per member. The
+// given function is a filter on member IDs, which selects the members to include.
 func (w *World) spreadOf(amounts []float64, counts func(uint64) bool) Spread {
 	s := Spread{Min: math.Inf(1)}
 	n := 0.0
@@ -46,9 +46,10 @@ func (s Spread) Off() float64 {
 type Sample struct {
 	At              time.Duration
 	Members, Shards int
-	// These fields summarize a per-member value over all members. Replicas and Bytes are the number
-	// and size of a member's replicas. Owners is the number of shards that a member owns, and
-	// Writes is their write rate. Work is Writes plus a fixed cost for each owned shard.
+	// Each of these fields holds the minimum, mean and maximum of one quantity over the members:
+	//   - Replicas and Bytes: the number and size of a member's replicas
+	//   - Owners and Writes: the number of shards that a member owns, and their write rate
+	//   - Work: Writes plus a fixed cost for each owned shard
 	Replicas, Owners, Bytes, Writes, Work Spread
 	// Under counts the shards with too few replicas on running members. Headless counts the shards
 	// without an owner.

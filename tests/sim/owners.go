@@ -32,9 +32,9 @@ func (w *World) settleOwners() {
 	}
 }
 
-// settleOwner updates a shard's owner after a change. A shard without quorum has no owner. If the
-// owner is down, an election starts. Otherwise ownership moves at once to the member that choose
-// returns.
+// settleOwner updates a shard's owner after a change in the cluster. A shard without quorum has no
+// owner. If the owner is down, an election starts. Otherwise [World.choose] selects the owner,
+// which takes over immediately.
 func (w *World) settleOwner(s *simShard) {
 	d := w.descriptor(s)
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
@@ -62,12 +62,12 @@ func (w *World) settleOwner(s *simShard) {
 }
 
 // choose picks a shard's owner from the given list of running voters. It takes the first of these
-// that is in the list:
+// candidates that is in the list:
 //   - the shard's preferred owner
-//   - the sequencer's member, if the settings place owners on that member
+//   - the sequencer's member, if the setting owners-follow-sequencer is on
 //   - the current owner, which is the last argument
 //
-// If none is in the list, it picks at random.
+// If no candidate is in the list, it picks a random voter.
 func (w *World) choose(d *kvdpb.Descriptor, able []uint64, now uint64) uint64 {
 	switch {
 	case slices.Contains(able, d.PreferredOwner):

@@ -45,8 +45,10 @@ func (w *World) schedule() {
 }
 
 // updateLiveness increments livenessVersion if a member's liveness has changed since the last call,
-// so that the scheduler runs again. A change is that a member's downtime has reached lostAfter or
-// the repair delay, or that such a member has come back.
+// so that the scheduler runs again. These events count as a change:
+//   - A member has been down for lostAfter.
+//   - A member has been down for the time after which its replicas are repaired.
+//   - A member has restarted after being down for that long.
 func (w *World) updateLiveness() {
 	after := clusterstate.RepairAfter(w.view.Settings)
 	for i, long := range []time.Duration{lostAfter, after} {

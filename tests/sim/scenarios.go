@@ -266,8 +266,8 @@ func heated(seed uint64, full bool) Scenario {
 	}
 }
 
-// following is the scenario of a small cluster in which the sequencer's member owns the shards
-// until its CPU is overloaded.
+// following returns the scenario in which shard ownership follows the sequencer. In a small
+// cluster, the sequencer's member owns the shards until its CPU is overloaded.
 func following(seed uint64, full bool) Scenario {
 	shards := pick(full, 1_000, 60)
 	return Scenario{

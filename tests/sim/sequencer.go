@@ -37,17 +37,17 @@ type StepResult struct {
 	// Messages is the message rate of one member, and Wishes is the mean number of requests that
 	// are batched in a message.
 	Messages, Wishes float64
-	// Windows is the rate of placement log entries that change the sequencer's reserved range of
-	// revisions (its window). Renewals is the rate of ReadIndex calls that renew the sequencer's
-	// lease.
+	// Windows is how often per second the sequencer changes its reserved range of revisions. Each
+	// change is an entry in the placement group's Raft log. Renewals is how often per second the
+	// sequencer renews its lease with a Raft ReadIndex call.
 	Windows, Renewals float64
 	// Parked is the fraction of messages that the sequencer could not answer immediately.
 	Parked float64
 	// P50, P99 and Max are request latencies.
 	P50, P99, Max time.Duration
-	// Skipped is the largest number of reserved but unused revisions, which a crash of the
-	// sequencer would have skipped. SkippedTime is how many seconds it takes to use that many
-	// revisions at this step's rate.
+	// Skipped is the most revisions that a crash of the sequencer would have skipped during this
+	// step, which is the peak number of reserved but unused revisions. SkippedTime is how many
+	// seconds this step's load takes to use that many revisions.
 	Skipped     int64
 	SkippedTime float64
 	// Bytes is the mean size of a message plus its response.
@@ -67,14 +67,15 @@ type WindowSample struct {
 // requester is a member that sends requests to the sequencer, one message at a time.
 type requester struct {
 	number uint64
-	// inFlight is set while the member waits for the response to its current message. The field
-	// sent is the time at which that message was sent. The field before is the round-trip time of
-	// the previous message. The current message's requests were queued during that round trip.
+	// inFlight is set while the member waits for the response to its current message. The other two
+	// fields are the time at which that message was sent, and the round-trip time of the previous
+	// message. The requests in the current message were queued during that previous round trip.
 	inFlight bool
 	sent     time.Duration
 	before   time.Duration
-	// generation increases each time the member's next request is scheduled. Requests that were
-	// scheduled with an older generation, possibly at another rate, are ignored.
+	// generation identifies the most recently scheduled request of this member. It increases each
+	// time a request is scheduled. An event with an older generation is obsolete, for example
+	// because the request rate has changed, and is ignored.
 	generation int
 	wants      int64
 }
@@ -269,8 +270,8 @@ func (s *Sequencer) step(step Step) StepResult {
 		for ; next <= s.eventQueue[0].at; next += 50 * time.Millisecond {
 			left := s.left()
 			s.Windows = append(s.Windows, WindowSample{At: next, Rate: step.Rate, Left: left})
-			// Ignore the start of the load step, when the window of reserved revisions is still
-			// sized for the previous step's rate.
+			// Ignore the samples right after the request rate has changed. At that time, the number
+			// of revisions that the sequencer reserves still reflects the previous rate.
 			if next >= began+2*sequencer.WindowIdle {
 				r.Skipped = max(r.Skipped, left)
 			}
@@ -306,7 +307,8 @@ func (s *Sequencer) left() int64 {
 	return s.view.WindowEnd - next
 }
 
-// Remembered returns the number of members whose last response the sequencer keeps.
+// Remembered returns the number of members for which the sequencer has cached its last response, so
+// that it can answer a retry.
 func (s *Sequencer) Remembered() int {
 	_, n := s.core.Next()
 	return n
@@ -335,8 +337,8 @@ func (s *Sequencer) handle(h sequencerEvent) {
 			return
 		}
 		flight := s.now - a.sent
-		// Sample the latency of one request of the batch. It arrived at a random time while the
-		// previous message was in flight.
+		// Record the latency of one request in this batch. Assume that the request was queued at a
+		// random time during the round trip of the previous message.
 		s.waits = append(s.waits, flight+time.Duration(s.rng.Float64()*float64(a.before)))
 		a.inFlight, a.before = false, flight
 		if more := s.poisson(s.rate / float64(len(s.requesters)) * flight.Seconds()); more > 0 {

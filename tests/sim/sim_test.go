@@ -11,9 +11,9 @@ import (
 
 const seed = 1
 
-// TestSchedulerScenariosStayWithinTheirBounds runs the short version of each scheduler scenario,
-// and requires all its measurements to be within their bounds.
-func TestSchedulerScenariosStayWithinTheirBounds(t *testing.T) {
+// TestSchedulerPassesTheChecksOfEverySimulatedScenario runs the short version of each scheduler
+// scenario, and requires all its measurements to be within their bounds.
+func TestSchedulerPassesTheChecksOfEverySimulatedScenario(t *testing.T) {
 	for _, s := range Scenarios(seed, false) {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
@@ -66,9 +66,9 @@ func TestSequencerKeepsLatencyAndRevisionGapsBoundedUnderLoad(t *testing.T) {
 	require.LessOrEqual(t, s.Remembered(), 50)
 }
 
-// TestChecksDetectAnUnhealthyCluster makes sure that the checks can fail. It stops one run in the
-// middle of a repair, and takes quorum away from some shards in another.
-func TestChecksDetectAnUnhealthyCluster(t *testing.T) {
+// TestSimulationChecksFailOnAnUnhealthyCluster makes sure that the checks can fail. It stops one
+// run in the middle of a repair, and takes quorum away from some shards in another.
+func TestSimulationChecksFailOnAnUnhealthyCluster(t *testing.T) {
 	s := losing(seed, false)
 	s.Until = 12 * time.Minute
 	r, err := Play(s)

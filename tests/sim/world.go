@@ -25,8 +25,9 @@ const (
 	lostAfter = time.Minute
 	// electionTime is how long a shard has no owner after its owner fails.
 	electionTime = time.Second
-	// stepTime is the duration of one step of a replica change, excluding the copy. It covers a
-	// shard log entry, a Raft membership change and a placement log entry.
+	// stepTime is the duration of one step of adding or removing a replica, excluding the time to
+	// copy data. A step commits an entry in the shard's Raft log, a Raft membership change, and an
+	// entry in the placement group's Raft log.
 	stepTime = time.Second
 	// seedTime is how long a member takes to create the initial data (the seed) of a child shard in
 	// a split.
@@ -110,9 +111,10 @@ type World struct {
 	data, heat *density
 	load       Load
 
-	// livenessVersion increases whenever membership or liveness changes in a way that matters to
-	// the scheduler. settledAt holds the versions of the scheduler's inputs when it last found
-	// nothing to do. The scheduler is skipped until one of them changes.
+	// livenessVersion increases whenever a change of membership or liveness affects the scheduler.
+	// settledAt records livenessVersion and the cluster state's version at the last time that the
+	// scheduler found nothing to do. The scheduler does not run again until one of these two
+	// versions changes.
 	livenessVersion int
 	settledAt       struct {
 		livenessVersion int
@@ -127,8 +129,8 @@ type World struct {
 
 // Counts holds the number of operations started during the run.
 type Counts struct {
-	// Moves counts the replicas moved away from running members, Repairs the other added replicas,
-	// and Removals the removed ones.
+	// Moves counts the replicas that were added to replace a replica on a running member. Repairs
+	// counts all other added replicas. Removals counts the removed replicas.
 	Moves, Repairs, Removals int
 	Splits, Transfers        int
 	// Elections counts the elections after an owner failed.
@@ -300,7 +302,8 @@ func (w *World) Kill(ids ...uint64) {
 				break
 			}
 		}
-		// The new sequencer's balancer starts without any history.
+		// The balancer runs on the sequencer's member, so it loses its state when the sequencer
+		// changes.
 		w.balancer = balance.New()
 	}
 	w.settleOwners()
