@@ -64,9 +64,9 @@ func (r *round) idle() error {
 	return err
 }
 
-// toleratesOneFault reports whether the cluster is large enough to keep quorum without any one
-// member. If it is, the function first waits until all administrative operations have finished and
-// the cluster is healthy.
+// toleratesOneFault reports whether the cluster has enough members to keep quorum if one fails.
+// Before it returns true, it waits until all administrative operations have finished and the
+// cluster is healthy.
 func (r *round) toleratesOneFault() bool {
 	if r.founders < 3 {
 		return false
@@ -95,8 +95,9 @@ func (r *round) healthy(ctx context.Context) error {
 
 var backupGap = regexp.MustCompile(`: the changes of revisions \d+ to \d+ cannot be restored$`)
 
-// outage keeps one fault active until the rest of the cluster has failed over. The unaffected
-// members must serve, and a member that does not serve must not report a healthy cluster.
+// outage injects one fault, and keeps it active until the cluster has failed over. The members that
+// the fault does not affect must serve. A member that cannot serve must not report that the cluster
+// is healthy.
 func (r *round) outage(f fault) {
 	victim := r.strike(f)
 	var checks sync.WaitGroup

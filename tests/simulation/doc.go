@@ -1,12 +1,17 @@
-// Package simulation plays rounds of faults against whole clusters in virtual time.
+// Package simulation tests whole clusters under injected faults, in virtual time.
 //
-// A seed decides a plan (plan.go): the cluster, and a random subset of the workloads, operations
-// and faults. A subset reaches states that a uniform mix of everything rarely does. The round is a
-// series of episodes (episodes.go). Each starts an operation, aims one or two faults into a burst
-// of requests, heals them, and checks that the cluster serves again. The final checks are in
-// checks.go. The scenario in hosts.go is a separate kind of round, for tenants on changing hosts.
+// One simulation run is called a round. A random seed determines the round's plan (plan.go): the
+// cluster layout, and a random subset of the workloads, administrative operations and faults. Using
+// a subset reaches states that a uniform mix of everything rarely reaches.
 //
-// A check must hold for every schedule: a seed that fails is a bug in kvd or in the check, and is
-// never retried. Package whole runs the members, directory run has the program that builds the
-// binary and runs seeds, and docs/testing.md explains the make targets.
+// A round consists of several episodes (episodes.go). An episode starts an operation, and injects
+// one or two faults during a burst of requests. It then heals the faults, and checks that the
+// cluster serves again. The round ends with the checks in checks.go. A separate kind of round
+// (hosts.go) tests tenants while their hosts are added and removed.
+//
+// Every check must pass with any timing. A seed that fails therefore shows a bug in kvd or in the
+// check, and is never retried.
+//
+// Package whole runs the simulated members. The command in the subdirectory "run" builds the test
+// binary and runs it with each seed. docs/testing.md explains the make targets.
 package simulation

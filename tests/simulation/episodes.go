@@ -49,7 +49,8 @@ func (r *round) episode() {
 	r.Note("all members serve %v after healing", r.Now()-healed)
 }
 
-// disturbance injects one or two faults shortly before or after the start of an operation.
+// disturbance injects one or two faults shortly before or after it starts an administrative
+// operation, such as a split.
 func (r *round) disturbance() {
 	operationFirst := r.rng.IntN(2) == 0
 	if operationFirst {
@@ -62,8 +63,8 @@ func (r *round) disturbance() {
 	if !operationFirst {
 		r.startOperation(between(r.rng, time.Millisecond, time.Second))
 	}
-	// Keep the faults active for a random time, from far less than an election timeout to more than
-	// every peer timeout.
+	// Keep the faults active for a random time. The shortest time is far below the election
+	// timeout, and the longest exceeds every timeout between members.
 	end := r.Now() + between(r.rng, 200*time.Millisecond, 8*time.Second)
 	for pause := 50 * time.Millisecond; r.Now() < end; pause = pause * 3 / 2 {
 		time.Sleep(min(pause, end-r.Now()))
@@ -137,9 +138,9 @@ func (r *round) mixedRequests(m *member, duration time.Duration) {
 	r.working.Go(func() { c.Work(stop, time.Millisecond) })
 }
 
-// wideTransactions starts a client that sends cross-shard transactions. Most such clients use a
-// timeout that is long enough for the coordinating member to learn the outcome from a new shard
-// owner after a failover. The others time out early.
+// wideTransactions starts a client that sends cross-shard transactions. One client in four uses a
+// short timeout, and gives up early. The other clients wait long enough to outlast a failover, so
+// that the coordinating member can learn the transaction's outcome from the new shard owner.
 func (r *round) wideTransactions(m *member, keys func(*rand.Rand) []int) {
 	timeout := 15 * time.Second
 	if r.rng.IntN(4) == 0 {
@@ -148,9 +149,9 @@ func (r *round) wideTransactions(m *member, keys func(*rand.Rand) []int) {
 	r.transactions(m, keys, timeout)
 }
 
-// transactions starts a client that sends transactions until one fails or burstTime has passed. In
-// half of these clients, each transaction also reads the whole range between the keys that it
-// writes. That read takes latches in every shard of the range.
+// transactions starts a client that sends transactions until one fails or burstTime has passed.
+// With a probability of one half, all of the client's transactions also read the range from their
+// lowest to their highest written key. That read takes latches in every shard of the range.
 func (r *round) transactions(m *member, keys func(*rand.Rand) []int, timeout time.Duration) {
 	c, end, readsRange := r.newClient(m), r.Now()+burstTime, r.rng.IntN(2) == 0
 	r.working.Go(func() {

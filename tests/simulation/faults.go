@@ -43,8 +43,8 @@ var faults = []fault{
 		}
 	}, nil},
 	{"pause", func(_ *round, m, _ *member) { m.Pause() }, allButVictim},
-	// Stop the machine's clocks only if the cluster uses quorum reads, because read leases are safe
-	// only while the clocks keep running.
+	// Stop the machine's clocks only if the cluster uses --read-mode=quorum. Otherwise it serves
+	// reads from read leases, which are safe only while the clocks keep running.
 	{"suspend", func(r *round, m, _ *member) {
 		if m.Pause(); r.quorumReads {
 			m.Suspend()
@@ -155,8 +155,9 @@ var roles = []role{
 	{"any", func(r *round, _ *member) *member { return pick(r.rng, r.members) }},
 }
 
-// lookupTimeout limits a request that looks for the owner or the sequencer. It is short, so that an
-// earlier fault is still active when the next victim has been found.
+// lookupTimeout limits a request that finds a shard's owner or the sequencer, to target it with a
+// fault. The timeout is short, so that the new fault is injected while any earlier fault is still
+// active.
 const lookupTimeout = 50 * time.Millisecond
 
 func (r *round) owner(key string) *member {

@@ -28,7 +28,8 @@ type feature struct {
 	// linearizability check, it must avoid the keys that package traffic uses, and must check its
 	// own results.
 	work func(r *round)
-	// burst starts requests through a member just before a fault.
+	// burst starts the feature's part of the short burst of requests that precedes a fault. It
+	// sends the requests through the given member.
 	burst func(r *round, via *member)
 	// accompany runs concurrently with each administrative operation, such as a split, until ctx
 	// ends.
@@ -58,14 +59,16 @@ var features = []feature{
 	{name: "undo", work: undoChanges},
 	{name: "roles", burst: addRoles, check: checkRoles},
 	{name: "progress", work: followProgress},
-	// The next three features change the recorded clients' requests. variedKV implements them.
+	// large-values, read-options and range-streams modify the requests that the simulation's
+	// regular clients send. variedKV implements these three features.
 	{name: "large-values", work: listWithoutValues},
 	{name: "read-options", work: listWithoutValues},
 	{name: "range-streams"},
 	{name: "hot-keys", burst: contendForHotKeys},
 	{name: "leased-txns", burst: putWithLease, check: checkLeasesExpire},
 	{name: "bulk-deletes", burst: deleteInBulk},
-	// With the quota feature, the round calls exceedQuota in place of one of its fault episodes.
+	// With the quota feature, the simulation replaces one of its fault injections with a call of
+	// exceedQuota.
 	{name: "quota", flags: func(*member) []string { return []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes)} }},
 	{name: "no-retention", setUp: func(r *round) { r.changeSetting("history-seconds", "0") }},
 	{name: "hashkv", accompany: hashDuringOperation},

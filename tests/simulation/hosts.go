@@ -13,22 +13,24 @@ import (
 )
 
 const (
-	// hostsScenario is the scenario name that runs a hostRound instead of the default round of
-	// random faults.
+	// hostsScenario is the name of the scenario that adds and removes the hosts of tenants (see
+	// hostRound), instead of injecting the default random faults.
 	hostsScenario = "tenant-hosts"
-	// hostChanges is how often one round adds, removes or interrupts hosts. maxHosts is the maximum
-	// number of running hosts.
+	// hostChanges is the number of times that one simulation adds, removes or powers off hosts.
+	// maxHosts is the maximum number of running hosts.
 	hostChanges = 3
 	maxHosts    = 6
-	// repairAfter is the cluster setting repair-after-seconds.
+	// repairAfter is the value that this scenario uses for the cluster setting
+	// repair-after-seconds.
 	repairAfter = 5 * time.Second
 )
 
 var zones = []string{"a", "b", "c"}
 
-// hostRound is a simulation that adds, removes and permanently powers off the hosts of tenants in
-// three zones. Like a careful operator, it takes a host away only after kvd has reported that this
-// is safe. Its members field lists the hosts that are running or will be restarted.
+// hostRound is a simulation of tenants on hosts in three zones. It adds hosts, removes them, and
+// powers them off permanently. Like a careful operator, it takes a host away only after kvd has
+// reported that this is safe. The embedded round.members lists the hosts that are running or will
+// be restarted.
 type hostRound struct {
 	*round
 	zone map[*member]string

@@ -168,8 +168,9 @@ func (r *hostRound) checkHostsStable() {
 	})
 }
 
-// checkTenantsSurviveZone verifies the placement by stopping one zone. Every tenant must still
-// accept a write and return all acknowledged keys.
+// checkTenantsSurviveZone powers off all hosts of one zone, to verify that each tenant's members
+// are spread over the zones. Every tenant must still accept a write and return all acknowledged
+// keys.
 func (r *hostRound) checkTenantsSurviveZone(zone string) {
 	r.Note("FAULT zone %s is lost", zone)
 	for _, m := range r.hostsIn(zone) {

@@ -92,8 +92,8 @@ func (r *round) remove(via, m *member) {
 		}
 		return err
 	})
-	// A member disappears from the member list before it has handed over its replicas. It is safe
-	// to stop only after the removal has returned successfully.
+	// A member that is being removed disappears from the member list before it has handed over its
+	// replicas. It is safe to stop only after the removal request has returned successfully.
 	for end := r.Now() + completionTimeout; !confirmed && !m.removed && r.Now() < end; {
 		time.Sleep(100 * time.Millisecond)
 	}

@@ -21,12 +21,12 @@ import (
 type migration struct {
 	*spread
 	dest *round
-	// avoided, if set, is a member that is not among the commands' endpoints.
+	// avoided, if set, is a member that the kvctl commands do not connect to.
 	avoided *member
 	// commands lists all kvctl commands that were started, oldest first.
 	commands []*migrateCommand
-	// aftermath tracks the member faults and delayed requests that are still in progress after a
-	// command was interrupted.
+	// aftermath lets the test wait until the effects of a command's interruption are over. These
+	// effects are member faults and delayed requests.
 	aftermath sync.WaitGroup
 	// began is set once the destination has become a standby. switchedAt is the time at which the
 	// operator learned that the cutover had succeeded, or 0 before that.
@@ -148,8 +148,9 @@ func (x *migration) replicate(interruptions int) {
 	}
 }
 
-// changeSource sometimes makes the changes that a standby cannot follow with a watch: a compaction
-// of revisions that it may still need, and a new role.
+// changeSource sometimes adds a role to the source cluster, and sometimes compacts the source. The
+// standby's watch cannot replicate either change: a role causes no watch event, and a compaction
+// may discard revisions that the standby still needs.
 func (x *migration) changeSource() {
 	time.Sleep(upTo(x.rng, time.Second))
 	cli := x.anyClient(x.rng)

@@ -107,9 +107,10 @@ func (c *migratingClient) write() error {
 	return nil
 }
 
-// useLock acquires a lock with a new lease, and holds it until a write has succeeded. A client that
-// holds the lock when the source stops accepting writes therefore keeps the lock for as long as it
-// can renew the lease. The round fails if the rival client holds the lock at the same time.
+// useLock acquires a lock with a new lease, and holds the lock until one write has succeeded.
+// Writes fail once the source cluster is fenced, so a client that has the lock at that time keeps
+// it for as long as it can renew the lease. The simulation fails if the rival client holds the lock
+// at the same time.
 func (c *migratingClient) useLock(key string, rival *migratingClient) {
 	ttl, asked := 2+c.rng.Int64N(migrationLockTTL-1), c.Now()
 	lasts := time.Duration(ttl) * time.Second * 99 / 100 // the members' clocks drift
@@ -202,8 +203,8 @@ func (x *migration) checkMigrated() {
 }
 
 // checkWritesSurvive checks that the destination's event history contains each acknowledged write.
-// It skips the writes that a compaction has removed, which checkMigrated covers by comparing all
-// keys.
+// It skips the writes whose events were compacted. checkMigrated covers those writes by comparing
+// all keys.
 func (x *migration) checkWritesSurvive(to *clientv3.Client, cutover int64) {
 	var last *clientv3.PutResponse
 	x.until(recoveryTimeout, "the destination accepts writes", func(ctx context.Context) (err error) {

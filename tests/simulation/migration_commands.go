@@ -35,11 +35,11 @@ type migrateCommand struct {
 	// of the command's current step, by method.
 	interruption *callInterruption
 	calls        map[string]int
-	// killIn is the number of RPCs after which the command is killed while it cleans up after
-	// Ctrl-C. 0 means that it is not killed.
+	// killIn simulates a kill during the cleanup that follows Ctrl-C. It is the number of RPCs that
+	// remain until the command is killed. 0 means that no kill is planned.
 	killIn int
-	// outside receives a function to run outside the command's simulated process, so that the
-	// function keeps running after the command has exited.
+	// outside is a channel of functions that run outside the command's simulated process. They
+	// therefore keep running after the command has exited.
 	outside chan func()
 
 	// disturbed is set if the command was interrupted, or ran during a member's fault.
@@ -80,15 +80,16 @@ type callInterruption struct {
 	effect   callEffect
 }
 
-// maxCountedCalls is how many RPCs of one method count toward an interruption within one migration
-// step. Without this limit, nearly all interruptions would hit status polls and key reads.
+// maxCountedCalls limits how many calls of the same RPC method can be chosen as the point at which
+// a command is interrupted, per migration step. Without this limit, nearly all interruptions would
+// hit the most frequent calls, which are status polls and key reads.
 const maxCountedCalls = 4
 
 var errCommandKilled = errors.New("killed")
 
-// newInterruption plans the interruption of a command at a random RPC. RPCs are counted from the
-// start of the given migration step, and the last argument is the highest count that can be chosen.
-// It returns nil if the first argument is false.
+// newInterruption plans the interruption of a kvctl command at a random RPC. RPCs are counted from
+// the start of the given migration step, and the argument calls is the highest count that can be
+// chosen. It returns nil, meaning no interruption, unless wanted is true.
 func (x *migration) newInterruption(wanted bool, step standby.Step, calls int) *callInterruption {
 	if !wanted {
 		return nil
@@ -197,10 +198,9 @@ func (s *migrateStream) pass(direction string, transfer func(any) error, m any) 
 
 var errConnectionLost = status.Error(codes.Unavailable, "the connection was lost")
 
-// intercept wraps each RPC of the command. Normally it runs the function call, which performs the
-// RPC. If the command is to be interrupted at this RPC, it injects that interruption. To simulate a
-// request that arrives late, it runs the function delay, which sends the request without waiting
-// for the reply.
+// intercept wraps each RPC of the kvctl command, so that the simulator can interrupt the command at
+// that RPC. It takes two functions. The first performs the RPC normally. The second sends the
+// request without waiting for the reply, and is used to simulate a request that arrives late.
 func (c *migrateCommand) intercept(method string, call func() error, delay func()) error {
 	x, at := c.x, c.interruption
 	if c.killIn > 0 {
@@ -236,9 +236,9 @@ func (c *migrateCommand) intercept(method string, call func() error, delay func(
 	return errConnectionLost
 }
 
-// due counts an RPC, and reports whether the command must be interrupted at it. Only the most
-// recently started command is interrupted. If a cutover reaches its final RPC, the method Open,
-// before its planned interruption, it is interrupted there.
+// due counts an RPC, and reports whether the command must be interrupted at this RPC. Only the most
+// recently started command is interrupted. Open is the last RPC of a cutover, so an interruption
+// that has not happened yet always happens at Open.
 func (c *migrateCommand) due(method string) bool {
 	at := c.interruption
 	if at == nil || !at.counting || at.left == 0 || c != c.x.commands[len(c.x.commands)-1] {

@@ -27,7 +27,8 @@ type operation struct {
 
 func (o operation) String() string { return o.name }
 
-// operator holds the client and the state with which an operation runs.
+// operator is the context of one administrative operation, such as a split. It holds the member
+// that receives the operation's requests, and the list of shards.
 type operator struct {
 	*round
 	rng    *rand.Rand
@@ -98,8 +99,9 @@ func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 // compact compacts once or twice in a row, and sometimes defragments.
 func compact(ctx context.Context, o *operator) (err error) {
 	for range 1 + o.rng.IntN(2) {
-		// Compact no further than the revision that the watches of all keys have reached. They
-		// record the event log for the history check, so they must be able to resume.
+		// Do not compact beyond the revision that the full-range watches have reached. Those
+		// watches record all events for the final history check, so they must be able to resume
+		// after a fault.
 		revision := max(1, min(o.traffic.Seen(), o.watchers.Position())-o.rng.Int64N(10))
 		request := &pb.CompactionRequest{Revision: revision, Physical: o.rng.IntN(3) > 0}
 		_, err = o.newClient(o.via).Do(ctx, history.Request{Compact: request})
@@ -150,8 +152,8 @@ func move(ctx context.Context, o *operator) error {
 	return err
 }
 
-// placeOwners transfers each shard to a random replica if the plan asks for that. By default, the
-// sequencer's member owns all shards.
+// placeOwners transfers the ownership of each shard to a random one of its replicas, if
+// r.spreadOwners is set. Otherwise the sequencer's member owns all shards.
 func (r *round) placeOwners() {
 	if !r.spreadOwners || r.founders == 1 {
 		return

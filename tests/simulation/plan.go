@@ -63,14 +63,15 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		// the tenant.
 		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
 	}
-	// In a single-member cluster, always test what a power loss does to unsynced writes, because no
-	// other voter has a copy of them. Also enable the workload that creates roles. Roles are part
-	// of the cluster state, which is the only data that a learner replicates.
+	// In a single-member cluster, always inject the fault that loses unsynced writes in a power
+	// loss, because no other voter has a copy of those writes. Also enable the workload that
+	// creates roles, so that a learner has writes to replicate. A learner replicates only the
+	// cluster state, which includes roles but not keys.
 	if p.founders == 1 && len(only) == 0 {
 		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
 	}
-	// Each targeted episode (aim) injects its own faults. If the plan is restricted to named
-	// faults, it therefore includes only the targeted episodes that are also named.
+	// p.aims holds handwritten fault sequences, each of which injects its own faults. If the filter
+	// restricts the plan to certain faults, keep only the sequences that the filter also names.
 	p.aims = slices.DeleteFunc(subset(rng, aims, 2, only), func(a aim) bool {
 		named := func(f fault) bool { return slices.Contains(only, f.name) }
 		return p.founders < 3 || slices.ContainsFunc(faults, named) && !slices.Contains(only, a.name)
@@ -100,9 +101,9 @@ func namesOf[T named](all []T) (names []string) {
 	return names
 }
 
-// subset selects elements from a list. If the name filter (the last argument) names any of the
-// elements, subset returns exactly those. Otherwise it selects each element with a probability of
-// 1/oneIn.
+// subset selects elements from a list. If the list of names in only contains any of the elements,
+// subset returns exactly those elements. Otherwise it selects each element at random, with a
+// probability of 1/oneIn.
 func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	random := slices.DeleteFunc(slices.Clone(all), func(one T) bool {
 		return rng.IntN(oneIn) != 0 || slices.Contains(only, "-"+one.String())
@@ -113,8 +114,8 @@ func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 	return random
 }
 
-// including adds the element with the given name to a selection. The first argument is the
-// selection, and the second is the full list, whose order the result keeps.
+// including returns the chosen elements plus the element with the given name. The result has the
+// same order as the full list, all.
 func including[T named](chosen, all []T, name string) []T {
 	names := append(namesOf(chosen), name)
 	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !slices.Contains(names, one.String()) })

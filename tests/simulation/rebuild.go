@@ -50,9 +50,9 @@ type rebuildRound struct {
 	storageDown          bool
 	// outage is the period of the most recent outage of the backup storage.
 	outage period
-	// unobserved lists the periods in which the backup was stopped, or in which its writer exited
-	// with changes that it had not stored. Changes of leases, users and settings have no revision,
-	// so the backup may not know when in such a period they happened.
+	// unobserved lists the periods in which the backup may have missed changes: it was stopped, or
+	// its writer exited before storing them. Changes to leases, users and settings have no
+	// revision. The backup therefore may not know at which time in such a period they happened.
 	unobserved []period
 	// paused is set once the backup of the cluster or of a tenant has been interrupted and then
 	// resumed. compacted is set once a compaction may have happened.
@@ -179,8 +179,9 @@ func (r *rebuildRound) repairStorage() {
 	}
 }
 
-// writerMayFail reports whether a backup writer may be failing at the given time: the backup
-// storage is down, or has recovered so recently that the writer may not have stored a file yet.
+// writerMayFail reports whether the backup may be unable to store files at the given time. That is
+// the case during an outage of the backup storage. It is also the case shortly afterward, because
+// the backup writer may not have retried successfully yet.
 func (r *rebuildRound) writerMayFail(now time.Time) bool {
 	return r.storageDown || now.Before(r.outage.to.Add(storageBackoff+backupLag))
 }
@@ -199,9 +200,9 @@ func (r *rebuildRound) unstoredSince(now time.Time) time.Time {
 	return since
 }
 
-// toggleCrash restarts the crashed members if there are any, and otherwise crashes one member or
-// all members. If the cluster keeps its quorum, the crashed member stays down during the following
-// actions.
+// toggleCrash restarts the crashed members if there are any. Otherwise it crashes one member or all
+// members. If the crash causes a loss of quorum, it restarts the members after a delay. If not, the
+// crashed member stays down while the test continues.
 func (r *rebuildRound) toggleCrash() {
 	if !r.crashedAt.IsZero() {
 		r.revive()

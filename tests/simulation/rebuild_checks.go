@@ -22,14 +22,14 @@ const (
 	// timeAccuracy is the allowed error of a point-in-time restore. The documentation promises
 	// "about one second".
 	timeAccuracy = 1500 * time.Millisecond
-	// substituteTTL is the TTL, in seconds, that a restore gives to a lease that ended before the
-	// backup could record its real TTL.
+	// substituteTTL is the TTL, in seconds, of a restored lease whose real TTL is unknown. That
+	// happens if the lease ended before the backup could record its TTL.
 	substituteTTL = 5
 	hostFile      = whole.SharedDir + "/host.db"
 )
 
-// claim is what kvd reports about the restored state of the host cluster or of one tenant. The test
-// checks the restored data against it.
+// claim is what kvd reports about a restore of the host cluster or of one tenant, such as the point
+// in time that it restored. The test checks the restored data against this report.
 type claim struct {
 	// period bounds the point in time that was restored. The restored state must match the original
 	// state at some instant in this period.
@@ -145,9 +145,9 @@ func (r *rebuildRound) chooseTime() time.Time {
 // times.
 func (r *rebuildRound) seconds(t time.Time) float64 { return (r.Now() - time.Since(t)).Seconds() }
 
-// restoreFiles restores the host cluster and each tenant to snapshot files, as "kvctl backup
-// restore" does, and keeps only the host cluster's file. A zero time selects the newest state,
-// which must contain every change.
+// restoreFiles restores the backups of the host cluster and of each tenant into snapshot files, as
+// "kvctl backup restore" does. It keeps only the host cluster's file. If the given time is zero, it
+// restores the newest state, which must contain every change.
 func (r *rebuildRound) restoreFiles(at time.Time) (claims map[string]*claim) {
 	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
 		b, err := v.open(ctx, recovery.Selection{Cluster: r.backupID})
@@ -287,12 +287,13 @@ func (r *rebuildRound) compareStore(what string, model *storeModel, got state, c
 	}
 }
 
-// compareEntry checks one restored item, such as the keys, the users or a lease. It fails the
-// simulation unless the model shows that the item had the restored value at some time in the period
-// c.period.
+// compareEntry compares one restored item, such as the keys, the users or a lease, with the test's
+// model of the original cluster. The item must have had the restored value at some time in
+// c.period. Otherwise the simulation fails.
 //
-// Items other than the keys may have an older value if the backup could not record their change.
-// kvd must then have warned about that, unless the change was reverted before kvd could notice it.
+// There is one exception, for items other than the keys: the value may be older if the backup could
+// not record a change. kvd must then have printed a warning, unless the change was reverted before
+// kvd could notice it.
 func (r *rebuildRound) compareEntry(what string, model *storeModel, entry, got string, c *claim) {
 	had := func(p period) bool {
 		return slices.ContainsFunc(model.during(entry, p), func(value string) bool { return c.lasting(value) == c.lasting(got) })

@@ -14,11 +14,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// These constants are the entry names in the map type state, which describes a cluster's contents.
+// These constants are keys of the state map, which describes a cluster's contents.
 //
-// All keys together form one entry, and so do all users and roles, because a backup must restore
-// each of these sets from a single point in time. Each lease, setting, rate limit and tenant has
-// its own entry, named by a prefix below plus the item's name or ID.
+// One map entry holds all of the cluster's keys, and another holds all users and roles, because a
+// backup must restore each of these sets from a single point in time. Each lease, setting, rate
+// limit and tenant has its own entry. The name of such an entry is one of the prefix constants,
+// followed by the item's name or ID.
 const (
 	keysEntry       = "keys"
 	usersEntry      = "users"
@@ -50,8 +51,8 @@ type change struct {
 	value string
 }
 
-// storeModel has the expected history of the host cluster or of one tenant. A restore creates a new
-// tenant, and so a new model.
+// storeModel records how the contents of the host cluster or of one tenant are expected to change
+// over time. Restoring a tenant creates a new tenant, which gets a new storeModel.
 type storeModel struct {
 	// name is empty for the host cluster.
 	name    string
@@ -119,9 +120,8 @@ func (s state) named(prefix string) (names []string) {
 	return names
 }
 
-// editList edits a sorted, comma-separated list. It removes the items that contain the second
-// argument as a substring, unless that argument is empty. It then inserts the remaining arguments
-// as new items.
+// editList returns an edited copy of a sorted, comma-separated list. If remove is not empty, it
+// drops every item that contains that substring. It then inserts the items in add.
 func editList(list, remove string, add ...string) string {
 	items := slices.DeleteFunc(strings.Split(list, ","), func(item string) bool {
 		return item == "" || remove != "" && strings.Contains(item, remove)

@@ -71,9 +71,10 @@ func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
 }
 
 // persist runs a simulated kvctl command, and interrupts it at a random RPC or file read. It
-// retries until the command succeeds or has run without an interruption. The arguments calls and
-// reads estimate how many RPCs and file reads the command makes, and so limit where the
-// interruption can happen.
+// retries until the command succeeds or has run without an interruption.
+//
+// The two numbers estimate how many RPCs and how many file reads the command makes. The point of
+// the interruption is chosen within these counts.
 func (r *rebuildRound) persist(name string, calls, reads int, p procedure) error {
 	r.Counts[name]++
 	r.warned = false
@@ -215,7 +216,8 @@ func (r *rebuildRound) verifyLive() {
 	}))
 }
 
-// verifyFiles verifies the backup without a cluster.
+// verifyFiles runs "kvctl backup verify" directly on the backup's files, without comparing them
+// with a running cluster.
 func (r *rebuildRound) verifyFiles() {
 	r.must("backup verify with a URL", r.persist("backup verify", 0, 20, func(ctx context.Context, v invocation) error {
 		b, err := v.open(ctx, recovery.Selection{})

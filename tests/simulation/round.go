@@ -53,9 +53,10 @@ type round struct {
 	changingMembers bool
 	// addedRoles has the roles whose creation was acknowledged.
 	addedRoles []string
-	// padding counts the bytes that were added to make values large.
+	// padding is the total number of bytes that the clients have appended to their values to test
+	// large values.
 	padding int
-	// hashes has the result of HashKV by revision.
+	// hashes maps a revision to the hash that a HashKV request returned for it.
 	hashes       map[int64]uint32
 	snapshots    []snapshot
 	expectations []func(*history.Log)

@@ -27,8 +27,8 @@ type scenario struct {
 	members, shards int
 	flags           []string
 	peerTLS         bool
-	// together leaves all shards owned by the sequencer's member, instead of spreading them over
-	// the members.
+	// If together is set, the sequencer's member keeps owning all shards. Otherwise shard ownership
+	// is spread over all members.
 	together bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
@@ -82,8 +82,9 @@ var scenarios = []scenario{
 	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
 }
 
-// spread is the cluster that a scenario runs on. Unless scenario.together is set, every member owns
-// shards at the start, and the first member runs the sequencer.
+// spread is the cluster that a scenario runs on. By default, shard ownership is spread over all
+// members at the start, and the first member runs the sequencer. A scenario can turn that off with
+// scenario.together.
 type spread struct {
 	*round
 	// ids holds the member IDs, in the same order as the members slice.
@@ -198,8 +199,9 @@ func (s *spread) awaitService(members []*member) (revision int64) {
 	return revision
 }
 
-// serveAll checks puts and gets of every shard, a transaction over all shards, health and readiness
-// at each of the members. It returns the newest revision that it wrote.
+// serveAll checks that each of the given members is fully working. Through each member, it puts and
+// gets a key of every shard, and runs a transaction over all shards. It also checks the member's
+// health and readiness. It returns the newest revision that it wrote.
 func (s *spread) serveAll(ctx context.Context, members []*member) (revision int64, _ error) {
 	var group errgroup.Group
 	for _, m := range members {

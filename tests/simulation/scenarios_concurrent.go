@@ -85,10 +85,13 @@ func countConcurrentRevocations(s *spread) {
 	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 2.6)
 }
 
-// countAtRemoteOwner checks the latency at a shard owner that has a slow link to the sequencer. A
-// read must not wait for any other request, and must still reflect the writes that other owners
-// have acknowledged. A put may wait for the owner's earlier requests for new revisions, but must
-// not wait for reads.
+// countAtRemoteOwner checks the request latency at a shard owner that has a slow link to the
+// sequencer:
+//
+//   - A read must not wait for any other request. It must still reflect the writes that other
+//     owners have acknowledged.
+//   - A put must not wait for reads. It may wait while the owner gets revisions for earlier writes
+//     from the sequencer.
 func countAtRemoteOwner(s *spread) {
 	s.awaitService(s.members)
 	near, remote := s.members[0], s.members[1]

@@ -50,8 +50,8 @@ func operateWithoutFaults(s *spread) {
 	}
 }
 
-// startWriter writes one or two random keys at a time until the round stops, and records the
-// revisions.
+// startWriter starts a client that writes one or two random keys per transaction until the
+// workloads are stopped. It adds the revision of each transaction to the given set.
 func (s *spread) startWriter(m *member, written map[int64]bool) {
 	rng := s.newRand()
 	s.working.Go(func() {

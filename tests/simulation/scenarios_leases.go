@@ -12,17 +12,19 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// session is a lease with one key that a client has tried to revoke.
+// session records a lease that a client has tried to revoke, and the one key that was attached to
+// the lease.
 type session struct {
 	id      clientv3.LeaseID
 	key     string
 	revoked bool
 }
 
-// revokeUnderFaults tests the fast path that revokes a lease in a single Raft round, while the
-// shard's owner changes. Whatever the outcome of a revocation, the lease and its key must both
-// exist or both be gone. The rounds with random faults rarely take this path, because their leases
-// have keys in several shards.
+// revokeUnderFaults revokes leases while the shard's owner changes. Whatever the outcome of a
+// revocation, the lease and its key must both exist or both be gone.
+//
+// The scenario tests the fast path that revokes a lease with a single Raft commit. Simulations with
+// random faults rarely take that path, because their leases have keys in several shards.
 func revokeUnderFaults(s *spread) {
 	s.awaitService(s.members)
 	var sessions []session

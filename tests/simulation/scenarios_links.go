@@ -70,7 +70,8 @@ func (s *spread) checkSingleCuts(cuts []linkCut) {
 }
 
 // awaitReported waits until the status shows the broken link and all shards are serving. If the
-// link connects a member to the sequencer, it also waits until that member owns no shards.
+// broken link is between the sequencer and another member, it also waits until that other member
+// has given up its shards.
 func (s *spread) awaitReported(c linkCut) {
 	ends := []uint64{s.ids[c.from], s.ids[c.to]}
 	s.eventually("the status reports the broken link", func(ctx context.Context) error {
@@ -128,8 +129,9 @@ func cutWithoutRelay(s *spread) {
 	s.awaitService(s.members)
 }
 
-// delayAllLinks makes round trips longer than the default read lease. With the timeouts from etcd's
-// tuning guide, every request must succeed on its first attempt.
+// delayAllLinks slows down the network until a round trip takes longer than the default read lease.
+// The members use the longer timeouts that etcd's tuning guide recommends, so every request must
+// still succeed on its first attempt.
 func delayAllLinks(s *spread) {
 	far := whole.Link{Delay: 225 * time.Millisecond}
 	for _, m := range s.members {
@@ -151,8 +153,9 @@ func delayAllLinks(s *spread) {
 	})
 }
 
-// cutLinkOfTenant cuts the link between two hosts of a tenant. The tenant must keep serving,
-// because its members use their hosts' connections, which a third host relays.
+// cutLinkOfTenant cuts the network link between two hosts of a tenant. The tenant must keep
+// serving, because a third host relays the traffic between those two hosts, including the tenant's
+// traffic.
 func cutLinkOfTenant(s *spread) {
 	s.splitKeys = nil
 	moveIntoTenant(s.round)

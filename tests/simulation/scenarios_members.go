@@ -53,7 +53,8 @@ func slowDownSequencerDisk(s *spread) {
 	s.eventually("the cluster is healthy", s.healthy)
 }
 
-// slowDownOnlyDisk checks that requests are slow but succeed if no faster member can take over.
+// slowDownOnlyDisk slows down a member's disk when no faster member can take over. The status must
+// report the slow disk, and requests must still succeed.
 func slowDownOnlyDisk(s *spread) {
 	m := s.members[0]
 	m.MinSyncTime = slowSync
@@ -141,8 +142,9 @@ func pauseSequencer(s *spread) {
 	s.awaitService(s.members)
 }
 
-// loseQuorum kills two of three members. Serializable reads must work, and the member must reject
-// all other requests in time. When one member returns, the cluster must serve again.
+// loseQuorum kills two of three members. The surviving member must still serve serializable reads,
+// and must promptly reject all other requests. When one killed member restarts, the cluster must
+// serve again.
 func loseQuorum(s *spread) {
 	alone := pick(s.rng, s.members)
 	s.keys = []string{"k1", "k2", "k3"}

@@ -48,8 +48,8 @@ func loseShardQuorum(s *spread) {
 	}
 	time.Sleep(time.Second)
 
-	// First take away the shard's quorum by killing two of its replicas' members. The shard's owner
-	// notices at once that their processes have exited.
+	// First make the shard lose quorum by killing two of the members that hold its replicas. The
+	// shard's owner notices at once that their processes have exited.
 	for _, m := range lost {
 		m.Kill()
 	}
@@ -60,9 +60,10 @@ func loseShardQuorum(s *spread) {
 	}
 	s.awaitService(s.members)
 
-	// Now take away the shard's quorum by pausing the two members instead of killing them. Their
-	// connections stay open for a while, so the owner does not notice at once. The transaction
-	// therefore starts, and writes to the Raft logs of its other shards, which blocks those shards.
+	// Now make the shard lose quorum by pausing the two members instead of killing them. Their
+	// connections stay open for a while, so the shard's owner does not notice at once. A
+	// cross-shard transaction therefore still starts. It writes to the Raft logs of its other
+	// shards, and so blocks those shards.
 	for _, txn := range []func(context.Context) error{parallelCommit, rangeDelete} {
 		s.awaitSpread()
 		time.Sleep(time.Second)
@@ -120,8 +121,9 @@ func (s *spread) awaitBlocked(blocked []uint64, awaited uint64) {
 	})
 }
 
-// placeReplicas moves each shard to three members, given by their indexes, and returns the shard
-// IDs. The first member becomes the sequencer and the owner of all shards.
+// placeReplicas moves the replicas of each shard to three members. places[i] holds the indexes of
+// the members for shard i. The first member becomes the sequencer and the owner of all shards.
+// placeReplicas returns the shard IDs.
 func (s *spread) placeReplicas(places [][]int) (ids []uint64) {
 	first := s.members[0]
 	for _, setting := range [][2]string{{"replicas", "3"}, {"balance-replicas", "off"}} {
@@ -155,10 +157,11 @@ func (s *spread) placeReplicas(places [][]int) (ids []uint64) {
 	return ids
 }
 
-// moveToward takes one step toward placing a shard's replicas on the members with the given
-// indexes. If a replica is on another member, moveToward moves it and returns an error, so that the
-// caller retries. Otherwise it transfers ownership to the cluster's first member, and returns the
-// result of that transfer.
+// moveToward performs the next step of placing a shard's replicas on the members with the given
+// indexes. The caller retries until it returns nil.
+//
+// If a replica is on the wrong member, moveToward moves that replica and returns an error. Once all
+// replicas are in place, it transfers the shard's ownership to the cluster's first member.
 func (s *spread) moveToward(ctx context.Context, shard *kvdpb.ShardInfo, place []int) error {
 	if len(shard.Replicas) != len(place) {
 		return fmt.Errorf("shard %d has %d replicas", shard.Id, len(shard.Replicas))

@@ -168,8 +168,8 @@ func (s *spread) checkChain(owner *member, key string, also ...clientv3.Op) {
 	get, puts := clientv3.OpGet(key), append(also, clientv3.OpPut(key, "v"))
 	put := clientv3.OpTxn(nil, puts, nil)
 	first := s.do(owner, put).Txn().Header.Revision
-	// A cross-shard transaction may commit its decision after it has responded. Wait for that
-	// commit, which releases the transaction's latches.
+	// A cross-shard transaction may respond to the client before its commit decision is committed
+	// in Raft. Wait for that Raft commit, which releases the transaction's latches.
 	time.Sleep(2 * roundTrip)
 	var checks []func()
 	saw := func(kvs []*mvccpb.KeyValue, revision int64) {
@@ -206,10 +206,10 @@ func (s *spread) checkChain(owner *member, key string, also ...clientv3.Op) {
 	}
 }
 
-// checkEarlyEvents tests a follower that delivers the watch events of a cross-shard transaction
-// early, before the commit decision has reached it. The parallel commit protocol allows that. Once
-// the events are delivered, a serializable read and a new watch on that follower must also see the
-// transaction.
+// checkEarlyEvents tests the parallel commit protocol for cross-shard transactions. That protocol
+// lets a follower deliver a transaction's watch events before the commit decision has reached the
+// follower. Once the events are delivered, a serializable read and a new watch on that follower
+// must also see the transaction.
 func checkEarlyEvents(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
@@ -221,9 +221,9 @@ func checkEarlyEvents(s *spread) {
 	time.Sleep(3 * roundTrip)
 	live := via.cli.Watch(ctx, firstShardKey, clientv3.WithCreatedNotify())
 	<-live
-	// Send one put first, so that the following events arrive without extra delay. On an idle
-	// shard, a new watch cannot advance until the member has asked the shard's owner for its
-	// progress.
+	// Warm up the watch with one put, so that later events arrive without extra delay. A new watch
+	// on an idle shard is slow at first, because the member must ask the shard's owner how far the
+	// shard has advanced.
 	s.do(via, clientv3.OpPut(firstShardKey, "v"))
 	s.expectEvents(live, first+1, first+1)
 	for revision := first + 2; revision < first+5; revision++ {

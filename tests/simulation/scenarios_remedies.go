@@ -31,9 +31,9 @@ func restoreWhileAnotherLags(s *spread) {
 	v.expectValue(newest.value, []*member{current, lagging})
 }
 
-// forceFromLaggingImage runs --force-new-cluster on the disk snapshot of a member that lags in one
-// shard, and so has only part of a transaction. It then runs the undo that the member's log
-// recommends, which must restore a consistent state.
+// forceFromLaggingImage runs --force-new-cluster on a member's disk snapshot that has only part of
+// a cross-shard transaction, because one of the member's replicas was lagging. The member then logs
+// a recommended "kvctl undo" command. Running that undo must restore a consistent state.
 func forceFromLaggingImage(s *spread) {
 	v, survivor := newVolumes(s), s.members[2]
 	complete := v.writeAndSnapshot()
@@ -63,8 +63,8 @@ func forceFromLaggingImage(s *spread) {
 	v.expectValue(complete.value, []*member{survivor})
 }
 
-// salvageVolumes follows the procedure in docs/recovery.md for disk snapshots that were taken at
-// different times, when no single member has a replica of every shard.
+// salvageVolumes tests the recovery procedure in docs/recovery.md for the case that the members'
+// disk snapshots were taken at different times, and no member has a replica of every shard.
 func salvageVolumes(s *spread) {
 	v := newVolumes(s)
 	complete := v.writeAndSnapshot()

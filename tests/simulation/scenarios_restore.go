@@ -22,8 +22,8 @@ import (
 type volumes struct {
 	*spread
 	written int
-	// rejected holds the names of the members that have exited because of outdated data since their
-	// last restore.
+	// rejected holds the names of the members that exited because their data was outdated.
+	// Restoring a member's disk again clears its entry.
 	rejected map[string]bool
 }
 
@@ -156,8 +156,8 @@ func (v *volumes) writeAndSnapshot() volumeSet {
 	return v.snapshot(value)
 }
 
-// snapshotsUnderLoad snapshots all disks while transactions are running. It does so once per member
-// in the cluster, with 20 transactions in between.
+// snapshotsUnderLoad takes snapshots of all disks while transactions are running. It returns as
+// many sets of snapshots as there are members, taken 20 transactions apart.
 func (v *volumes) snapshotsUnderLoad() (sets []volumeSet) {
 	v.write()
 	v.working.Go(func() {
@@ -184,7 +184,8 @@ func (v *volumes) restore(from volumeSet, members ...*member) {
 	}
 }
 
-// expectRejected starts members, which must exit without having served.
+// expectRejected starts members whose data does not match that of the other members. Each of them
+// must exit without having served clients.
 func (v *volumes) expectRejected(members []*member) {
 	for _, m := range members {
 		m.Start()

@@ -63,9 +63,9 @@ func timedEvent(op clientv3.Op, options ...clientv3.OpOption) preparation {
 	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		watch := cli.Watch(ctx, firstShardKey, append([]clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithCreatedNotify()}, options...)...)
 		created := <-watch
-		// Run the operation once without timing it, so that the timed event arrives without extra
-		// delay. On an idle shard, a new watch cannot advance until the member has asked the
-		// shard's owner for its progress.
+		// Warm up the watch by running the operation once without timing it. A new watch on an idle
+		// shard is slow at first, because the member must ask the shard's owner how far the shard
+		// has advanced.
 		_, err := cli.Do(ctx, op)
 		first := <-watch
 		time.Sleep(3 * roundTrip)
@@ -96,8 +96,9 @@ func timedRevocation(key string) preparation {
 	}
 }
 
-// delayLinks gives all links the latency roundTrip, and returns the member that owns all shards.
-// The caller must call stopWorking.
+// delayLinks delays all network links, so that a round trip between two members takes roundTrip. It
+// returns the member that owns all shards. It also starts background reads, which the caller must
+// end with stopWorking.
 func (s *spread) delayLinks() (owner *member) {
 	s.awaitService(s.members)
 	owner = s.awaitSoleOwner()
@@ -160,8 +161,8 @@ func (s *spread) timeFastest(o timedOperation, via *member) time.Duration {
 			fastest = min(fastest, s.Now()-began)
 			return err
 		})
-		// Wait until the Raft entries that are proposed after the response have been committed, so
-		// that they do not delay the next try.
+		// An operation may propose more Raft entries after it has responded. Wait until they are
+		// committed, so that they do not delay the next attempt.
 		time.Sleep(roundTrip + roundTrip/2)
 	}
 	return fastest

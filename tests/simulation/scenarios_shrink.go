@@ -8,9 +8,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// powerOffWhileShrinking removes one of two members, while the remaining member loses power. After
-// the restart, a Raft group whose second voter has already left must not need that voter for
-// quorum.
+// powerOffWhileShrinking removes one of two members, and cuts the power of the remaining member
+// during the removal. After its restart, the remaining member must serve again. In particular, no
+// Raft group may need a voter for quorum that has already left.
 func powerOffWhileShrinking(s *spread) {
 	stays, leaves := s.members[0], s.members[1]
 	var removal sync.WaitGroup

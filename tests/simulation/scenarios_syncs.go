@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// restartWithSlowDisks restarts all members with a minimum fsync duration, so that their new
-// processes never observe a faster fsync. It returns the sequencer's member once that member owns
-// all shards.
+// restartWithSlowDisks makes every fsync take at least the given time. It also restarts all
+// members, so that no running process has ever measured a faster fsync. It waits until the
+// sequencer's member owns all shards, and returns that member.
 func (s *spread) restartWithSlowDisks(sync time.Duration) *member {
 	for _, m := range s.members {
 		m.Kill()
@@ -45,16 +45,18 @@ func (s *spread) awaitSoleOwner() (leader *member) {
 func powerOffAfterBackgroundSync(s *spread) {
 	s.powerOffAfterPut("leader", "yes", true)
 	s.powerOffAfterPut("follower", "yes", false)
-	// The leader writes a large value to a separate spool file first, so the follower's
-	// acknowledgment arrives before the leader has written the entry to its own log.
+	// Test a large value too. The leader first writes such a value to a temporary (spool) file. The
+	// follower's acknowledgment therefore arrives before the leader has written the entry to its
+	// own Raft log.
 	large := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
 	s.powerOffAfterPut("large", string(large), true)
 }
 
 // powerOffAfterPut checks that an acknowledged put survives a power loss of all members. Only the
-// leader and one follower receive the put. One of these two has a slow disk, and the other stays
-// off after the power loss, so the put must be on the slow disk.
+// leader and one follower receive the put. One of these two members has a slow disk, and the other
+// stays off after the power loss. The put therefore survives only if the slow disk had synced it
+// before the acknowledgment.
 func (s *spread) powerOffAfterPut(key, value string, leaderIsSlow bool) {
 	leader := s.restartWithSlowDisks(2 * time.Millisecond)
 	slow, lost, far := leader, s.others(leader)[0], s.others(leader)[1]
@@ -84,9 +86,9 @@ func (s *spread) powerOffAfterPut(key, value string, leaderIsSlow bool) {
 	s.awaitService(s.members)
 }
 
-// powerOffSoleVoter checks that the only voter of a cluster with a learner syncs a log entry before
-// it acknowledges the write. It writes roles instead of keys, because roles are stored in the
-// placement group, of which the learner has a replica.
+// powerOffSoleVoter tests a cluster of one voter and one learner. The voter must sync a Raft log
+// entry before it acknowledges the write. The test writes roles instead of keys, because roles are
+// stored in the placement group, which the learner replicates.
 func powerOffSoleVoter(s *spread) {
 	voter := s.restartWithSlowDisks(2 * time.Millisecond)
 	s.join(voter)

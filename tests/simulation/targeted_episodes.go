@@ -81,9 +81,11 @@ func loseCoordinator(r *round) {
 		o.shards = shards
 		return op.run(ctx, o)
 	}}, between(r.rng, time.Millisecond, 20*time.Millisecond), victim)
-	// Keep the fault active for 1 to 6 seconds, so that it sometimes ends before and sometimes
-	// after two timeouts. After 2 seconds, the shard that records a transaction's commit decision
-	// forgets a finished transaction. After 3 seconds, a connection times out.
+	// Keep the fault active for 1 to 6 seconds, so that it may end before or after each of these
+	// two timeouts:
+	//   - After 2 seconds, the shard that stores a transaction's commit decision forgets a finished
+	//     transaction.
+	//   - After 3 seconds, a connection times out.
 	time.Sleep(between(r.rng, time.Second, 6*time.Second))
 }
 
@@ -126,8 +128,9 @@ func deposeOwner(r *round) {
 	f.inject(r, victim, other)
 	end := r.Now() + between(r.rng, time.Second, 3*time.Second)
 	for pause := 40 * time.Millisecond; r.Now() < end; pause = pause * 5 / 4 {
-		// Use a random key each time. A pending write at the old owner blocks all reads of its key
-		// there, so reads of a single key would soon all be blocked.
+		// Use a random key each time. A write that is stuck at the old owner blocks all reads of
+		// that key on that member. If the test always used the same key, no read would complete
+		// after the first stuck write.
 		key = traffic.Key(pick(r.rng, keys))
 		send(other, write)
 		time.Sleep(pause)
@@ -141,19 +144,20 @@ func deposeOwner(r *round) {
 }
 
 // loseSuccessor makes a shard's owner propose the commit of a cross-shard transaction twice. It
-// targets the shard that records the commit decision:
+// targets the shard that records the commit decision, in these steps:
 //
-//   - It stalls the owner's outgoing Raft messages while the commit is in flight.
-//   - It kills the next Raft leader just after its election. The commit is now gone from the Raft
-//     log, but no other member has taken ownership of the shard.
-//   - If the old owner is elected again, it proposes the commit again.
+//   - It stalls the owner's outgoing Raft messages while the commit is in flight, so that another
+//     member is elected Raft leader.
+//   - It kills that new leader just after its election. The commit is now gone from the Raft log,
+//     but no other member has taken ownership of the shard.
+//   - If the old owner is elected again, that owner proposes the commit a second time.
 func loseSuccessor(r *round) {
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) < 2 {
 		return
 	}
-	// Prefer two neighboring shards with different owners, so that the other shard can still
-	// prepare its part of the transaction.
+	// Prefer two neighboring shards with different owners. The fault stalls the owner of the right
+	// shard, and the left shard must still be able to prepare its writes of the transaction.
 	i := r.rng.IntN(len(shards) - 1)
 	for tries := 0; tries < 4 && shards[i].OwnerMemberName == shards[i+1].OwnerMemberName; tries++ {
 		i = r.rng.IntN(len(shards) - 1)

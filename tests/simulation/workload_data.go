@@ -15,9 +15,9 @@ import (
 // The clients of the workloads in this file record all their requests, so that package history can
 // check every response and every watch event afterward.
 
-// listWithoutValues sends keys-only and count-only reads, at the current and at past revisions.
-// These reads have their own code path for large values that Pebble keeps in blob files: they read
-// a separate record with the key's metadata, and do not load the value.
+// listWithoutValues sends keys-only and count-only reads, at the current revision and at past
+// revisions. These reads have a special code path for large values, which Pebble keeps in blob
+// files. That path reads the key's metadata from a separate record instead of loading the value.
 func listWithoutValues(r *round) {
 	r.repeat("lists without values", func(ctx context.Context, rng *rand.Rand, _ int) error {
 		c, list := r.newClient(pick(rng, r.gateways())), allKeys()
@@ -69,8 +69,8 @@ func hotUpdate(c *traffic.Client, keys []int, revision int64) history.Request {
 	return request
 }
 
-// putWithLease attaches keys of several shards to a new lease in transactions. The lease expires,
-// or its revocation races with the transactions.
+// putWithLease grants a lease, and runs transactions that attach keys in several shards to it. It
+// then either lets the lease expire, or revokes it concurrently with the transactions.
 func putWithLease(r *round, via *member) {
 	c, recorder := r.newClient(via), r.traffic.Recorder
 	id, leases := int64(c.ID)<<32, pb.NewLeaseClient(via.cli.ActiveConnection())

@@ -18,7 +18,8 @@ const (
 	growthTxnKeys     = 100
 )
 
-// grownStore is a separate single-member cluster, in which megabytes of data are cheap to simulate.
+// grownStore is an extra single-member cluster for tests that need megabytes of data. That much
+// data is cheap to simulate with only one member.
 type grownStore struct {
 	*round
 	m *member
@@ -49,9 +50,9 @@ func growStore(r *round) {
 	m.Stop() // stopping flushes the store
 	m.Start()
 	g.until(recoveryTimeout, "the reports of a large store are right", g.checkReports)
-	// Compact first, so that the shard's size is measured without old key versions. They do not
-	// count toward the size at which a shard splits, so kvd has to estimate their size. That
-	// estimate is too coarse when the simulator has reduced kvd's limits.
+	// Compact first, so that the shard has no old key versions. kvd decides on a split from the
+	// shard's size without old versions, and so has to estimate how much space those versions take.
+	// That estimate is too inaccurate when the simulator has lowered kvd's built-in size limits.
 	g.compact()
 	g.until(recoveryTimeout, "lowering the split size", func(ctx context.Context) error {
 		_, err := m.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "split-bytes", Value: "1048576"})
@@ -70,9 +71,10 @@ func growStore(r *round) {
 	r.Counts["grown stores"]++
 }
 
-// loseLogTail kills the member and replaces its Raft log with a slightly older copy. With
-// --unsafe-no-fsync, a crash can cause that state, so the member must continue from its stores.
-// Without that flag, the member must refuse to start.
+// loseLogTail kills the member and replaces its Raft log with a slightly older copy. A crash can
+// lose the end of the log like this if the member runs with --unsafe-no-fsync. With that flag, the
+// member must therefore start and continue from the data in its stores. Without the flag, the
+// member must refuse to start.
 func (g *grownStore) loseLogTail() {
 	m, log := g.m, []string{"/data/raft/log"}
 	g.changeFiles(m, log, func(path string) error { return os.CopyFS(path+".old", os.DirFS(path)) })

@@ -109,8 +109,8 @@ func (r *round) readVersions(ctx context.Context, m *member, rng *rand.Rand) err
 	return nil
 }
 
-// readTree reads all pages of a key tree listing, and registers a check that they count every key
-// exactly once.
+// readTree reads all pages of the key tree, which groups keys by prefix and counts them. It
+// registers a deferred check that the pages together count every key exactly once.
 func (r *round) readTree(ctx context.Context, m *member, rng *rand.Rand) error {
 	request := &kvdpb.TreeRequest{
 		Prefix: []byte(traffic.Begin), Separator: []byte(pick(rng, []string{"/", "1"})), Revision: r.recentRevision(rng), Limit: 10 + rng.Uint32N(50),

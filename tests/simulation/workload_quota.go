@@ -61,9 +61,9 @@ func (r *round) fillQuota() {
 	})
 	written, filler := 0, make([]byte, fillerBytes)
 	r.until(recoveryTimeout, "the quota raises the alarm", func(ctx context.Context) error {
-		// Write slowly, and up to twice the quota, because the alarm can be raised late. A member
-		// measures its store's size only once per second. Between measurements, it does not count
-		// writes that are sent through other members.
+		// Write slowly, and write up to twice the quota, because the NOSPACE alarm can be raised
+		// late. The reason is that a member measures its store's size only once per second, and in
+		// between does not count the writes that clients send through other members.
 		for ; written < 2*quotaBytes; written += fillerBytes {
 			_, _ = rand.Read(filler) // crypto/rand is deterministic in the simulator
 			if _, err := r.anyClient(r.rng).Put(ctx, fmt.Sprint(fillerKeys, written), string(filler)); err != nil {

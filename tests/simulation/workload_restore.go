@@ -129,9 +129,9 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 			got, err := pb.NewKVClient(m.cli.ActiveConnection()).Range(ctx, list)
 			if err == nil {
 				r.expectKeys("a restored "+what, revision, got.Kvs)
-				// Also compare hashes, which cover the keys that the history does not record.
-				// Ignore an error from the original cluster, which may have compacted this revision
-				// by now.
+				// Also compare the hashes of the original and the restored cluster, because the
+				// hashes include the keys whose requests were not recorded. Ignore an error from
+				// the original cluster, which may have compacted this revision by now.
 				_ = r.checkHash(ctx, r.members[0], revision)
 				err = r.checkHash(ctx, m, revision)
 			}

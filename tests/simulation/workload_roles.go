@@ -59,10 +59,12 @@ func checkRoles(r *round) {
 	})
 }
 
-// loseUnsyncedRole cuts the power of the first member, a voter, while it syncs the Raft log entry
-// that creates a role. The cluster's learner must not have applied that unsynced entry. This is the
-// last fault of a simulation, so that no later Raft snapshot can hide a difference between the two
-// members.
+// loseUnsyncedRole tests a cluster of one voter and one learner. It cuts the voter's power while
+// the voter syncs a Raft log entry that creates a role. The learner must not have applied that
+// unsynced entry.
+//
+// This is the last fault of a simulation, because a later Raft snapshot could hide a difference
+// between the two members.
 func (r *round) loseUnsyncedRole() {
 	voter := r.members[0]
 	voter.SyncDelay = time.Second

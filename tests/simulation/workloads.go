@@ -53,9 +53,9 @@ func (r *round) logIn(m *member, user string) (token string) {
 	return token
 }
 
-// resumeWatches simulates an application that reopens its watches after "no leader". With
-// authentication enabled, a member that cannot check permissions ends its watches with that error.
-// The stock client resumes them only after other errors.
+// resumeWatches is a gRPC stream interceptor that simulates an application that reopens its watches
+// after a "no leader" error. With authentication enabled, a member ends its watches with that error
+// if it cannot check permissions. etcd's client does not resume a watch after that error by itself.
 func (r *round) resumeWatches(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 	open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
 	stream, err := open(ctx, desc, conn, method, options...)
@@ -116,9 +116,9 @@ func changePermissions(r *round) {
 	})
 }
 
-// contendForLock has two clients overwrite a key under etcd's mutex. The lock and the key are in
-// different shards. A client that still holds the lock must find the key unchanged since it read
-// it.
+// contendForLock runs two clients that read and overwrite the same key while holding etcd's mutex.
+// The mutex and the key are in different shards. As long as a client holds the mutex, the other
+// client must not change the key.
 func contendForLock(r *round) {
 	const guarded = "z/guarded"
 	for range 2 {
