@@ -21,7 +21,7 @@ const (
 	profileName = "coverage.out"
 )
 
-// measured are the packages whose coverage is measured, each with the packages below it.
+// measured lists the packages whose coverage is measured, including their subpackages.
 var measured = []string{"shard", "router", "mvcc", "watch", "lease", "multiraft"}
 
 // coverage merges the coverage profiles of all simulation runs.
@@ -61,7 +61,7 @@ func copySource() (string, error) {
 	})
 }
 
-// notSource are large directories that the build does not need.
+// notSource lists large directories that copySource skips, because the build does not need them.
 var notSource = []string{"bin", "node_modules", "testdata"}
 
 // add merges the coverage profile that one simulation run has written into dir.

@@ -19,8 +19,9 @@ const (
 	// stallTimeout is how long a simulation may use no CPU time at all before it is assumed to be
 	// blocked.
 	stallTimeout = 10 * time.Minute
-	// maxSeedBytes limits a simulation's memory. It stops an endless loop that allocates, because
-	// garbage is collected only as virtual time passes.
+	// maxSeedBytes limits the memory of one simulation. The limit catches an endless loop that
+	// allocates memory. Such a loop stops virtual time, and the simulator collects garbage only
+	// while virtual time advances.
 	maxSeedBytes = 4 << 30
 
 	hangCheckInterval = time.Second

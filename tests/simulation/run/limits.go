@@ -19,8 +19,8 @@ type limit struct {
 	// dir is the package's directory. names lists the constants, separated by spaces, which all get
 	// the same value.
 	dir, names string
-	// kind is the Go type that the constants have where they are used. An entry of the form
-	// "name:type" in names gives that constant a different type.
+	// kind is the Go type of the constants at the places where kvd uses them. To give one constant
+	// a different type, write it as "name:type" in the names field.
 	kind        string
 	least, most float64
 }
@@ -107,7 +107,8 @@ func (l limit) constants() (all []overlay.Constant) {
 	return all
 }
 
-// overrideLimits makes the source below root read all limits from the environment.
+// overrideLimits patches kvd's source in the directory root, through the overlay o, so that every
+// constant in the limits list can be set with an environment variable.
 func overrideLimits(root string, o *overlay.Overlay) error {
 	byDir := map[string][]overlay.Constant{}
 	for _, l := range limits {

@@ -111,8 +111,9 @@ func (s simulator) gate() error {
 	})
 }
 
-// runAll runs the seeds that next returns, reports those that fail, and prints totals. If check is
-// not nil, it is called with each outcome and may mark it as failed.
+// runAll runs one simulation for each seed that the function next returns. It reports the
+// simulations that fail, and prints totals. The optional function check is called with each
+// outcome, and may mark it as failed.
 func (s simulator) runAll(next func() (uint64, bool), check func(*outcome)) error {
 	var runs, failed int
 	var cpu, virtual time.Duration

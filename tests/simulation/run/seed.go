@@ -30,7 +30,7 @@ type simulator struct {
 	coverage *coverage
 }
 
-// outcome is the result of one seed.
+// outcome is the result of running the simulation with one random seed.
 type outcome struct {
 	result.Result
 	seed uint64
@@ -126,7 +126,8 @@ func (s simulator) runMany(next func() (seed uint64, ok bool), done func(outcome
 	return failure
 }
 
-// report prints a failed seed, saves its log, and says how to replay it.
+// report prints the seed and the failure message of a failed simulation, and the command that
+// replays it. It also saves the simulation's log.
 func (s simulator) report(o outcome) error {
 	replay, name := fmt.Sprint("make simulate SEED=", o.seed), fmt.Sprint("seed-", o.seed)
 	if s.mistake != "" {
