@@ -8,16 +8,16 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// Deprecated: The load is part of Plan.
+// Deprecated: Use [Plan.Run], which starts the client load itself.
 const (
 	Prefix = load.Prefix
 	Keys   = load.Keys
 )
 
-// Deprecated: The load is part of Plan.
+// Deprecated: Use [Plan.Run], which starts the client load itself.
 type Load = load.Steady
 
-// Deprecated: The load is part of Plan.
+// Deprecated: Use [Plan.Run], which starts the client load itself.
 func Key(i int) string { return load.Key(i) }
 
 // Deprecated: Use Plan.Run.

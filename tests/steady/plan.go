@@ -38,14 +38,15 @@ type Plan struct {
 	// Kvctl is the path of kvctl. Leave it empty if the members are etcd servers, for a plan that
 	// only restarts them.
 	Kvctl string
-	// Splits, Merges, Transfers and Moves are the numbers of each operation. Merges must not exceed
-	// Splits, and Moves needs more members than replicas. A plan with transfers or moves turns
-	// balance-replicas off.
+	// Splits, Merges, Transfers and Moves say how often to run each kind of shard operation. Merges
+	// must not exceed Splits. Moves requires more members than a shard has replicas. A plan with
+	// transfers or moves turns the cluster setting balance-replicas off.
 	Splits, Merges, Transfers, Moves int
 	// Restarts is the number of rolling restarts.
 	Restarts int
-	// Rolls lists the builds to upgrade or downgrade to, in order, each with a rolling restart.
-	// After each member's restart, every operation that is possible with three members runs once.
+	// Rolls lists the builds to upgrade or downgrade to, in order. Each build is installed with a
+	// rolling restart. After each member has restarted, the plan runs each administrative operation
+	// that a three-member cluster supports once.
 	Rolls []Build
 	// Rolled, if set, is called once, after the first member has restarted with the first build in
 	// Rolls.
@@ -59,13 +60,14 @@ type Plan struct {
 	Log func(format string, args ...any)
 }
 
-// run is one run of a plan.
+// run holds the state of one execution of a [Plan].
 type run struct {
 	Plan
 	ctx  context.Context
 	c    *cluster.Cluster
 	load *load.Steady
-	// retries counts operations that were rejected or aborted, as merges are when a disk stalls.
+	// retries counts the operations that had to be repeated because they were rejected or aborted.
+	// For example, a merge is aborted when a disk stalls.
 	retries int
 }
 
@@ -159,8 +161,8 @@ func (r *run) settled() (all []cluster.Shard, err error) {
 	return all, err
 }
 
-// request repeats a `kvctl shard` command until the given function returns true for the current
-// list of shards. The exit code of kvctl does not decide whether the command has succeeded.
+// request repeats a `kvctl shard` command until it has taken effect. The given function decides
+// that from the current list of shards. The exit code of kvctl is ignored.
 func (r *run) request(args []string, reached func([]cluster.Shard) bool) error {
 	first := true
 	return r.until(func(ctx context.Context) error {
@@ -272,8 +274,8 @@ func (r *run) transfers(n int) error {
 	})
 }
 
-// moves moves a replica of each shard to the member that has none. Every fourth move takes the
-// owner's replica.
+// moves makes n replica moves, cycling through the shards. Each move goes to the member that has no
+// replica of the shard. Every fourth move picks the owner's replica.
 func (r *run) moves(n int) error {
 	return r.eachShard(n, func(i int, s *cluster.Shard) error {
 		from, to := s.Voters()[i/2%replicas], ""
@@ -316,8 +318,8 @@ func (r *run) restart(m *cluster.Member) error {
 		return err
 	}
 	if err := m.Process().Err(); err != nil && r.Kvctl != "" {
-		// Only kvd must exit without an error. An etcd member (no Kvctl is set) always reports the
-		// signal that stopped it.
+		// Require a clean exit only from kvd. An etcd member always reports the signal that stopped
+		// it as an error. r.Kvctl is empty if the members are etcd servers.
 		return fmt.Errorf("it exited with %w", err)
 	}
 	stopped := time.Since(began)
