@@ -29,9 +29,11 @@ import (
 )
 
 const (
-	// firstPort is the client port that etcd's tests assign to a cluster's first member. On each
-	// member, the tenant under test takes the assigned client port. The host cluster uses that port
-	// plus hostOffset instead, which is free because etcd's tests reserve it for a second listener.
+	// firstPort is the client port that etcd's tests assign to a cluster's first member.
+	//
+	// On each member, the tenant under test listens on the assigned client port, so the host
+	// cluster needs another port. It uses the assigned port plus hostOffset. That port is free,
+	// because etcd's tests reserve it for a second listener.
 	firstPort  = 20000
 	hostOffset = 4
 	domain     = "kvd.test"
@@ -97,8 +99,9 @@ func run(args []string) error {
 	return cmd.Wait()
 }
 
-// memberOf translates etcd's flags. It applies the client port and the storage quota to the tenant,
-// and passes the other flags on to kvd, except for --trusted-ca-file.
+// memberOf converts etcd's command-line flags into the configuration of a kvd process. The client
+// port and the storage quota become settings of the tenant under test. All other flags are passed
+// on to kvd, except for --trusted-ca-file.
 func memberOf(args []string) (*member, error) {
 	m := &member{settings: &kvdpb.TenantSettings{Port: new(true)}}
 	for i := 0; i < len(args); i++ {

@@ -29,8 +29,9 @@ const (
 	callTimeout = 5 * time.Second
 )
 
-// neighbours runs the noisy tenant and the short-lived tenants until ctx ends. They all write the
-// key "foo", which most of etcd's tests also use.
+// neighbours runs other tenants next to the tenant under test, until ctx ends: one noisy tenant,
+// and a series of short-lived ones. To expose a lack of isolation, they all write the key "foo",
+// which most of etcd's tests also use.
 func (m *member) neighbours(ctx context.Context, admin kvdpb.TenantAdminClient) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -66,8 +67,8 @@ func (m *member) shout(ctx context.Context, admin kvdpb.TenantAdminClient) error
 	return nil
 }
 
-// pass creates a tenant, corrupts its SST files and makes it read them, and then deletes and purges
-// the tenant.
+// pass runs one short-lived tenant. It creates the tenant, corrupts the tenant's SST files, and
+// sends a read that hits those files. It then deletes and purges the tenant.
 func (m *member) pass(ctx context.Context, admin kvdpb.TenantAdminClient, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
