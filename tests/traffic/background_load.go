@@ -68,11 +68,11 @@ func (c *Company) Rest() {
 type Verdict struct {
 	history.Report
 	Watches int
-	// Seen is the longest request latency outside of a fault. Late is the machine's own delay
-	// during that request, as the probe measured it. Longest is the longest latency after
-	// subtracting the machine's delays.
+	// Seen is the longest request latency that was measured outside of a fault. Late is the
+	// scheduling and disk delay of the test machine itself during that request. Longest is the
+	// longest latency of any request after subtracting the machine's own delays.
 	Seen, Late, Longest time.Duration
-	// Slowest describes the request with the longest latency, which is in the field Seen.
+	// Slowest describes the request that took longest. The field Seen holds its latency.
 	Slowest string
 }
 

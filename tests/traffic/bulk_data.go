@@ -70,8 +70,8 @@ func (c *Cargo) put(ctx context.Context, i int) error {
 	}
 }
 
-// Check verifies that the cluster behind cli has the first values that Load wrote. loaded is the
-// number of values to check.
+// Check reads the values that Load wrote back through cli, and verifies them. It checks only the
+// given number of values, starting with the first.
 func (c *Cargo) Check(ctx context.Context, cli *clientv3.Client, loaded int) error {
 	const page = 64
 	var errs []error

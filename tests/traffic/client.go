@@ -219,7 +219,8 @@ func (c *Client) txn(depth int) *pb.TxnRequest {
 	return t.make(depth)
 }
 
-// txnMaker generates transactions that etcd accepts: no key is written twice on any path.
+// txnMaker generates transactions that etcd accepts. No key is written twice, whichever branches of
+// the transaction are taken.
 type txnMaker struct {
 	*Client
 	free     []int                  // keys that the transaction does not write yet

@@ -16,9 +16,9 @@ const (
 	// normalProbeTime is how long a healthy machine takes to wake the probe's goroutine and sync
 	// its file. Only time beyond this counts as a delay.
 	normalProbeTime = 10 * time.Millisecond
-	// delayFactor converts a machine delay that the probe measured into the delay that it can cause
-	// for one write. A write can suffer the delay several times, because the client, the receiving
-	// member, the owner and a follower are scheduled in turn, and two of them sync to disk.
+	// delayFactor is the multiple of the test machine's measured delay by which one write may be
+	// slowed down. A write can suffer the delay several times: the client, the receiving member,
+	// the shard's owner and a follower each wait for a CPU, and two of them also sync to disk.
 	delayFactor = 3
 )
 

@@ -45,9 +45,9 @@ func (s *Strike) Over(after time.Duration) {
 	s.over = s.company.now() + after
 }
 
-// checkedFrom returns the time from which a request's latency is counted, given the request's start
-// and end times. Normally that is the start time. If the request overlaps an unplanned fault, such
-// as a crash, it is the end of that fault.
+// checkedFrom takes a request's start and end times, and returns the time from which the request's
+// latency is counted. Normally it returns the start time. If the request overlaps an unplanned
+// fault, such as a crash, it returns the time at which that fault ended.
 func (c *Company) checkedFrom(from, to time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -69,9 +69,9 @@ func TestLatencyCheckReportsUnexplainedSlowOrFailedRequests(t *testing.T) {
 	}
 }
 
-// TestMachineDelayProbeSumsOnlyDelaysWithinInterval checks that control.late counts only the part
-// of each measured machine delay that falls within the given interval.
-func TestMachineDelayProbeSumsOnlyDelaysWithinInterval(t *testing.T) {
+// TestMachineDelaysAreCountedOnlyWithinTheGivenTimeRange checks that control.late counts only the
+// part of each measured machine delay that falls within the given interval.
+func TestMachineDelaysAreCountedOnlyWithinTheGivenTimeRange(t *testing.T) {
 	c := &control{}
 	c.mu.beats = []beat{{end: 10, late: 0}, {end: 30, late: 10}, {end: 50, late: 5}}
 	for _, want := range []struct{ from, to, late time.Duration }{{0, 100, 15}, {0, 20, 0}, {0, 25, 5}, {25, 47, 7}, {30, 45, 0}, {60, 70, 0}} {
