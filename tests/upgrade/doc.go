@@ -2,9 +2,9 @@
 // directories that released builds wrote.
 //
 // Released builds are compiled from the repository's own history (released.txt lists the commits).
-// testdata holds a small data directory for each format version, along with its own build's
-// responses about it. Each directory was captured after its member was killed, so that its log is
-// replayed too.
+// For each storage format version, testdata holds a small data directory and the responses that the
+// original build returned for that data. Each directory was captured after its member was killed,
+// so that opening it also tests the replay of the log.
 //
 // `make test-upgrade` runs all tests. `make released-data COMMIT=... NAME=... LEVEL=...` creates
 // the data directory for a new version. Never regenerate an existing directory, because it
