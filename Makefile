@@ -13,15 +13,15 @@ MODULE  := github.com/kvd-io/kvd
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo v0.0.0-dev)
 COMMIT  := $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -X $(MODULE)/version.Version=$(VERSION) -X $(MODULE)/version.Commit=$(COMMIT)
-# The commit is stamped above; Go's own stamp would need git to trust the directory's owner. The flags
-# are such that `go test` takes the same compiled packages.
+# LDFLAGS stamps the commit, because Go's own VCS stamp would need git to trust the directory's owner. These flags let
+# `go test` reuse the same compiled packages.
 GOBUILD = go build -buildvcs=false -ldflags '$(LDFLAGS)'
 
 TOOLS   := .tools/bin
-# The packages of the console's front end, as npm installed them.
+# The console's npm dependencies. npm writes this file when it installs them.
 WEB     := console/web/node_modules/.package-lock.json
 FUZZTIME ?= 10s
-# A C compiler without the headers of the C library is none.
+# A C compiler only counts if the C library headers are installed too.
 COMPILES_C := $(shell $$(go env CC 2>/dev/null) -include stdlib.h -x c -fsyntax-only /dev/null 2>/dev/null && echo yes)
 # Tests, benchmarks and releases all use the same kind of build. Only the race detector needs cgo.
 export CGO_ENABLED := 0
@@ -71,8 +71,8 @@ bench: build ## Benchmark kvd against etcd and an empty gRPC server on this mach
 bench-gate: build ## Fail if kvd is below one of its performance floors (25 minutes on an idle machine). Needs strace.
 	cd tests/bench && go run -buildvcs=false . -floors $(ARGS)
 
-# The figures name the last commit that changed the programs. A commit of docs or tests then yields the same binary, and
-# an interrupted run can continue.
+# Benchmark results record the last commit that changed the programs. A commit of docs or tests then yields the same
+# binary, and an interrupted run can continue.
 PROGRAMS := '*.go' go.mod console/dist ':!*_test.go' ':!tests'
 MEASURED  = $(shell git log -1 --format=%H -- $(PROGRAMS))
 
@@ -130,7 +130,7 @@ CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl
 
 # Packages whose tests need no cluster of processes.
 UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/procedure/migrate/e2e|tests/firstday|tests/promised|tests/upgrade|internal/lint|packaging)')
-# The tests of tests/e2e that make test has; make test-long has the others.
+# The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
 # $(call any_of,WORDS) is a regular expression that matches each of the words.
@@ -210,7 +210,7 @@ test-archive: build $(SEAWEEDFS) ## Test the continuous backup against a real S3
 test-kubernetes: build ## Migrate a Kubernetes API server's storage from etcd to kvd while its informers run.
 	cd tests/kubernetes && $(CLUSTER_ENV) go test -count=1 -timeout 5m .
 
-# The image that pods of the test run.
+# The kvd image that the test's pods run.
 .PHONY: kubernetes-image
 kubernetes-image:
 	$(MAKE) DIST=.tools/kubernetes/images RELEASE=v0.0.1 image-$(shell go env GOHOSTARCH)
@@ -258,7 +258,7 @@ released: $(RELEASED)
 
 released-newest: .tools/released/$(NEWEST)/kvd
 
-# Today's build keeps what the releases promised, and opens their data.
+# Checks that the current build stays compatible with the interfaces of all releases, and can open their data.
 test-promised: build $(TOOLS)/buf
 	cd proto && for released in $$(cat ../tests/upgrade/released.txt); do \
 	  git -C .. archive $$released:proto | ../$(TOOLS)/buf breaking --against "-#format=tar"; done
@@ -274,7 +274,7 @@ test-rolls: build $(RELEASES:%=.tools/released/%/kvd)
 	$(UPGRADE_ENV) go test -count=1 -timeout 40m ./tests/upgrade \
 	  -skip '^TestRoll$$/$(call any_of,$(NEWEST) $(filter-out $(RELEASES),$(ALL_RELEASES)))|^TestStored$$'
 
-# A released build without tenants, from which some of the operator's rounds begin.
+# A release from before tenants existed. Some rounds of the operator test start from it.
 FORMER := .tools/released/12144ee/kvd
 OPERATOR_ENV := $(CLUSTER_ENV) KVD_TEST_FORMER=$(CURDIR)/$(FORMER)
 
@@ -351,7 +351,7 @@ lint: $(TOOLS)/staticcheck $(TOOLS)/buf ## Run gofmt, go vet, staticcheck, buf l
 	  if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:"; echo "$$unformatted"; exit 1; fi
 	cd proto && ../$(TOOLS)/buf lint
 	for module in $(filter-out $(SKIP_VET),$(VET_MODULES)); do go -C $$module vet ./...; done
-	$(TOOLS)/staticcheck $$(go list ./... | grep -v /tests/promised/programs) # which uses what is deprecated on purpose
+	$(TOOLS)/staticcheck $$(go list ./... | grep -v /tests/promised/programs) # that package uses deprecated APIs on purpose
 	go test -count=1 ./internal/lint
 
 .PHONY: generate

@@ -1,4 +1,4 @@
-// Bundles the pages into ../dist, byte for byte the same on every machine.
+// Bundles the console into ../dist. The output is byte-for-byte identical on every machine.
 import { build } from 'esbuild'
 import { copyFile, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 
@@ -24,7 +24,7 @@ await build({
 for (const name of ['index.html', 'icon.svg', 'kubernetes.json']) {
   await copyFile(from + 'public/' + name, to + name)
 }
-// Whoever gets the bundle gets the licenses of what is in it.
+// Ship the licenses of the bundled dependencies with the bundle.
 const { dependencies } = JSON.parse(await readFile(from + 'package.json', 'utf8'))
 let licenses = ''
 for (const name of Object.keys(dependencies)) {

@@ -1,15 +1,15 @@
-// The condition of a cluster, its members and shards, while they change under the page.
+// Tests the cluster status, members and shards pages while the cluster changes.
 // @ts-check
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { behind, does, home, open, picture } from './harness.mjs'
 
-test('the overview tells of a lost member, what to do, and that it is back', async () => {
+test('the overview reports a member that is down, advises a restart, and shows the recovery', async () => {
   const page = await open()
   await page.getByText('The cluster is healthy.').waitFor()
   assert.equal(await page.getByRole('heading', { level: 1 }).textContent(), 'Overview')
   await does('kill/2')
-  // Behind it stands who must go on running because of that.
+  // Take the first match: a later problem names the members that must now keep running.
   const trouble = page.locator('.problems .notice', { hasText: 'is down' }).first()
   await trouble.waitFor()
   assert.match(await trouble.innerText(), /Restart it with its data directory/)
@@ -25,7 +25,7 @@ test('the overview tells of a lost member, what to do, and that it is back', asy
   await page.context().close()
 })
 
-test('a shard is split, and its neighbour merged again', async () => {
+test('a shard can be split and then merged with its neighbor again', async () => {
   const page = await open('#/shards')
   const other = await open('#/shards')
   const rows = page.locator('.rows tbody tr')
@@ -47,7 +47,7 @@ test('a shard is split, and its neighbour merged again', async () => {
   await dialog.getByText('begins with many/001000').waitFor()
   await dialog.getByRole('button', { name: 'Close', exact: true }).last().click()
   await about.getByText('1,000 in').waitFor()
-  // Another page that was open all the time sees it, too.
+  // A second page that was already open also shows the new shard.
   await other.locator('.rows tbody tr').nth(3).waitFor()
 
   await about.getByRole('button', { name: 'Merge', exact: true }).click()
@@ -60,8 +60,8 @@ test('a shard is split, and its neighbour merged again', async () => {
   await other.context().close()
 })
 
-test('a member joins, a shard is handed over and moves to it, and it is removed', async () => {
-  // Otherwise the cluster moves replicas to the new member by itself.
+test('a member joins, leadership and a shard are transferred, a replica moves to the new member, and the member is removed', async () => {
+  // Otherwise the cluster moves replicas to the new member automatically.
   const settled = await fetch(new URL('/v3/shardadmin/changesetting', home), { method: 'POST', body: '{"name":"balance-replicas","value":"off"}' })
   assert.ok(settled.ok)
   const page = await open('#/members')
@@ -76,7 +76,7 @@ test('a member joins, a shard is handed over and moves to it, and it is removed'
   await page.locator('tbody tr').nth(3).getByText('up').waitFor()
   await page.waitForFunction(() => !document.querySelector('main')?.textContent?.includes('learner'))
 
-  // Whoever leads can be told to hand over by any member.
+  // Any member can request a leadership transfer, regardless of which member is the leader.
   const about = page.getByRole('complementary')
   for (const name of ['m2', 'm1']) {
     await page.getByRole('link', { name, exact: true }).click()
@@ -122,7 +122,7 @@ test('a member joins, a shard is handed over and moves to it, and it is removed'
 const phone = { viewport: { width: 390, height: 844 } }
 
 /**
- * inside tells whether something is in the window, where a finger reaches it.
+ * inside reports whether an element is entirely within the viewport.
  * @param {import('playwright-core').Locator} what
  */
 async function inside(what) {
@@ -131,7 +131,7 @@ async function inside(what) {
   return box !== null && size !== null && box.width > 0 && box.x >= 0 && box.y >= 0 && box.x + box.width <= size.width && box.y + box.height <= size.height
 }
 
-test('objects of Kubernetes have names that fit, and a way back', async () => {
+test('Kubernetes key names fit the screen, and the details panel can be closed, on a laptop and a phone', async () => {
   for (const [name, options] of Object.entries({ laptop: {}, phone })) {
     const page = await open('#/keys?in=/registry/pods/payments-production/', options)
     const rows = page.locator('.rows')
@@ -158,7 +158,7 @@ test('objects of Kubernetes have names that fit, and a way back', async () => {
   }
 })
 
-test('requests, latency and errors are lines over time, for the cluster and a member', async () => {
+test('charts show requests, latency and errors over time for the cluster and for a member', async () => {
   for (const [name, options] of Object.entries({ laptop: {}, phone: { ...phone, colorScheme: /** @type {const} */ ('dark') } })) {
     const page = await open('', options)
     const lines = page.locator('.pace')
@@ -166,7 +166,7 @@ test('requests, latency and errors are lines over time, for the cluster and a me
     await lines.getByLabel('Member to compare').selectOption('m2')
     await lines.getByText('m2 p99').waitFor()
     assert.equal(await lines.locator('path.member').count(), 3)
-    // The newest minute: before it, nobody may have counted yet.
+    // Select the newest minute, because earlier columns may have no data.
     await lines.getByRole('application').press('ArrowRight')
     await lines.getByText(/^at \d.* requests per second, p99 /).waitFor()
     await lines.scrollIntoViewIfNeeded()
@@ -177,7 +177,7 @@ test('requests, latency and errors are lines over time, for the cluster and a me
   }
 })
 
-test('without a majority the overview says what to do, and the other pages lead there', async () => {
+test('without quorum, the overview shows what to do, and other pages link to it', async () => {
   await does('kill/1')
   await does('kill/2')
   const page = await open()
@@ -195,7 +195,7 @@ test('without a majority the overview says what to do, and the other pages lead 
   await page.context().close()
 })
 
-test('it works behind a path prefix, on a phone, in the dark, and by keyboard', async () => {
+test('the console works behind a path prefix, on a phone, in dark mode and with the keyboard', async () => {
   const page = await open('', { viewport: { width: 390, height: 800 }, colorScheme: 'dark' })
   await page.locator('.tiles').waitFor()
   const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)

@@ -1,4 +1,4 @@
-// What the tests in a browser share.
+// Shared helpers for the browser tests.
 // @ts-check
 import assert from 'node:assert/strict'
 import { createServer, request } from 'node:http'
@@ -14,7 +14,7 @@ export function setting(name) {
 
 export const home = setting('KVD_TEST_CONSOLE')
 
-/** The time that anything may take; only a failing test waits so long. */
+/** The timeout for every browser operation, in milliseconds. Only a failing test waits this long. */
 export const patience = 40_000
 
 /** @type {import('playwright-core').Browser} */
@@ -36,8 +36,8 @@ after(async () => {
 })
 
 /**
- * open opens a page and listens for what the browser complains about: scripts that fail, and what
- * the content security policy keeps out. Requests that fail are part of the tests.
+ * open opens a page and records browser errors, such as script errors and Content Security Policy
+ * violations. It ignores failed requests, because the tests cause them on purpose.
  * @param {string} hash
  * @param {import('playwright-core').BrowserContextOptions} [options]
  */
@@ -57,7 +57,7 @@ export async function open(hash = '', options = {}) {
 }
 
 /**
- * does has the test do something to the cluster, and answers what it says.
+ * does asks the Go test to perform an action on the cluster, such as "kill/2", and returns the response body.
  * @param {string} what
  */
 export async function does(what) {
@@ -68,7 +68,7 @@ export async function does(what) {
 }
 
 /**
- * picture keeps a picture of the page where KVD_TEST_PICTURES says, to be looked at.
+ * picture saves a screenshot for manual review in the directory KVD_TEST_PICTURES, if that variable is set.
  * @param {import('playwright-core').Page} page
  * @param {string} name
  */
@@ -78,7 +78,7 @@ export async function picture(page, name) {
 }
 
 /**
- * behind is a reverse proxy that serves the member behind a path prefix.
+ * behind starts a reverse proxy that serves the member under a path prefix.
  * @param {string} prefix
  */
 export async function behind(prefix) {

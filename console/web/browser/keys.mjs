@@ -1,17 +1,17 @@
-// Keys: many, hostile, old, and in the hands of somebody with few rights.
+// Tests the key pages with many keys, malicious content, history, and a user with limited permissions.
 // @ts-check
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { home, open, picture } from './harness.mjs'
 
 /**
- * ask calls the JSON gateway as a program would.
+ * ask calls the JSON gateway directly, without the browser.
  * @param {string} path
  * @param {object} body
  */
 const ask = async (path, body) => (await fetch(new URL('/v3/' + path, home), { method: 'POST', body: JSON.stringify(body) })).json()
 
-test('a hundred thousand keys under one prefix come page by page', async () => {
+test('100,000 keys under one prefix are loaded page by page', async () => {
   const page = await open('#/keys')
   const row = page.locator('.rows tbody tr', { hasText: 'many/' })
   await row.waitFor()
@@ -38,7 +38,7 @@ test('a hundred thousand keys under one prefix come page by page', async () => {
   await page.context().close()
 })
 
-test('hundreds of shards come page by page, too', async () => {
+test('a long list of shards is loaded page by page', async () => {
   const page = await open('#/shards')
   const rows = page.locator('.rows tbody tr:not(.gap)')
   await page.getByText('(start)').waitFor()
@@ -55,7 +55,7 @@ test('hundreds of shards come page by page, too', async () => {
   await page.context().close()
 })
 
-test('keys and values stay text, whatever they hold', async () => {
+test('keys and values are rendered as plain text, whatever they contain', async () => {
   const page = await open('#/keys?in=hostile/')
   await page.getByText('5 entries').waitFor()
   await page.getByText('"turned\\u202etxt.exe"', { exact: true }).waitFor()
@@ -74,7 +74,7 @@ test('keys and values stay text, whatever they hold', async () => {
   await page.context().close()
 })
 
-test('a key is made, changed, compared, restored and deleted', async () => {
+test('a key can be created, edited, compared, restored and deleted', async () => {
   const page = await open('#/keys?in=made/')
   const about = page.getByRole('complementary')
   const dialog = page.getByRole('dialog')
@@ -90,7 +90,7 @@ test('a key is made, changed, compared, restored and deleted', async () => {
   await dialog.getByLabel('Value').fill('{"colour":"blue","size":1}')
   await dialog.getByRole('button', { name: 'Review changes' }).click()
   await dialog.getByText('+  "colour": "blue",').waitFor()
-  // Somebody else is faster.
+  // Another client writes the key first.
   const other = { key: btoa('made/"one"'), value: btoa('{"colour":"green","size":1}'), ignore_lease: true }
   assert.ok((await fetch(new URL('/v3/kv/put', home), { method: 'POST', body: JSON.stringify(other) })).ok)
   await dialog.getByRole('button', { name: 'Write' }).click()
@@ -115,7 +115,7 @@ test('a key is made, changed, compared, restored and deleted', async () => {
   await about.getByText('"colour": "red"').waitFor()
   await about.getByText('left of 10 min').waitFor()
 
-  // A key that was deleted can be put back as long as the page shows it.
+  // A deleted key can be restored while the page still shows it.
   await about.getByRole('button', { name: 'Delete', exact: true }).click()
   await dialog.getByRole('button', { name: 'Delete', exact: true }).click()
   await dialog.getByText('The key was deleted.').waitFor()
@@ -138,7 +138,7 @@ test('a key is made, changed, compared, restored and deleted', async () => {
   await page.context().close()
 })
 
-test('a deleted key tells who deleted it, and an undo shows what it does before it writes', async () => {
+test('the history of a deleted key shows who deleted it, and an undo shows its plan before it writes', async () => {
   /** @param {string} key @param {string} value */
   const put = (key, value) => ask('kv/put', { key: btoa('shop/' + key), value: btoa(value) })
   const state = async () => (await ask('kv/range', { key: btoa('shop/'), range_end: btoa('shop0') })).kvs
@@ -191,7 +191,7 @@ test('a deleted key tells who deleted it, and an undo shows what it does before 
   await page.context().close()
 })
 
-test('the room that keys take, and where', async () => {
+test('the Space page shows usage by prefix and links to the keys', async () => {
   const page = await open('#/space')
   const row = page.locator('.uses tbody tr', { hasText: 'many/' })
   await row.waitFor()
@@ -204,7 +204,7 @@ test('the room that keys take, and where', async () => {
   await page.context().close()
 })
 
-test('which keys are hot, and a split from there', async () => {
+test('the heat map shows hot keys and their clients, and suggests a split', async () => {
   await Promise.all(Array.from({ length: 40 }, (_, i) => ask('kv/put', { key: btoa(`hot/${i % 20 + 10}`) })))
   const page = await open('#/heat?from=hot/&to=hot0')
   const chart = page.getByRole('application')
@@ -227,7 +227,7 @@ test('which keys are hot, and a split from there', async () => {
   await page.context().close()
 })
 
-test('slow requests, busy clients, watches, leases and rate limits', async () => {
+test('the Requests page shows slow requests, busy clients, watches, leases and rate limits', async () => {
   const page = await open('#/requests')
   await page.locator('.slow tbody tr').first().waitFor()
   await picture(page, 'requests')
@@ -262,7 +262,7 @@ test('slow requests, busy clients, watches, leases and rate limits', async () =>
   await page.context().close()
 })
 
-test('authentication is set up, and a user with few rights sees what is theirs', async () => {
+test('authentication can be enabled, and a user with limited permissions sees only what they may access', async () => {
   const page = await open('#/users')
   const dialog = page.getByRole('dialog')
   const about = page.getByRole('complementary')
@@ -297,7 +297,7 @@ test('authentication is set up, and a user with few rights sees what is theirs',
   await dialog.getByText('Authentication is enabled.').waitFor()
   await dialog.getByRole('button', { name: 'Close', exact: true }).last().click()
 
-  // Whoever has not signed in has to, also the one who turned it on.
+  // Every user must now sign in, including the user who enabled authentication.
   /** @param {string} user @param {string} password */
   const signIn = async (user, password) => {
     await page.getByLabel('User', { exact: true }).fill(user)

@@ -1,10 +1,11 @@
-// The pages as kvctl serves them: for who knows the code, in the name of its user.
+// Tests the console that kvctl serves: it requires the access code and acts as
+// kvctl's user.
 // @ts-check
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { open, setting } from './harness.mjs'
 
-test('kvctl asks for its code, and for no name where it has a user', async () => {
+test('kvctl asks for its code, and skips sign-in if it has a user', async () => {
   const page = await open('#/members')
   await page.getByLabel('Code').fill('sesame')
   await page.getByRole('button', { name: 'Sign in' }).click()

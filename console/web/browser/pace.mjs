@@ -1,20 +1,20 @@
-// How long pages take, and what an open one costs the members.
+// Measures page load times and the CPU that an open page costs the members.
 // @ts-check
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as pass } from 'node:timers/promises'
 import { does, home, open } from './harness.mjs'
 
-/** Each page, and what is there once it has been answered. */
+/** Maps each page to a selector that matches once its data has loaded. */
 const pages = {
   '': '.tiles', 'members': 'tbody tr', 'shards': '.rows tbody tr', 'keys': '.rows tbody tr', 'keys?in=many/': '.rows tbody tr', 'heat': 'canvas',
   'requests': '.slow tbody tr', 'requests?show=leases': 'h2:has-text("lease")', 'space': '.uses tbody tr', 'users': 'h2:has-text("Authentication")', 'settings': '.settings li',
 }
 
-/** most is how many milliseconds a page may take. */
+/** most is the maximum load time of a page, in milliseconds. */
 const most = 1000
 
-test('every page answers within a second', async () => {
+test('every page loads within a second', async () => {
   const page = await open('#/settings')
   /** @type {string[]} */
   const late = []
@@ -32,14 +32,14 @@ test('every page answers within a second', async () => {
   await page.context().close()
 })
 
-/** What pages that stay open ask for every few seconds. */
+/** The requests that open pages send every few seconds. */
 const looks = {
   overview: ['status', { busiest: 8 }], shards: ['list', { limit: 150 }], heat: ['heat', { seconds: 3600, columns: 60, rows: 96 }],
 }
 
 /**
- * spent is how many milliseconds of CPU each member uses in a second, while something is done a
- * hundred times, and how often in a second that was.
+ * spent runs an action 100 times. It returns each member's CPU use during that time, in milliseconds
+ * per second, and the number of runs per second.
  * @param {() => Promise<unknown>} act
  */
 async function spent(act) {
@@ -53,7 +53,7 @@ async function spent(act) {
   return { members: after.map((one, i) => 1000 * (one - (before[i] ?? 0)) / seconds), often: 100 / seconds }
 }
 
-test('what a look costs the members', async () => {
+test('measure the CPU time that each poll costs the members', async () => {
   for (const [name, [path, request]] of Object.entries(looks)) {
     const idle = await spent(async () => {})
     const busy = await spent(async () => (await fetch(new URL(`/v3/shardadmin/${path}`, home), { method: 'POST', body: JSON.stringify(request) })).text())

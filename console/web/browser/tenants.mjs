@@ -1,4 +1,4 @@
-// The list of tenants, and the console of one.
+// Tests the tenant list and a tenant's own console.
 // @ts-check
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { home, open, picture } from './harness.mjs'
 
 /**
- * post calls the gateway beside a console.
+ * post calls the JSON gateway at the same origin as the URL `at`.
  * @param {string} at
  * @param {string} method
  * @param {object} request
@@ -17,7 +17,7 @@ async function post(at, method, request) {
 }
 
 /**
- * create makes a tenant, and answers where it serves.
+ * create creates a tenant and returns its first client URL.
  * @param {string} name
  * @param {object} settings
  */
@@ -35,7 +35,7 @@ function turn(page, name) {
   return page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name, exact: true }).click()
 }
 
-test('the page comes with the first tenant, and has trouble first', async () => {
+test('the Tenants page appears once a tenant exists, and lists unhealthy tenants first', async () => {
   const page = await open('#/settings')
   await Promise.all([page.waitForResponse(/tenantadmin\/list/), turn(page, 'Overview')])
   await page.locator('.tiles').waitFor()
@@ -63,7 +63,7 @@ test('the page comes with the first tenant, and has trouble first', async () => 
   await page.context().close()
 })
 
-test('a tenant shows nothing of machines, and offers nothing that it refuses', async () => {
+test('the console of a tenant hides machine details and actions that the tenant would reject', async () => {
   const list = await open('#/tenants')
   const [page] = await Promise.all([list.context().waitForEvent('page'), list.getByRole('link', { name: 'Console of team-b' }).click()])
   /** @param {string} name */
@@ -96,7 +96,7 @@ test('a tenant shows nothing of machines, and offers nothing that it refuses', a
   await page.context().close()
 })
 
-test('of a thousand only those in sight are drawn, and what they say stays text', async () => {
+test('with 1,000 tenants, only visible rows are rendered, and their status is shown as plain text', async () => {
   const [one] = (await post(home, 'tenantadmin/list', { name: 'team-a' })).told.tenants
   const trouble = '<img src=x onerror=hacked=1>'
   const tenants = Array.from({ length: 1000 }, (_, i) => ({ ...one, trouble, tenant: { ...one.tenant, number: i + 1, name: `team-${i}` } }))

@@ -1,7 +1,7 @@
-// Calls of the JSON gateway, which lies beside the console whatever prefix a proxy puts before both.
+// Client for the JSON gateway. Its URL is relative to the console, so it works behind any proxy path prefix.
 import { setTenantName } from './tenancy.ts'
 
-/** ApiError is a refusal: the code of gRPC and the text of the server. */
+/** ApiError is a failed request, with the gRPC status code and the error message. */
 export class ApiError extends Error {
   readonly code: number
   constructor(code: number, message: string) {
@@ -13,12 +13,12 @@ export class ApiError extends Error {
 
 const silence = 'The member that serves this page is not responding.'
 
-/** answered tells whether a failure is what a member said. */
+/** answered reports whether the error came from a member's response, as opposed to a network failure. */
 export function answered(error: unknown): boolean {
   return error instanceof ApiError && error.message !== silence
 }
 
-/** alone tells whether a request was refused because the majority is lost. */
+/** alone reports whether a request was rejected because quorum is lost. */
 export function alone(error: unknown): boolean {
   return error instanceof ApiError && error.message === 'etcdserver: no leader'
 }
@@ -30,10 +30,10 @@ export const codes = {
 
 const base = new URL('../', document.baseURI)
 
-// The token stays in memory: whoever reloads the page signs in again.
+// The token is kept only in memory, so the user must sign in again after a reload.
 let token = ''
 let user = ''
-// The code is kvctl's, which serves the pages on the machine of who has started it.
+// The access code printed by `kvctl console`, which serves the console on the user's own machine.
 let code = ''
 let stopped: (wants: 'code' | 'name') => void = () => {}
 
@@ -41,7 +41,7 @@ export function setCode(to: string): void {
   code = to
 }
 
-/** byKvctl tells whether kvctl serves the pages: only that can speak for who runs a tenant's hosts. */
+/** byKvctl reports whether kvctl serves the console. Only kvctl can act as the operator of a tenant's host cluster. */
 export function byKvctl(): boolean {
   return code !== ''
 }
@@ -51,33 +51,33 @@ export function setToken(to: string, of = ''): void {
   user = of
 }
 
-/** whoami is the user who signed in; empty if nobody had to. */
+/** whoami returns the signed-in user's name, or an empty string if no user has signed in. */
 export function whoami(): string {
   return user
 }
 
-/** onStopped says what to do when the server wants to know who is asking. */
+/** onStopped sets the callback for when the server requires credentials: kvctl's access code or a user sign-in. */
 export function onStopped(then: (wants: 'code' | 'name') => void): void {
   stopped = then
 }
 
-/** wantsCode tells whether a refusal is for want of kvctl's code. */
+/** wantsCode reports whether a request was rejected because kvctl's access code is missing or wrong. */
 export function wantsCode(error: unknown): boolean {
   return error instanceof ApiError && error.code === codes.unauthenticated && error.message.includes('code of kvctl console')
 }
 
-/** wantsName tells whether a refusal is for want of a valid token. */
+/** wantsName reports whether a request was rejected because it had no valid token. */
 export function wantsName(error: unknown): boolean {
   return error instanceof ApiError && !wantsCode(error) &&
     (error.code === codes.unauthenticated || (error.code === codes.invalidArgument && error.message.includes('user name is empty')))
 }
 
-/** forbidden tells whether the user lacks the permission. */
+/** forbidden reports whether the error is "permission denied". */
 export function forbidden(error: unknown): boolean {
   return error instanceof ApiError && error.code === codes.permissionDenied
 }
 
-/** missing tells whether the server is of an older release that does not know the call. */
+/** missing reports whether the server runs an older release that does not implement the method. */
 export function missing(error: unknown): boolean {
   return error instanceof ApiError && (error.code === codes.unimplemented || error.message === 'Not Found')
 }
@@ -106,7 +106,7 @@ function parsed(text: string): unknown {
 
 interface Told { code?: number, message?: string, error?: Told }
 
-/** refusal is the error of a text that is no answer. Who has to sign in is asked to. */
+/** refusal converts an error response to an ApiError. If credentials are required, it calls the onStopped callback. */
 function refusal(text: string, status: number): ApiError {
   const whole = (parsed(text) ?? {}) as Told
   const told = whole.message === undefined ? whole.error ?? whole : whole
@@ -126,7 +126,7 @@ export async function call<T>(method: string, request: object = {}, signal?: Abo
   throw refusal(text, response.status)
 }
 
-/** stream sends a request that has several answers, and hands each on when it comes. */
+/** stream calls a server-streaming method and passes each response to `each` as it arrives. */
 export async function stream<T>(method: string, request: object, each: (answer: T) => void): Promise<void> {
   const response = await post(method, request)
   if (!response.ok || !response.body) throw refusal(await response.text(), response.status)
@@ -144,7 +144,7 @@ export async function stream<T>(method: string, request: object, each: (answer: 
   }
 }
 
-/** explain is an error in words. */
+/** explain returns a user-facing message for an error. */
 export function explain(error: unknown): string {
   if (missing(error)) return 'This member runs an older version that does not support this feature.'
   if (forbidden(error)) return 'Permission denied: your user is not allowed to do this.'

@@ -1,4 +1,4 @@
-// The frame around all pages: who is asking, and where to go.
+// The application shell: sign-in and navigation.
 import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { answered, call, explain, onStopped, setCode, setToken, wantsCode, wantsName, whoami } from './api.ts'
@@ -35,21 +35,24 @@ const allPages: Page[] = [
   { path: 'settings', name: 'Settings', show: Settings },
 ]
 
-/** useTenants tells whether there are tenants that the user may see. Until there are, it asks at each page. */
+/**
+ * useTenants reports whether the user can see any tenants. Until it finds one, it checks again on every page
+ * change.
+ */
 function useTenants(open: boolean, page: string): boolean {
   const [some, setSome] = useState(false)
   useEffect(() => {
     if (!open) setSome(false)
     if (!open || some || inTenant()) return
     const asking = new AbortController()
-    // Who is refused, by a member of an older release or for not being root, has none.
+    // Treat errors as no tenants: the member may run an older release, or the user may not be root.
     listTenants(asking.signal).then(all => setSome(all.length > 0), () => {})
     return () => asking.abort()
   }, [open, page])
   return some
 }
 
-/** Stage is how far somebody has come. */
+/** Stage is the sign-in state: checking access, prompting for kvctl's code, prompting for a user, or open. */
 type Stage = 'asking' | 'code' | 'name' | 'open'
 
 export function App() {
@@ -58,18 +61,18 @@ export function App() {
   const [error, setError] = useState<unknown>()
   const [again, setAgain] = useState(false)
 
-  /** enter goes as far as it can without asking anybody. */
+  /** enter tries to open the console with the current credentials, without prompting the user. */
   const enter = async () => {
     setStage('asking')
     setError(undefined)
     try {
-      // Any user may ask this, and no majority is needed for it. kvctl may speak for a user.
+      // Any user may list members, and the call does not need quorum. kvctl may supply a user's credentials.
       recognise((await call<{ members?: Member[] }>('cluster/member/list', { linearizable: false })).members)
       setStage('open')
     } catch (failure) {
-      // Who is wanted was told to onStopped.
+      // The onStopped callback has already switched to the sign-in form.
       if (wantsName(failure) || wantsCode(failure)) return
-      // A member that refuses this may still tell how the cluster is.
+      // A member that rejects this call may still be able to report the cluster status.
       if (answered(failure)) setStage('open')
       else setError(failure)
     }
@@ -80,7 +83,7 @@ export function App() {
       setStage(old => { setAgain(old === 'open'); return wants })
     })
     void enter()
-    // A slash leads to the search field, as on many pages.
+    // Pressing "/" focuses the search field.
     const slash = (event: KeyboardEvent) => {
       if (event.key !== '/' || event.ctrlKey || event.metaKey || event.altKey || (event.target instanceof Element && event.target.closest('input, textarea, select, dialog'))) return
       const field = document.querySelector<HTMLInputElement>('input[type="search"]')

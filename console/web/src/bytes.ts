@@ -1,4 +1,4 @@
-// Keys and values are bytes. What a person sees of them is always text: nothing in them can act.
+// Keys and values are bytes. They are always displayed as plain text, so their content is never interpreted.
 
 export type Bytes = Uint8Array<ArrayBuffer>
 
@@ -9,7 +9,7 @@ export function encode(text: string): Bytes {
   return encoder.encode(text)
 }
 
-/** decode answers the text that the bytes are, or undefined if they are not UTF-8. */
+/** decode returns the bytes as a string, or undefined if they are not valid UTF-8. */
 export function decode(bytes: Bytes): string | undefined {
   try {
     return strict.decode(bytes)
@@ -37,7 +37,7 @@ export function equal(a: Bytes, b: Bytes): boolean {
   return a.length === b.length && a.every((byte, i) => byte === b[i])
 }
 
-/** compare orders as the store does. */
+/** compare orders byte strings lexicographically, as the store does. */
 export function compare(a: Bytes, b: Bytes): number {
   for (let i = 0; i < a.length && i < b.length; i++) {
     if (a[i] !== b[i]) return (a[i] as number) - (b[i] as number)
@@ -45,7 +45,7 @@ export function compare(a: Bytes, b: Bytes): number {
   return a.length - b.length
 }
 
-/** after is the first key behind all that begin with a prefix; one zero byte is the end of all keys. */
+/** after returns the exclusive range end for a prefix. A single zero byte means the end of the keyspace. */
 export function after(prefix: Bytes): Bytes {
   for (let i = prefix.length - 1; i >= 0; i--) {
     const byte = prefix[i] as number
@@ -58,7 +58,7 @@ export function after(prefix: Bytes): Bytes {
   return new Uint8Array(1)
 }
 
-/** next is the key right behind a key. */
+/** next returns the key that sorts immediately after the given key. */
 export function next(key: Bytes): Bytes {
   const end = new Uint8Array(key.length + 1)
   end.set(key)
@@ -69,7 +69,7 @@ const short: Record<string, string> = {
   '\x07': '\\a', '\b': '\\b', '\f': '\\f', '\n': '\\n', '\r': '\\r', '\t': '\\t', '\v': '\\v', '\\': '\\\\', '"': '\\"',
 }
 
-/** unprintable matches what would be invisible, or would turn the text around it. */
+/** unprintable matches characters that are invisible or that change the direction of the surrounding text. */
 const unprintable = /[\p{C}\p{Zl}\p{Zp}]|(?! )\p{Zs}/u
 
 function hex(code: number, digits: number): string {
@@ -85,7 +85,7 @@ function quoteCharacter(character: string): string {
   return code > 0xffff ? '\\U' + hex(code, 8) : '\\u' + hex(code, 4)
 }
 
-/** quote writes bytes as a Go string, as kvctl does. */
+/** quote formats bytes as a Go string literal, as kvctl does. */
 export function quote(bytes: Bytes): string {
   const text = decode(bytes)
   if (text !== undefined) return '"' + Array.from(text, quoteCharacter).join('') + '"'
@@ -103,7 +103,7 @@ export function quote(bytes: Bytes): string {
   return '"' + out + '"'
 }
 
-/** characterSize is how many bytes the character at a place has; 0 if it is none. */
+/** characterSize returns the length in bytes of the UTF-8 character at an offset, or 0 if it is invalid. */
 function characterSize(bytes: Bytes, at: number): number {
   for (let size = 1; size <= 4 && at + size <= bytes.length; size++) {
     if (decode(bytes.slice(at, at + size)) !== undefined) return size
@@ -111,21 +111,21 @@ function characterSize(bytes: Bytes, at: number): number {
   return 0
 }
 
-/** show writes a key so that a person can read it and read() understands it: as it is, or quoted. */
+/** show formats a key for display, quoting it if necessary. read() parses the result. */
 export function show(key: Bytes): string {
   const text = decode(key)
   if (text === undefined || text === '' || text[0] === '"' || text[0] === '(' || text.trim() !== text || unprintable.test(text)) return quote(key)
   return text
 }
 
-/** printable writes a line of any text with what is invisible escaped. */
+/** printable escapes the unprintable characters in a string, including line breaks. */
 export function printable(text: string): string {
   return unprintable.test(text) ? Array.from(text, c => unprintable.test(c) ? quoteCharacter(c) : c).join('') : text
 }
 
 const escapes: Record<string, number> = { a: 7, b: 8, f: 12, n: 10, r: 13, t: 9, v: 11, '\\': 92, '"': 34 }
 
-/** read understands a key as show writes it: a Go string in double quotes, or the text as it is. */
+/** read parses a key in the format of show(): a double-quoted Go string literal, or plain text. */
 export function read(text: string): Bytes {
   if (!text.startsWith('"')) return encode(text)
   const out: number[] = []

@@ -1,10 +1,10 @@
 import { useMemo } from 'preact/hooks'
 import { structuredPatch } from 'diff'
 
-/** most is the size up to which texts are compared: beyond, a browser would stand still. */
+/** most is the maximum combined length of the texts to diff. Larger inputs would freeze the browser. */
 const most = 400_000
 
-/** Difference shows which lines differ, with some around them. */
+/** Difference shows a line diff with three lines of context. */
 export function Difference({ from, to }: { from: string, to: string }) {
   const hunks = useMemo(() => {
     if (from.length + to.length > most) return undefined

@@ -1,4 +1,4 @@
-// Numbers and times for people, in English and the viewer's zone.
+// Formats numbers and times for display, in English and in the viewer's time zone.
 
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const small = new Intl.NumberFormat('en', { maximumFractionDigits: 1 })
@@ -7,12 +7,12 @@ export function count(n: number | string | undefined): string {
   return whole.format(Number(n ?? 0))
 }
 
-/** many writes a number with its noun. */
+/** many formats a count with the singular or plural noun. */
 export function many(n: number, one: string, more = one + 's'): string {
   return `${whole.format(n)} ${n === 1 ? one : more}`
 }
 
-/** rate writes how many there are a second. */
+/** rate formats a per-second rate. */
 export function rate(n: number | undefined): string {
   if (!n) return '0'
   if (n < 0.1) return '<0.1'
@@ -30,7 +30,7 @@ export function size(bytes: number | string | undefined): string {
   return ''
 }
 
-/** span writes a time in its largest unit that makes two of it. */
+/** span formats a duration in the largest unit for which the value is at least 2. */
 export function span(seconds: number | string | undefined): string {
   const s = Number(seconds ?? 0)
   for (const [length, unit] of [[86400, 'days'], [3600, 'h'], [60, 'min']] as const) {
@@ -39,7 +39,7 @@ export function span(seconds: number | string | undefined): string {
   return `${Math.round(s)} s`
 }
 
-/** id writes a member's id as kvctl does. */
+/** id formats a member ID in hexadecimal, as kvctl does. */
 export function id(member: string | undefined): string {
   return BigInt(member ?? '0').toString(16)
 }
@@ -48,12 +48,12 @@ export function clock(at: Date): string {
   return at.toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: '2-digit' })
 }
 
-/** moment writes a time with its day and zone. */
+/** moment formats a time with its date and time zone. */
 export function moment(at: Date): string {
   return at.toLocaleString([], { dateStyle: 'medium', timeStyle: 'long' })
 }
 
-/** brief writes a duration of a request. */
+/** brief formats a short duration, such as a request's latency. */
 export function brief(micros: number | string | undefined): string {
   const n = Number(micros ?? 0)
   if (n < 1000) return `${Math.round(n)} µs`
@@ -65,5 +65,5 @@ export function percent(share: number): string {
   return `${Math.round(100 * share)}%`
 }
 
-/** spans are how far people look back, in seconds. */
+/** spans maps the selectable time ranges, in seconds, to their labels. */
 export const spans = { 600: 'Last 10 minutes', 3600: 'Last hour', 21600: 'Last 6 hours', 86400: 'Last day', 604800: 'Last week', 1209600: 'Last 2 weeks' } as const

@@ -1,12 +1,13 @@
-// The edges of a heat map: when its columns began, and what its rows are called.
+// The axes of the heat map: column start times and row labels.
 import { fromBase64, show } from './bytes.ts'
 import type { Heat } from './types.ts'
 
 type Column = NonNullable<Heat['columns']>[number]
 
 /**
- * columnStart is when a column of a heat map began. All but the newest begin at a whole step of the
- * clock; the newest is what there is of the present step, with the one before while that is short.
+ * columnStart returns the start time of a heat map column. Columns start at multiples of the step. The newest
+ * column covers the current, partial step, and also the previous step while less than a sixth of the current
+ * one has passed.
  */
 export function columnStart(column: number, columns: number, seconds: number, at: Date): Date {
   const step = 1000 * seconds
@@ -15,14 +16,14 @@ export function columnStart(column: number, columns: number, seconds: number, at
   return new Date(newest - (columns - 1 - column) * step)
 }
 
-/** even is the columns as if the newest were as long as the others: requests a second of its own time. */
+/** even returns the columns with the newest one rescaled to requests per second over the time it actually covers. */
 export function even(picture: Heat, at: Date): Column[] {
   const columns = picture.columns ?? [], seconds = picture.column_seconds ?? 60
   const part = (at.getTime() - columnStart(0, 1, seconds, at).getTime()) / 1000 / seconds
   return columns.map((column, i) => i < columns.length - 1 ? column : { reads: column.reads?.map(n => n / part) ?? [], writes: column.writes?.map(n => n / part) ?? [] })
 }
 
-/** alike is how many letters two texts begin with together. */
+/** alike returns the length of the common prefix of two strings. */
 function alike(a: string, b: string): number {
   let same = 0
   while (same < a.length && a[same] === b[same]) same++
@@ -52,7 +53,7 @@ export function labels(starts: readonly string[], most: number, requests: readon
     if (start !== '' && start === starts[row + 1]) return [{ row, text: start, rank: -(requests[row] ?? 0) }]
     const same = alike(start, starts[row - 1] ?? '')
     const end = start.indexOf('/', Math.max(same, common, 1)) + 1
-    // What the row has in common with the next one says more than that a directory begins.
+    // If the row shares a deeper directory with the next row, use that directory as the more specific label.
     const directory = start.slice(0, alike(start, starts[row + 1] ?? '')).lastIndexOf('/') + 1
     return [{ row, text: end === 0 ? start : start.slice(0, Math.max(end, directory)), rank: start === '' ? Infinity : start.slice(0, same).split('/').length }]
   })
@@ -64,14 +65,15 @@ export function labels(starts: readonly string[], most: number, requests: readon
   return chosen
 }
 
-/** differ tells for each text up to which letter it is like the one before or the one behind. */
+/** differ returns, for each string, the length of the longest prefix that it shares with an adjacent string. */
 export function differ(texts: readonly string[]): number[] {
   return texts.map((text, i) => Math.max(alike(text, texts[i - 1] ?? ''), alike(text, texts[i + 1] ?? '')))
 }
 
 /**
- * middle leaves out the middle of a long name: neighbours begin alike, and differ at their ends. Where
- * they differ at a letter that would be left out, what stands around that one is shown instead of the end.
+ * middle shortens a long name to `room` characters by eliding its middle, because adjacent names usually
+ * differ at the end. `at` is the index where they differ. If that index would be elided, the text around it
+ * is shown instead of the end.
  */
 export function middle(text: string, room: number, at = 0): string {
   const letters = [...text]
@@ -80,7 +82,7 @@ export function middle(text: string, room: number, at = 0): string {
   const head = Math.ceil(room * 0.6), tail = room - head - 1
   if (at < head || at >= letters.length - tail) return part(0, head) + '…' + part(letters.length - tail, letters.length)
   const short = Math.floor(room / 3), rest = room - short - 2
-  // The word in which they differ is shown from its beginning, if that is near.
+  // Start at the beginning of the path segment that differs, if it is close enough.
   const word = Math.max(letters.lastIndexOf('/', at - 1) + 1, at - Math.floor(rest / 2))
   return part(0, short) + '…' + part(word, word + rest) + '…'
 }

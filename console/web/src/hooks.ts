@@ -1,32 +1,33 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
 
 export interface Polled<T> {
-  /** data is the last good answer. */
+  /** data is the latest successful response. */
   data: T | undefined
-  /** before is the good answer before that. */
+  /** before is the successful response that preceded data. */
   before: T | undefined
-  /** error is why the last look failed; it is gone after the next good answer. */
+  /** error is the error of the latest poll. The next successful response clears it. */
   error: unknown
-  /** at is when data was true. */
+  /** at is the time when data was received. */
   at: Date | undefined
   refresh: () => void
 }
 
 const nothing = { data: undefined, before: undefined, error: undefined, at: undefined }
 
-/** soonMillis is when a page looks for the second time: rates are the difference of two answers. */
+/** soonMillis is the delay before the second poll. It is short because rates are computed from two responses. */
 const soonMillis = 1000
 
 /**
- * patience is how many times as long as an answer took a page waits for the next one, and
- * longestMillis the most that it waits for that reason: a lost member makes answers slow, too.
+ * After a slow response, the next poll is delayed by `patience` times the response time. longestMillis caps
+ * this backoff, because a member that is down also makes responses slow.
  */
 const patience = 25
 const longestMillis = 10_000
 
 /**
- * usePoll looks once, and again some time after each answer, while the page is in sight. deps say
- * what the question depends on: an answer to an older one is dropped.
+ * usePoll calls `ask` immediately, and again some time after each response while the page is visible. If
+ * everyMillis is 0, it sets no timer. When deps change, it restarts and discards responses to earlier
+ * requests.
  */
 export function usePoll<T>(ask: (signal: AbortSignal) => Promise<T>, everyMillis: number, deps: readonly unknown[] = []): Polled<T> {
   const [state, setState] = useState<Omit<Polled<T>, 'refresh'>>(nothing)
@@ -47,7 +48,7 @@ export function usePoll<T>(ask: (signal: AbortSignal) => Promise<T>, everyMillis
       asking?.abort()
       const mine = asking = new AbortController()
       const answered = () => {
-        // What takes long to answer is asked for less often.
+        // Poll less often when responses are slow.
         wait = first ? Math.min(everyMillis, soonMillis) : Math.max(everyMillis, Math.min(longestMillis, patience * (performance.now() - began)))
         first = false
         later()
@@ -75,7 +76,7 @@ export function usePoll<T>(ask: (signal: AbortSignal) => Promise<T>, everyMillis
 
 const phone = matchMedia('(max-width: 760px)')
 
-/** usePhone tells whether the page is as narrow as a phone. */
+/** usePhone reports whether the viewport is as narrow as a phone's. */
 export function usePhone(): boolean {
   const [is, setIs] = useState(phone.matches)
   useEffect(() => {
@@ -93,7 +94,7 @@ function readPlace(): Place {
   return { page, query: new URLSearchParams(query) }
 }
 
-/** usePlace is where the address bar says that we are. */
+/** usePlace returns the current page and query from the URL hash. */
 export function usePlace(): Place {
   const [place, setPlace] = useState(readPlace)
   useEffect(() => {
@@ -104,7 +105,7 @@ export function usePlace(): Place {
   return place
 }
 
-/** href leads to a page; what has no value is left out. */
+/** href returns the link to a page. Empty query parameters are omitted. */
 export function href(page: string, query: Record<string, string | undefined> = {}): string {
   const params = new URLSearchParams()
   for (const [name, value] of Object.entries(query)) if (value) params.set(name, value)
@@ -112,7 +113,7 @@ export function href(page: string, query: Record<string, string | undefined> = {
   return '#/' + page + (text ? '?' + text : '')
 }
 
-/** go changes the address bar; replace leaves no step back. */
+/** go navigates to a link. With `replace`, it does not add a browser history entry. */
 export function go(to: string, replace = false): void {
   if (replace) {
     history.replaceState(null, '', to)

@@ -1,9 +1,9 @@
-// What the API server of Kubernetes stores: protobuf, whose fields kubernetes.json names.
+// Decodes the protobuf objects that the Kubernetes API server stores, using the field names in kubernetes.json.
 import { decode, encode, equal, toBase64, type Bytes } from './bytes.ts'
 
 type Field = [name: string, kind: string, type?: number]
 
-/** Schema is what console/kubernetes writes. */
+/** Schema is the format of kubernetes.json, which console/kubernetes generates. */
 export interface Schema { objects: Record<string, number>, types: Record<string, Field>[] }
 
 const magic = encode('k8s\0')
@@ -12,7 +12,7 @@ export function isKubernetes(value: Bytes): boolean {
   return equal(value.slice(0, magic.length), magic)
 }
 
-/** deepest bounds how far messages may lie in each other. */
+/** deepest is the maximum nesting depth of messages. */
 const deepest = 64
 
 class Reader {
@@ -42,7 +42,7 @@ class Reader {
 
 type Raw = bigint | Bytes
 
-/** fields reads a message's fields by their numbers, each as often as it is there. */
+/** fields parses a message into a map from each field number to all values of that field. */
 function fields(message: Bytes): Map<number, Raw[]> {
   const found = new Map<number, Raw[]>()
   const reader = new Reader(message)
@@ -82,7 +82,7 @@ function number(value: bigint): number | bigint {
   return Number.isSafeInteger(Number(value)) ? Number(value) : value
 }
 
-/** time writes seconds and nanoseconds as Kubernetes does; no time at all is null. */
+/** time formats a timestamp (seconds and nanoseconds) as Kubernetes does. The zero time is null. */
 function time(message: Map<number, Raw[]>): string | null {
   const seconds = integer(message.get(1)?.[0]), nanos = integer(message.get(2)?.[0])
   if (seconds === 0n && nanos === 0n) return null
@@ -123,7 +123,7 @@ function value(schema: Schema, kind: string, type: number | undefined, raw: Raw 
   }
 }
 
-/** object reads a message. What the schema does not know of it is named by its number. */
+/** object decodes a message. Fields that are not in the schema are named by their field number. */
 function object(schema: Schema, type: number | undefined, message: Bytes, depth: number): Record<string, unknown> {
   const known = schema.types[type ?? -1]
   if (!known || depth > deepest) throw new Error('the schema is not that of the object')
@@ -154,7 +154,7 @@ function object(schema: Schema, type: number | undefined, message: Bytes, depth:
   return Object.fromEntries(out)
 }
 
-/** read answers the object that is stored in a value; undefined if the schema does not know its kind. */
+/** read decodes the object in a stored value. It returns undefined if the object's kind is not in the schema. */
 export function read(schema: Schema, stored: Bytes): Record<string, unknown> | undefined {
   const outside = fields(stored.slice(magic.length))
   const about = fields(bytes(outside.get(1)?.[0]))
@@ -167,18 +167,18 @@ export function read(schema: Schema, stored: Bytes): Record<string, unknown> | u
 
 let schema: Schema | undefined
 
-/** prepare fetches the schema the first time that a value needs it. Without it values are hex. */
+/** prepare fetches the schema the first time a value needs it. Without the schema, values are shown as hex. */
 export async function prepare(stored: Bytes): Promise<void> {
   if (schema || !isKubernetes(stored)) return
   try {
     const response = await fetch(new URL('kubernetes.json', document.baseURI))
     if (response.ok) schema = await response.json() as Schema
   } catch {
-    // The member has gone; the next value asks again.
+    // The member is unreachable. The fetch is retried for the next value.
   }
 }
 
-/** understood is the object in a value, as far as it can be told. */
+/** understood returns the Kubernetes object in a value, or undefined if it cannot be decoded. */
 export function understood(stored: Bytes): Record<string, unknown> | undefined {
   if (!schema || !isKubernetes(stored)) return undefined
   try {

@@ -1,20 +1,20 @@
-// How busy members are, from what two of their reports differ by.
+// Computes the members' load from the difference between two status reports.
 import type { MemberStatus, Work } from './types.ts'
 
 export interface Load {
-  /** requests and failed are those a second. */
+  /** requests and failed are rates per second. */
   requests: number
   failed: number
-  /** median and slow are durations in micros: half of the requests, and 99 of a hundred, took no longer. */
+  /** median and slow are the p50 and p99 request latencies, in microseconds. */
   median: number | undefined
   slow: number | undefined
-  /** cpu is the share of its processors that a member used. */
+  /** cpu is the fraction of its CPUs that a member used, averaged over the members. */
   cpu: number
 }
 
 interface Difference { seconds: number, requests: number, failed: number, cpuSeconds: number, cpus: number, durations: [limit: number, requests: number][] }
 
-/** difference is undefined where a member was started in between. */
+/** difference returns undefined if a report is missing or the member restarted between the reports. */
 function difference(before: Work | undefined, now: Work | undefined): Difference | undefined {
   const seconds = (Number(now?.at_micros ?? 0) - Number(before?.at_micros ?? 0)) / 1e6
   if (!before || !now || seconds <= 0) return undefined
@@ -29,7 +29,7 @@ function difference(before: Work | undefined, now: Work | undefined): Difference
   }
 }
 
-/** quantile finds the duration that a share of the requests did not exceed, by a straight line between the limits. */
+/** quantile estimates a latency quantile from a cumulative histogram, interpolating linearly within the bucket. */
 function quantile(durations: readonly [number, number][], share: number): number | undefined {
   const all = durations.at(-1)?.[1] ?? 0
   if (all <= 0) return undefined
@@ -43,7 +43,7 @@ function quantile(durations: readonly [number, number][], share: number): number
   return lower
 }
 
-/** load adds members up; those that are missing in one of the reports are left out. */
+/** load aggregates the load of all members, skipping members that are missing from either report. */
 export function load(before: readonly MemberStatus[] | undefined, now: readonly MemberStatus[] | undefined): Load | undefined {
   const old = new Map((before ?? []).map(one => [one.member_id, one.report?.work]))
   const all = (now ?? []).map(one => difference(old.get(one.member_id), one.report?.work)).filter(one => one !== undefined)

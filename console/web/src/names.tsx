@@ -1,4 +1,4 @@
-// Keys, bounds and members as people read them.
+// Formats keys, shard boundaries and members for display.
 import { fromBase64, printable, show } from './bytes.ts'
 import { id } from './format.ts'
 import type { MemberStatus, Replica, Traffic } from './types.ts'
@@ -11,7 +11,7 @@ export function nameIn(members: readonly MemberStatus[] | undefined, member: str
   return memberName(members?.find(one => one.member_id === member)?.name, member)
 }
 
-/** bound writes a border of a shard; what cannot be a user's key stands in parentheses. */
+/** bound formats a shard boundary. Boundaries that are not user keys are shown in parentheses. */
 export function bound(key: string | undefined, internal: boolean | undefined, open: 'start' | 'end'): string {
   const bytes = fromBase64(key)
   if (internal) return bytes.length === 0 ? '(internal)' : `(internal ${show(bytes)})`
@@ -26,7 +26,9 @@ export function sum(traffic: Traffic | undefined): number {
   return (traffic?.reads ?? 0) + (traffic?.writes ?? 0)
 }
 
-/** condition is what is special about a replica. */
+/**
+ * condition lists a replica's unusual states, such as "joining" or "down". It is empty for a normal replica.
+ */
 export function condition(replica: Replica): string {
   const words = []
   if (replica.joining) words.push('joining')
@@ -38,7 +40,7 @@ export function condition(replica: Replica): string {
   return words.join(', ')
 }
 
-/** word writes an argument of a command for a shell. */
+/** word quotes a command argument for the shell, if necessary. */
 export function word(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 }

@@ -1,9 +1,9 @@
-// What the lines of requests over time say: their scale, their shape, and which member is unlike the others.
+// Calculations for the request charts: axis scale, line paths and outlier detection.
 import type { PaceLines, PaceMember } from './types.ts'
 
 export interface Totals { requests: number, failed: number, p99: number }
 
-/** totals are a member's rates over all columns in which it counted; p99 is what it mostly was. */
+/** totals averages a member's rates over the columns that have data. p99 is weighted by the request rate. */
 export function totals(lines: PaceLines | undefined): Totals {
   const sum = { requests: 0, failed: 0, p99: 0 }
   const counted = (lines?.requests ?? []).filter(n => n >= 0).length
@@ -16,13 +16,13 @@ export function totals(lines: PaceLines | undefined): Totals {
   return { ...sum, p99: sum.requests > 0 ? sum.p99 / sum.requests : 0 }
 }
 
-/** Unlike is a member that has much more of something than any other: most is what the next one has. */
+/** Unlike is an outlier: a member whose value (`has`) is far above the next highest member's (`most`). */
 export interface Unlike { member: PaceMember, what: keyof Totals, has: number, most: number }
 
-/** What differs by less is no news to anybody: requests a second, errors a second, micros. */
+/** The smallest differences worth reporting, in errors per second, microseconds and requests per second. */
 const least: Totals = { failed: 0.05, p99: 1000, requests: 10 }
 
-/** unlike finds the member that stands out: for errors first, then for being slow, then for being asked the most. */
+/** unlike finds the outlier among the members. It checks the error rate first, then latency, then the request rate. */
 export function unlike(members: readonly PaceMember[]): Unlike | undefined {
   const all = members.map(member => ({ member, ...totals(member.lines) }))
   if (all.length < 2) return undefined
@@ -33,25 +33,25 @@ export function unlike(members: readonly PaceMember[]): Unlike | undefined {
   return undefined
 }
 
-/** top is a round number that is not below any value, for the upper edge of a chart. */
+/** top returns the maximum of a chart's y-axis: a round number that is not below any value. */
 export function top(values: readonly number[], atLeast: number): number {
   const most = Math.max(atLeast, ...values)
   const power = 10 ** Math.floor(Math.log10(most))
   return ([1, 2, 4, 6, 8, 10].find(n => n * power >= most * 0.9999) ?? 10) * power
 }
 
-/** path draws values as a line in a box of one unit a column and 100 units height; it is broken where there is none. */
+/** path returns an SVG path for the values, 1 unit per column and 100 units high. Undefined values leave gaps. */
 export function path(values: readonly (number | undefined)[], top: number): string {
   const y = (n: number) => (100 - 100 * n / top).toFixed(1)
   return values.map((n, i) => {
     if (n === undefined) return ''
     if (values[i - 1] !== undefined) return `L${i + 0.5} ${y(n)}`
-    // One without neighbours is a short line.
+    // Draw an isolated point as a short horizontal line.
     return values[i + 1] === undefined ? `M${i} ${y(n)}H${i + 1}` : `M${i + 0.5} ${y(n)}`
   }).join('')
 }
 
-/** begin is the first column to show: members that run for a while have nothing to tell of the time before. */
+/** begin returns the first column to show. It skips leading columns without data, but keeps at least `fewest`. */
 export function begin(lines: PaceLines | undefined, fewest: number): number {
   const all = lines?.requests ?? []
   const first = all.findIndex(n => n >= 0)

@@ -1,4 +1,4 @@
-// The pieces that all pages are made of.
+// UI components that the pages share.
 import { cloneElement, type ComponentChildren, type VNode } from 'preact'
 import { useEffect, useId, useRef, useState } from 'preact/hooks'
 import { alone, codes, ApiError, explain, forbidden } from './api.ts'
@@ -29,7 +29,7 @@ export function Search({ label, hint, value, change }: { label: string, hint: st
   return <input type="search" class="find" aria-label={label} placeholder={hint} value={value} onInput={event => change(event.currentTarget.value)} />
 }
 
-/** Command is a line for a terminal, with a button that copies it. */
+/** Command shows a shell command with a copy button. */
 export function Command({ text: plain }: { text: string }) {
   const text = forTenant(plain)
   const [copied, setCopied] = useState(false)
@@ -39,7 +39,7 @@ export function Command({ text: plain }: { text: string }) {
       await navigator.clipboard.writeText(text)
       setCopied(true)
     } catch {
-      // Browsers have no clipboard for pages without TLS: the text is selected instead.
+      // The Clipboard API is unavailable on pages without TLS, so select the text instead.
       if (line.current) getSelection()?.selectAllChildren(line.current)
     }
   }
@@ -60,7 +60,7 @@ export function Command({ text: plain }: { text: string }) {
   )
 }
 
-/** Heading is the top of a page, with the time of what it shows and its buttons. */
+/** Heading is a page's header: the title, the time of the last update and the action buttons. */
 export function Heading({ title, polled, children }: { title: ComponentChildren, polled?: Polled<unknown>, children?: ComponentChildren }) {
   return (
     <header class="heading">
@@ -73,8 +73,8 @@ export function Heading({ title, polled, children }: { title: ComponentChildren,
 }
 
 /**
- * Answered shows its children once there is an answer, and says why if there is none. With an older
- * answer it shows both.
+ * Answered renders its children once the poll has data. Until then, it shows a loading indicator or the
+ * error. If a later poll fails, it shows both the error and the stale data.
  */
 export function Answered<T>({ polled, children }: { polled: Polled<T>, children: (data: T) => ComponentChildren }) {
   const { data, error, at, refresh } = polled
@@ -125,14 +125,14 @@ export function Meter({ part, tone, label }: { part: number, tone?: Tone, label:
   )
 }
 
-/** Quota shows how many bytes are used, of how many if there is a bound. */
+/** Quota shows the bytes used, and the quota if there is one. */
 export function Quota({ used, quota }: { used: string | undefined, quota: string | undefined }) {
   if (!(Number(quota) > 0)) return <>{size(used)}</>
   const part = Number(used ?? 0) / Number(quota)
   return <span class="room"><Meter part={part} label={`${percent(part)} of the quota`} />{size(used)} of {size(quota)}</span>
 }
 
-/** Field gives its one control a name, and says what is wrong with what was typed. */
+/** Field adds a label to a single form control, and shows its hint or validation error. */
 export function Field({ label, hint, wrong, children }: { label: string, hint?: ComponentChildren, wrong?: string | undefined, children: VNode<{ id?: string }> }) {
   const id = useId()
   const note = wrong || hint ? id + 'n' : undefined
@@ -145,7 +145,7 @@ export function Field({ label, hint, wrong, children }: { label: string, hint?: 
   )
 }
 
-/** Dialog lies above the page until it is closed. The browser keeps the focus inside. */
+/** Dialog is a modal dialog. The browser traps the focus inside it. */
 export function Dialog({ title, wide, close, children }: { title: string, wide?: boolean, close: () => void, children: ComponentChildren }) {
   const dialog = useRef<HTMLDialogElement>(null)
   const heading = useId()
@@ -167,20 +167,20 @@ export function Dialog({ title, wide, close, children }: { title: string, wide?:
 
 export interface Deed {
   title: string
-  /** what says what will happen. */
+  /** what describes the effect of the action. */
   what: ComponentChildren
-  /** command does the same on a terminal. */
+  /** command is the equivalent shell command. */
   command?: string
-  /** button names the deed; danger is for what cannot be taken back. */
+  /** button is the label of the submit button. danger marks an irreversible action. */
   button: string
   danger?: boolean
-  /** confirm has to be typed first. */
+  /** confirm is the text that the user must type to enable the button. */
   confirm?: string
-  /** act does it, and answers what has come of it. */
+  /** act performs the action and returns the result to display. */
   act: () => Promise<ComponentChildren>
 }
 
-/** Doing shows what a deed will do, does it when told to, and shows what has come of it. */
+/** Doing is a confirmation dialog: it describes an action (a Deed), runs it on submit and shows the result. */
 export function Doing({ deed, children, ready = true, close }: { deed: Deed, children?: ComponentChildren, ready?: boolean, close: () => void }) {
   const [state, setState] = useState<'asking' | 'busy' | 'done'>('asking')
   const [outcome, setOutcome] = useState<ComponentChildren>()
@@ -232,15 +232,15 @@ export function Doing({ deed, children, ready = true, close }: { deed: Deed, chi
   )
 }
 
-/** step is how many rows pass by until a list is drawn again. */
+/** step is the number of rows that the list scrolls before it re-renders. */
 const step = 6
 
-/** Rows shows those rows of a long list that are in sight; all are equally high. */
+/** Rows is a virtualized table that renders only the rows in or near the viewport. All rows have the same height. */
 export function Rows<T>({ items, offset = 0, total = offset + items.length, height, name, head, row, end, seen }: {
   items: readonly T[], height: number, name: string, head: ComponentChildren, row: (item: T, index: number) => ComponentChildren,
-  /** offset is the place of the first item among all, of which there are total. */
+  /** offset is the index of items[0] in the full list, and total is the length of the full list. */
   offset?: number, total?: number,
-  /** end is called when the last item comes into sight, seen with the places that are in sight. */
+  /** end is called when the last row is rendered. seen is called with the range of row indexes to render. */
   end?: () => void, seen?: (first: number, last: number) => void
 }) {
   const box = useRef<HTMLDivElement>(null)
@@ -256,7 +256,7 @@ export function Rows<T>({ items, offset = 0, total = offset + items.length, heig
   const spare = 12
   const first = Math.max(0, Math.min(total, Math.floor(top / height) - spare))
   const last = Math.min(total, Math.ceil((top + room) / height) + spare)
-  // What is in sight and not there yet is a gap for a moment.
+  // Visible rows that are not loaded yet appear as a gap until they arrive.
   const from = Math.min(Math.max(first, offset), offset + items.length), to = Math.max(from, Math.min(last, offset + items.length))
   useEffect(() => { if (end && last >= total) end() }, [last, total, end])
   useEffect(() => seen?.(first, last), [first, last, seen])
@@ -282,7 +282,7 @@ export function Rows<T>({ items, offset = 0, total = offset + items.length, heig
   )
 }
 
-/** Aside is what there is to say about the thing that was chosen: beside the list, or over it on a phone. */
+/** Aside is the details panel for the selected item. It appears beside the list, or covers it on a phone. */
 export function Aside({ title, back, close, children }: { title: ComponentChildren, back: string, close?: () => void, children: ComponentChildren }) {
   const aside = useRef<HTMLElement>(null)
   useEffect(() => { aside.current?.scrollTo(0, 0) }, [back])
@@ -297,7 +297,7 @@ export function Aside({ title, back, close, children }: { title: ComponentChildr
   )
 }
 
-/** Facts are names and values; those without a value are left out. */
+/** Facts shows a list of names and values, omitting entries without a value. */
 export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
   return (
     <dl class="facts">
@@ -306,7 +306,7 @@ export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
   )
 }
 
-/** Missing says which members did not answer a question to all. */
+/** Missing lists the members that did not respond to a cluster-wide query. */
 export function Missing({ silent, what }: { silent: Silent[] | undefined, what: string }) {
   if (!silent?.length) return null
   return (
@@ -318,7 +318,7 @@ export function Missing({ silent, what }: { silent: Silent[] | undefined, what: 
 
 export interface Ranked { name: string, to?: string | undefined, traffic: Traffic | undefined }
 
-/** Ranking lists who or what has the most requests, with a bar behind each. */
+/** Ranking lists the busiest items, each with a bar proportional to its request rate. */
 export function Ranking({ rows, none }: { rows: readonly Ranked[], none: string }) {
   const most = Math.max(...rows.map(row => sum(row.traffic)), 0)
   if (rows.length === 0) return <Empty>{none}</Empty>

@@ -1,4 +1,4 @@
-// What became of keys, and bringing them back.
+// Key history and undo.
 import { call, stream } from './api.ts'
 import { fromBase64, printable, toBase64, type Bytes } from './bytes.ts'
 import { prepare } from './kubernetes.ts'
@@ -18,7 +18,7 @@ function writerName({ cause, user, address }: Writer): string {
   return [cause && causes[cause], user && `by ${printable(user)}`, address && `from ${printable(address)}`].filter(Boolean).join(' ')
 }
 
-/** Version is what one revision made of a key. */
+/** Version is the state of a key after the revision that changed it. */
 export interface Version extends Entry { deleted: boolean, at: Date | undefined, writer: string }
 
 interface VersionsAnswer {
@@ -26,7 +26,7 @@ interface VersionsAnswer {
   next?: string
 }
 
-/** versions reads a page of a key's versions, the newest first; next is where the following begins. */
+/** versions reads one page of a key's versions, newest first. next is the cursor for the following page. */
 export async function versions(key: Bytes, before: string, signal: AbortSignal): Promise<{ found: Version[], next: string | undefined }> {
   const answer = await call<VersionsAnswer>('history/versions', { key: toBase64(key), before, limit: 10, values: true }, signal)
   const found = (answer.versions ?? []).map(one => ({
@@ -41,7 +41,7 @@ export function reach(signal: AbortSignal): Promise<{ oldest?: Moment, timed?: M
   return call('history/reach', {}, signal)
 }
 
-/** revisionAt is the revision that was the newest at a time. */
+/** revisionAt returns the revision that was current at the given time. */
 export async function revisionAt(time: Date): Promise<string> {
   const { moments = [] } = await call<{ moments?: Moment[] }>('history/resolve', { unix_millis: String(time.getTime()) })
   const revisions = moments.map(one => one.revision ?? '0')
@@ -64,7 +64,7 @@ export function planUndo(request: UndoRequest): Promise<UndoPlan> {
   return call('undo/plan', request)
 }
 
-/** writeUndo carries an undo out, and fails unless the server says that it has ended. */
+/** writeUndo runs an undo. It throws unless the server reports that the undo has finished. */
 export async function writeUndo(request: UndoRequest, told: (progress: UndoProgress) => void): Promise<void> {
   let done = false
   await stream<UndoProgress>('undo/write', request, progress => { done = progress.done === true; told(progress) })

@@ -1,9 +1,12 @@
-// What roles permit. The server decides; this says beforehand how, and by which role.
+// Evaluates role permissions for display. The server enforces them; this code predicts which roles grant access.
 import { after, compare, equal, fromBase64, next, show, type Bytes } from './bytes.ts'
 
 export type Kind = 'READ' | 'WRITE' | 'READWRITE'
 
-/** Permission is one of a role's. Without an end it is for one key; the end of one zero byte is that of all keys. */
+/**
+ * Permission is one of a role's permissions. Without range_end, it covers one key. A range_end of one zero
+ * byte means the end of the keyspace.
+ */
 export interface Permission { permType?: Kind, key?: string, range_end?: string }
 
 export interface Role { name: string, permissions: Permission[] }
@@ -21,7 +24,7 @@ function isEnd(to: Bytes): boolean {
   return equal(to, end)
 }
 
-/** words says what a permission is for. */
+/** words describes the keys that a permission covers. */
 export function words(permission: Permission): string {
   const { from, to } = spanOf(permission)
   const all = from.length === 0 || equal(from, end)
@@ -34,13 +37,13 @@ export function words(permission: Permission): string {
 export const kinds: Record<Kind, string> = { READ: 'read', WRITE: 'write', READWRITE: 'read and write' }
 
 /**
- * permits tells which roles together let somebody read or write all keys of a span; undefined if
- * they do not.
+ * permits returns the roles that together grant read or write access to every key in a span, or undefined if
+ * the roles do not cover the span.
  */
 export function permits(roles: readonly Role[], kind: 'READ' | 'WRITE', span: Span): string[] | undefined {
   if (roles.some(role => role.name === 'root')) return ['root']
   const grants = roles.flatMap(role => role.permissions
-    // READ is the first kind, and zero is left out.
+    // READ is the enum's zero value, which the JSON response omits.
     .filter(one => (one.permType ?? 'READ') === kind || one.permType === 'READWRITE')
     .map(one => ({ role: role.name, ...spanOf(one) })))
     .sort((a, b) => compare(a.from, b.from))

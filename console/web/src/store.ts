@@ -23,7 +23,7 @@ function entry(kv: KeyValue): Entry {
 
 export interface Found { entry: Entry | undefined, revision: string }
 
-/** get reads a key at a revision; 0 is the newest. */
+/** get reads a key at a revision. Revision 0 means the latest. */
 export async function get(key: Bytes, revision = '0', signal?: AbortSignal): Promise<Found> {
   const answer = await call<RangeAnswer>('kv/range', { key: toBase64(key), revision }, signal)
   const found = answer.kvs?.[0] && entry(answer.kvs[0])
@@ -31,12 +31,12 @@ export async function get(key: Bytes, revision = '0', signal?: AbortSignal): Pro
   return { entry: found, revision: answer.header?.revision ?? '0' }
 }
 
-/** compacted tells whether history was asked for that is gone. */
+/** compacted reports whether a request failed because its revision has been compacted. */
 export function compacted(error: unknown): boolean {
   return error instanceof ApiError && error.message.includes('compacted')
 }
 
-/** Changed says that the key is not what it was when it was read. */
+/** Changed is thrown when a key has been modified since it was read. */
 export class Changed extends Error {
   constructor() {
     super('Another client has changed the key in the meantime. Nothing was written.')
@@ -45,7 +45,7 @@ export class Changed extends Error {
 
 interface TxnAnswer { header?: Header, succeeded?: boolean, responses?: { response_delete_range?: { deleted?: string } }[] }
 
-/** put writes a value if the key was last modified at a revision; 0 is a key that does not exist. */
+/** put writes a value only if the key's mod revision equals `modified`. 0 means that the key must not exist. */
 export async function put(key: Bytes, value: Bytes, modified: string, lease: { keep: true } | { id: string }): Promise<string> {
   const target = toBase64(key)
   const request = 'keep' in lease ? { ignore_lease: true } : { lease: lease.id }
@@ -57,7 +57,7 @@ export async function put(key: Bytes, value: Bytes, modified: string, lease: { k
   return answer.header?.revision ?? '0'
 }
 
-/** remove deletes a key if it was last modified at a revision. */
+/** remove deletes a key only if its mod revision equals `modified`. */
 export async function remove(key: Bytes, modified: string): Promise<void> {
   const target = toBase64(key)
   const answer = await call<TxnAnswer>('kv/txn', {
@@ -67,7 +67,7 @@ export async function remove(key: Bytes, modified: string): Promise<void> {
   if (!answer.succeeded) throw new Changed()
 }
 
-/** below is the range of all keys with a prefix. */
+/** below returns the range of all keys with a prefix. */
 function below(prefix: Bytes): { key: string, range_end: string } {
   return { key: toBase64(prefix.length === 0 ? new Uint8Array(1) : prefix), range_end: toBase64(after(prefix)) }
 }
@@ -80,12 +80,12 @@ export async function removeBelow(prefix: Bytes): Promise<number> {
   return Number((await call<{ deleted?: string }>('kv/deleterange', below(prefix))).deleted ?? 0)
 }
 
-/** children lists what lies directly below a prefix, a page at a time. */
+/** children lists one page of the keys and directories directly under a prefix. */
 export async function children(prefix: Bytes, separator: Bytes, revision: string, from: string, signal?: AbortSignal): Promise<Tree> {
   return call<Tree>('shardadmin/tree', { prefix: toBase64(prefix), separator: toBase64(separator), revision, from, limit: 500 }, signal)
 }
 
-/** grant makes a lease of so many seconds. */
+/** grant creates a lease with the given TTL and returns its ID. */
 export async function grant(seconds: number): Promise<string> {
   const { ID, error } = await call<{ ID?: string, error?: string }>('lease/grant', { TTL: String(seconds) })
   if (!ID) throw new ApiError(codes.invalidArgument, error ?? 'no lease was granted')

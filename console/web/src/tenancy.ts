@@ -1,4 +1,4 @@
-// Whether the cluster behind these pages is a tenant, and where the consoles of tenants are.
+// Detects whether the console is connected to a tenant, and builds links to tenants' consoles.
 import type { Member } from './types.ts'
 
 let tenant = false
@@ -18,19 +18,25 @@ export function forTenant(command: string): string {
   return name ? command.replace(/^kvctl (?!--tenant )/, `kvctl --tenant ${name} `) : command
 }
 
-/** recognise tells a tenant by its members, which have no addresses of their own. Any user may list them. */
+/** recognise detects a tenant by its members' placeholder peer URLs. Any user may list the members. */
 export function recognise(members: readonly Member[] | undefined): void {
   tenant = (members ?? []).some(one => one.peerURLs?.some(url => /^http:\/\/seat-\d+\.invalid:2380$/.test(url)))
 }
 
-/** inTenant: the members follow their hosts, and tell nothing of their machines. */
+/**
+ * inTenant reports whether the cluster is a tenant. The host cluster manages a tenant's members, and they
+ * report no details about their machines.
+ */
 export function inTenant(): boolean {
   return tenant
 }
 
-/** consoleAt is the console at one of a tenant's client URLs, on a host that is known to be in reach if it has one there. */
+/**
+ * consoleAt returns the console URL for one of a tenant's client URLs. It prefers `reached`, a host that is
+ * known to be reachable.
+ */
 export function consoleAt(urls: readonly string[] | undefined, reached: string): string | undefined {
-  // Members say these, and only what leads to a page becomes a link.
+  // The URLs come from the members, so only link to valid HTTP and HTTPS URLs.
   const pages = (urls ?? []).filter(url => /^https?:\/\//.test(url) && URL.canParse(url)).map(url => new URL('/console/', url))
   return (pages.find(url => url.hostname === reached) ?? pages[0])?.href
 }

@@ -2,14 +2,14 @@ import { useState } from 'preact/hooks'
 
 const names = { system: 'Theme: system', light: 'Theme: light', dark: 'Theme: dark' } as const
 const next = { system: 'light', light: 'dark', dark: 'system' } as const
-/** themeChanged is the event after a change, for what is drawn and not styled. */
+/** themeChanged is the event fired after a theme change, so that canvases can redraw. */
 export const themeChanged = 'kvd-theme'
 
 type Name = keyof typeof names
 
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => dispatchEvent(new Event(themeChanged)))
 
-/** wear gives the page the theme that this browser has kept, and tells which it is. */
+/** wear applies the theme that is saved in localStorage and returns its name. */
 export function wear(): Name {
   const kept = localStorage.getItem('kvd-theme')
   const theme = kept === 'light' || kept === 'dark' ? kept : 'system'
@@ -18,7 +18,7 @@ export function wear(): Name {
   return theme
 }
 
-/** Theme goes round the three themes. */
+/** Theme is a button that cycles through the three themes. */
 export function Theme() {
   const [theme, setTheme] = useState<Name>(wear)
   const change = () => {

@@ -1,5 +1,5 @@
-// What the gateway answers. Fields that are zero or empty are left out, and numbers of 64 bits are
-// strings, as protobuf's JSON has it.
+// Response types of the JSON gateway. As in protobuf's JSON mapping, zero and empty fields are omitted, and 64-bit
+// integers are strings.
 
 export interface Traffic { reads?: number, writes?: number }
 
@@ -47,7 +47,7 @@ export interface BackupReport {
   also_included?: BackupReport
 }
 
-/** Work is sums since the member was started; members of older releases do not tell them. */
+/** Work holds cumulative counters since the member started. Members of older releases do not report it. */
 export interface Work {
   at_micros?: string
   requests?: string
@@ -154,7 +154,7 @@ export interface Shard {
   explanation?: string
 }
 
-/** Member is one of etcd's list of members. */
+/** Member is an entry in etcd's member list. */
 export interface Member { ID: string, name?: string, peerURLs?: string[], clientURLs?: string[], isLearner?: boolean }
 
 export interface Header { revision?: string, member_id?: string, cluster_id?: string }
@@ -196,18 +196,18 @@ export interface Space {
 
 export interface HeatRow { start?: string, end?: string, shard?: string, border?: boolean }
 
-/** Heat is a picture: rows are ranges of keys, columns time, the oldest first. */
+/** Heat is a heat map. Rows are key ranges, and columns are time intervals, oldest first. */
 export interface Heat {
   rows?: HeatRow[]
   columns?: { reads?: number[], writes?: number[] }[]
   column_seconds?: number
   observed_seconds?: string
   silent?: Silent[]
-  /** clients are named if they are asked for; members of older releases do not know any. */
+  /** clients is set only if the request asks for it. Members of older releases report no clients. */
   clients?: { address?: string, user?: string, traffic?: Traffic }[]
 }
 
-/** PaceLines have a number for each column; requests are -1 where nobody counted. */
+/** PaceLines holds one value per column in each series. requests is -1 for a column without data. */
 export interface PaceLines { requests?: number[], writes?: number[], failed?: number[], median_micros?: number[], p99_micros?: number[] }
 
 export interface PaceMember { member_id: string, name?: string, lines?: PaceLines }
@@ -259,7 +259,7 @@ export interface WatchState {
 
 export interface LeaseState { id?: string, ttl_seconds?: string, left_seconds?: number, keys?: string[], key_count?: string }
 
-/** TenantLimits has none of those that are no limit. */
+/** TenantLimits omits the fields that are unlimited. */
 export interface TenantLimits { bytes?: string, requests?: string, writes?: string, traffic?: string, connections?: string, watches?: string, shards?: string }
 
 export interface Tenant {

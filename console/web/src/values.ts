@@ -1,4 +1,4 @@
-// What a value may be shown as. Showing never changes it: numbers keep their digits.
+// Display formats for values. Formatting never alters the data: numbers keep all their digits.
 import { stringify } from 'yaml'
 import { decode, type Bytes } from './bytes.ts'
 import { understood } from './kubernetes.ts'
@@ -7,13 +7,13 @@ export type Format = 'text' | 'json' | 'yaml' | 'hex'
 
 export const formatNames: Record<Format, string> = { text: 'Text', json: 'JSON', yaml: 'YAML', hex: 'Hex' }
 
-/** Shown is a value in the forms that it can be shown in, the most telling first. */
+/** Shown lists the formats in which a value can be displayed, most readable first, and renders each of them. */
 export interface Shown {
   formats: Format[]
   as: (format: Format) => string
 }
 
-/** control matches what is no text, although it is UTF-8. */
+/** control matches control characters, which mark a value as binary even if it is valid UTF-8. */
 const control = /[\0-\x08\x0e-\x1f\x7f]/
 
 export function shown(value: Bytes): Shown {
@@ -47,7 +47,7 @@ function yaml(value: unknown): string {
   return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false })
 }
 
-/** written is JSON in which large numbers have all their digits. */
+/** written serializes a value as JSON, keeping all digits of bigints. */
 function written(value: unknown): string {
   if (typeof value === 'bigint') return value.toString()
   if (Array.isArray(value)) return `[${value.map(written).join(',')}]`
@@ -55,7 +55,7 @@ function written(value: unknown): string {
   return `{${Object.entries(value).map(([name, one]) => `${JSON.stringify(name)}:${written(one)}`).join(',')}}`
 }
 
-/** plain is a value in its most telling form. */
+/** plain renders a value in its most readable format. */
 export function plain(value: Bytes): string {
   const forms = shown(value)
   return forms.as(forms.formats[0] as Format)
@@ -63,7 +63,10 @@ export function plain(value: Bytes): string {
 
 type Reviver = (this: unknown, key: string, value: unknown, context?: { source?: string }) => unknown
 
-/** parse answers what is JSON. Where the browser tells their digits, large numbers keep them. */
+/**
+ * parse parses JSON, or returns undefined if it is invalid. Large integers become bigints if the browser
+ * passes their source text to the reviver.
+ */
 export function parse(text: string): { value: unknown } | undefined {
   const whole: Reviver = (_, value, context) =>
     typeof value === 'number' && !Number.isSafeInteger(value) && context?.source && /^-?\d+$/.test(context.source) ? BigInt(context.source) : value
@@ -74,7 +77,7 @@ export function parse(text: string): { value: unknown } | undefined {
   }
 }
 
-/** indent lays JSON out in lines and leaves every string and number as it is. */
+/** indent pretty-prints JSON without changing any string or number. */
 export function indent(text: string): string {
   const tokens = text.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g) ?? []
   let out = '', depth = 0
@@ -106,7 +109,7 @@ export function indent(text: string): string {
   return out
 }
 
-/** dump writes bytes as hexdump -C does. */
+/** dump formats bytes like hexdump -C. */
 export function dump(value: Bytes): string {
   const lines: string[] = []
   for (let at = 0; at < value.length; at += 16) {
@@ -118,7 +121,7 @@ export function dump(value: Bytes): string {
   return lines.join('\n')
 }
 
-/** fromHex reads pairs of digits, with blanks between them. */
+/** fromHex parses pairs of hexadecimal digits, ignoring whitespace. */
 export function fromHex(text: string): Bytes {
   const digits = text.replace(/\s+/g, '')
   if (!/^(?:[0-9a-fA-F]{2})*$/.test(digits)) throw new Error('Enter pairs of hexadecimal digits (0 to f).')

@@ -4,7 +4,7 @@ import { after, compare, encode, equal, fromBase64, next, printable, quote, read
 
 const bytes = (...all: number[]): Bytes => new Uint8Array(all)
 
-test('keys are shown as kvctl shows them, and read back', () => {
+test('keys are formatted as in kvctl and can be parsed back', () => {
   for (const [key, shown] of [
     [encode('/registry/pods/a b'), '/registry/pods/a b'],
     [encode('ключ-é'), 'ключ-é'],
@@ -26,14 +26,14 @@ test('keys are shown as kvctl shows them, and read back', () => {
   }
 })
 
-test('what is no Go string is refused', () => {
+test('invalid Go string literals are rejected', () => {
   for (const text of ['"', '"a', '"a"b', '"\\"', '"\\x1"', '"\\xzz"', '"\\q"', '"\\ud800"', '"\\U00110000"', '"a\nb"']) {
     assert.throws(() => read(text), /Go string/, text)
   }
   assert.deepEqual(read('"\\101\\u00e9"'), encode('Aé'))
 })
 
-test('the end of a prefix', () => {
+test('after returns the range end of a prefix, and next returns the following key', () => {
   assert.deepEqual(after(encode('a/')), encode('a0'))
   assert.deepEqual(after(bytes(0x61, 0xff, 0xff)), encode('b'))
   assert.deepEqual(after(bytes(0xff)), bytes(0))
@@ -52,7 +52,7 @@ test('large values survive base64', () => {
   assert.deepEqual(fromBase64(toBase64(large)), large)
 })
 
-test('text of others cannot turn what stands beside it', () => {
+test('printable escapes characters that would reorder or break the surrounding text', () => {
   assert.equal(printable('m1\u202e\n'), 'm1\\u202e\\n')
   assert.equal(printable('plain "text"'), 'plain "text"')
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { count, id, many, rate, size, span } from '../src/format.ts'
 
-test('numbers for people', () => {
+test('counts, rates, sizes, durations and IDs are formatted for display', () => {
   assert.equal(count('1234567'), '1,234,567')
   assert.equal(many(1, 'key'), '1 key')
   assert.equal(many(2000, 'key'), '2,000 keys')

@@ -6,7 +6,7 @@ import { isKubernetes, read, type Schema } from '../src/kubernetes.ts'
 
 const schema = JSON.parse(readFileSync('public/kubernetes.json', 'utf8')) as Schema
 
-/** message writes fields as protobuf does; all numbers here are small. */
+/** message encodes fields as a protobuf message. It supports only small numbers. */
 function message(...fields: [number: number, value: number | string | Bytes][]): Bytes {
   return new Uint8Array(fields.flatMap(([number, value]) => {
     if (typeof value === 'number') return [...varint(number << 3), ...varint(value)]
@@ -23,7 +23,7 @@ function stored(apiVersion: string, kind: string, raw: Bytes): Bytes {
   return new Uint8Array([...encode('k8s\0'), ...message([1, message([1, apiVersion], [2, kind])], [2, raw], [3, ''], [4, ''])])
 }
 
-test('objects of Kubernetes are read from their protobuf', () => {
+test('Kubernetes objects are decoded from protobuf', () => {
   const meta = message([1, 'web'], [2, ''], [3, 'default'], [7, 0], [8, message([1, 1700000000])], [11, message([1, 'app'], [2, 'web'])])
   const port = message([1, 'http'], [3, 80], [4, message([1, 1], [3, 'http'])])
   const service = stored('v1', 'Service', message([1, meta], [2, message([1, port], [2, message([1, 'app'], [2, 'web'])], [99, 'later'])]))
@@ -35,7 +35,7 @@ test('objects of Kubernetes are read from their protobuf', () => {
   })
 })
 
-test('what is damaged or unknown is not read', () => {
+test('corrupt objects and unknown kinds are not decoded', () => {
   assert.equal(read(schema, stored('example.com/v1', 'Thing', message([1, 'x']))), undefined)
   assert.equal(read(schema, stored('', 'constructor', message())), undefined)
   const whole = stored('v1', 'ConfigMap', message([1, message([1, 'web'])]))

@@ -10,7 +10,7 @@ const member = (id: string, seconds: number, requests: number, fast: number, cpu
   } },
 })
 
-test('rates and durations are those between two reports', () => {
+test('rates and latencies are computed from the difference between two reports', () => {
   const found = load([member('1', 10, 1000, 1000, 1), member('2', 5, 0, 0)], [member('1', 20, 2000, 1500, 3), member('2', 15, 1000, 500)])
   assert.ok(found)
   assert.equal(found.requests, 200)
@@ -20,7 +20,7 @@ test('rates and durations are those between two reports', () => {
   assert.equal(found.slow && Math.round(found.slow), 198)
 })
 
-test('a member that was started again, is new or older, counts for nothing', () => {
+test('a member that restarted, is new or runs an older release is ignored', () => {
   assert.equal(load([member('1', 10, 1000, 1000)], [member('1', 1, 5, 5)]), undefined)
   assert.equal(load([], [member('1', 1, 5, 5)]), undefined)
   assert.equal(load([{ member_id: '1' }], [{ member_id: '1', report: {} }]), undefined)

@@ -13,7 +13,7 @@ const roles: Role[] = [
   { name: 'tail', permissions: [{ key: toBase64(encode('a0')), range_end: 'AA==' }] },
 ]
 
-test('roles permit what is in their permissions, together', () => {
+test('the permissions of several roles are combined', () => {
   assert.deepEqual(permits(roles, 'READ', key('a/b')), ['reader'])
   assert.equal(permits(roles, 'WRITE', key('a/b')), undefined)
   assert.deepEqual(permits(roles, 'WRITE', key('a/x')), ['writer'])
@@ -25,7 +25,7 @@ test('roles permit what is in their permissions, together', () => {
   assert.equal(permits([], 'READ', key('a')), undefined)
 })
 
-test('permissions in words', () => {
+test('words describes the keys that a permission covers', () => {
   assert.equal(words(below('a/')), 'keys that begin with a/')
   assert.equal(words({ key: toBase64(encode('one')) }), 'one')
   assert.equal(words({ key: 'AA==', range_end: 'AA==' }), 'all keys')

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { encode, type Bytes } from '../src/bytes.ts'
 import { dump, fromHex, indent, shown, toHex } from '../src/values.ts'
 
-test('the forms of a value', () => {
+test('the available formats depend on the content of a value', () => {
   const formats = (value: string | Bytes) => shown(typeof value === 'string' ? encode(value) : value).formats
   assert.deepEqual(formats('{"a":1}'), ['json', 'yaml', 'text', 'hex'])
   assert.deepEqual(formats('{"a":'), ['text', 'hex'])
@@ -12,12 +12,12 @@ test('the forms of a value', () => {
   assert.deepEqual(formats(new Uint8Array([0xff])), ['hex'])
 })
 
-test('JSON is laid out without a change', () => {
+test('indent pretty-prints JSON without changing strings or numbers', () => {
   assert.equal(indent('{"n":12345678901234567890,"r":1.50,"e":{},"l":[ 1, "a,\\"{}"],"x":[]}'),
     '{\n  "n": 12345678901234567890,\n  "r": 1.50,\n  "e": {},\n  "l": [\n    1,\n    "a,\\"{}"\n  ],\n  "x": []\n}')
 })
 
-test('hex', () => {
+test('hex encoding round-trips, rejects odd lengths, and dumps like hexdump', () => {
   const value = new Uint8Array(40).map((_, i) => i * 6)
   assert.deepEqual(fromHex(toHex(value)), value)
   assert.throws(() => fromHex('abc'), /pairs/)

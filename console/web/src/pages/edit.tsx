@@ -1,4 +1,4 @@
-// Writing a value: what was read is compared, so that nobody's change is lost.
+// Dialogs that edit and create keys. Writes compare the mod revision, so concurrent changes are not overwritten.
 import { useMemo, useState } from 'preact/hooks'
 import { explain } from '../api.ts'
 import { decode, encode, equal, read, show, type Bytes } from '../bytes.ts'
@@ -9,12 +9,12 @@ import { Dialog, Field, Notice } from '../parts.tsx'
 import { Changed, get, grant, put, type Entry } from '../store.ts'
 import { fromHex, indent, parse, plain, toHex } from '../values.ts'
 
-/** Form is how a value is written in a field for text, and read again without a loss. */
+/** Form converts a value to the text of a textarea and back without loss. */
 interface Form { name: 'text' | 'hex', write: (value: Bytes) => string, read: (text: string) => Bytes }
 
 const hex: Form = { name: 'hex', write: toHex, read: fromHex }
 
-/** formOf finds a form that a field gives back as it was: fields know one kind of line end. */
+/** formOf picks a form that survives a round trip through a textarea, which normalizes line endings to LF. */
 function formOf(value: Bytes): Form {
   const text = decode(value)
   if (text === undefined || text.includes('\0')) return hex
@@ -26,15 +26,18 @@ function formOf(value: Bytes): Form {
   }
 }
 
-/** readable lays both values out as they are shown, unless only their layout differs. */
+/**
+ * readable formats both values for the diff. If they differ only in formatting, it returns the editor's text
+ * instead.
+ */
 function readable(from: Bytes, to: Bytes, form: Form): { from: string, to: string } {
   const laidOut = { from: plain(from), to: plain(to) }
   return laidOut.from === laidOut.to ? { from: form.write(from), to: form.write(to) } : laidOut
 }
 
-/** Edit changes a value, after a look at the difference. */
+/** Edit is the dialog for editing a value. It shows a diff before it writes. */
 export function Edit({ entry, close }: { entry: Entry, close: () => void }) {
-  // The key may change while somebody writes: they go on from what they have read.
+  // The key may change while the user edits, so keep the version that the edit is based on.
   const [base, setBase] = useState(entry)
   const form = useMemo(() => formOf(entry.value), [])
   const [text, setText] = useState(() => form.write(entry.value))

@@ -22,7 +22,7 @@ export function Heat({ query }: { query: URLSearchParams }) {
       start: toBase64(read(from)), end: toBase64(read(to)), seconds, columns: Math.min(120, seconds / 60), rows: 96,
     }, signal)
     const picture = await look(wanted ?? 3600)
-    // Of members that run for some minutes an hour would be nearly empty.
+    // If the members have recorded at most 10 minutes, a one-hour map would be nearly empty.
     return wanted === undefined && Number(picture.observed_seconds ?? 0) <= 600 ? look(600) : picture
   }, 15_000, [wanted, from, to])
   const seconds = wanted ?? Math.round((polled.data?.column_seconds ?? 60) * (polled.data?.columns?.length ?? 60))
@@ -45,14 +45,14 @@ export function Heat({ query }: { query: URLSearchParams }) {
   )
 }
 
-/** values are the requests a second of each cell, column by column. */
+/** values returns the requests per second of each cell, indexed by column and then by row. */
 function values(columns: NonNullable<Picture['columns']>, rows: number, what: What): number[][] {
   return columns.map(column => Array.from({ length: rows }, (_, i) => (what === 'writes' ? 0 : column.reads?.[i] ?? 0) + (what === 'reads' ? 0 : column.writes?.[i] ?? 0)))
 }
 
 interface Cell { column: number, row: number }
 
-/** Spot is what somebody chose: keys, and a moment. It stays while the picture goes on. */
+/** Spot is the selected key range and time interval. The selection persists when the heat map refreshes. */
 interface Spot { row: HeatRow, from: Date, seconds: number }
 
 function Shown({ picture, what, at, zoom }: { picture: Picture, what: What, at: Date, zoom: (row: HeatRow) => string }) {
@@ -107,13 +107,13 @@ function Shown({ picture, what, at, zoom }: { picture: Picture, what: What, at: 
   )
 }
 
-/** overlap tells whether two ranges have keys in common. */
+/** overlap reports whether two key ranges overlap. */
 function overlap(a: HeatRow, b: HeatRow): boolean {
   const before = (one: HeatRow, other: HeatRow) => !one.end || compare(fromBase64(other.start), fromBase64(one.end)) < 0
   return before(a, b) && before(b, a)
 }
 
-/** common is what the keys of a range begin with, as far as its ends tell. */
+/** common returns the common prefix of a range's start and end keys. */
 function common(row: HeatRow): string {
   const start = fromBase64(row.start), end = fromBase64(row.end)
   let same = 0
@@ -121,7 +121,7 @@ function common(row: HeatRow): string {
   return same > 0 ? show(start.slice(0, same)) : ''
 }
 
-/** Askers names who asked for the keys at the time. */
+/** Askers lists the clients that accessed the selected keys in the selected interval. */
 function Askers({ spot }: { spot: Spot }) {
   const { row, from, seconds } = spot
   const polled = usePoll(signal => call<Picture>('shardadmin/heat', {
@@ -149,7 +149,7 @@ function Askers({ spot }: { spot: Spot }) {
   )
 }
 
-/** halves finds the key of a shard behind which about half of its requests are, and says so. */
+/** halves suggests the split key that divides a shard's requests most evenly, with an explanation for the user. */
 function halves(picture: Picture, shard: string): { at: string, why: string | undefined } {
   const rows = (picture.rows ?? []).map((row, i) => ({ row, requests: (picture.columns ?? []).reduce((sum, column) => sum + (column.reads?.[i] ?? 0) + (column.writes?.[i] ?? 0), 0) }))
     .filter(one => one.row.shard === shard)
@@ -168,7 +168,7 @@ function range(row: HeatRow): string {
   return `${bound(row.start, false, 'start')} – ${bound(row.end, false, 'end')}`
 }
 
-/** Labels name the keys at the left edge; on a phone they lie on the picture. */
+/** Labels shows the row labels to the left of the heat map. On a phone, they overlay the map. */
 function Labels({ rows, cells }: { rows: HeatRow[], cells: number[][] }) {
   const phone = usePhone()
   const shown = useMemo(() => {
@@ -186,7 +186,7 @@ function Labels({ rows, cells }: { rows: HeatRow[], cells: number[][] }) {
 
 type Colour = readonly [number, number, number]
 
-/** From nothing to the most, on a light page and on a dark one. */
+/** Color scales from zero to the maximum, for the light and dark themes. */
 const scales: Record<'light' | 'dark', readonly Colour[]> = {
   light: [[246, 247, 249], [253, 216, 150], [240, 120, 70], [150, 25, 70]],
   dark: [[24, 27, 33], [92, 38, 100], [214, 82, 70], [255, 214, 120]],
@@ -199,7 +199,7 @@ function colour(scale: readonly Colour[], share: number): Colour {
   return [0, 1, 2].map(i => (low[i] as number) + part * ((high[i] as number) - (low[i] as number))) as unknown as Colour
 }
 
-/** dark tells how the page looks at the moment, whoever decided that. */
+/** dark reports whether the page is currently dark, whether through the selected theme or the system setting. */
 function dark(): boolean {
   const back = getComputedStyle(document.body).backgroundColor.match(/\d+/g)?.map(Number) ?? [255]
   return (back[0] ?? 255) < 128
@@ -229,13 +229,13 @@ function Canvas({ rows, cells, most, cell, marked, moment, look, choose }: {
         }
       }
       context.fillStyle = dark() ? 'rgb(255 255 255 / .35)' : 'rgb(20 30 50 / .35)'
-      // Where nearly every row has a border, lines would hide the picture.
+      // If over a third of the rows start a shard, draw short ticks, because full lines would obscure the map.
       const length = rows.filter(row => row.border).length > rows.length / 3 ? 6 * zoom : wide
       rows.forEach((row, y) => { if (row.border && y > 0) context.fillRect(0, Math.round(y * high / height), length, Math.max(1, Math.round(zoom))) })
       context.strokeStyle = dark() ? '#fff' : '#14161a'
       context.lineWidth = 1.5 * zoom
       if (marked.length > 0) {
-        // A thin frame for the keys, a thick one for the moment.
+        // Outline the selected keys with a thin line, and the selected time with a thick line.
         const top = Math.min(...marked) * high / height, tall = marked.length * high / height
         context.lineWidth = 0.75 * zoom
         context.strokeRect(0, top, wide, tall)

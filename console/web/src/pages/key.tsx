@@ -1,4 +1,4 @@
-// One key: its value, what it was before, and what can be done with it.
+// The details panel for a key: its value, history and actions.
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { explain } from '../api.ts'
 import { show, type Bytes } from '../bytes.ts'
@@ -16,7 +16,7 @@ import { Edit } from './edit.tsx'
 export function About({ name, revision, back, changed }: { name: Bytes, revision: string, back: string, changed: () => void }) {
   const polled = usePoll(signal => get(name, revision, signal), revision === '0' ? 5000 : 0)
   const title = <Key text={show(name)} />
-  // What was deleted while it was looked at stays here, with what has come of it.
+  // If the key is deleted while the panel is open, keep showing its last value and the action's result.
   const last = useRef<Entry | undefined>(undefined)
   if (!polled.data) {
     return (
@@ -94,7 +94,7 @@ function Lease({ lease }: { lease: string }) {
   )
 }
 
-/** first is how much of a text is laid out before somebody asks for all of it. */
+/** first is the number of characters that are shown until the user clicks "Show all". */
 const first = 200_000
 
 export function Value({ value }: { value: Bytes }) {
@@ -116,7 +116,7 @@ export function Value({ value }: { value: Bytes }) {
   )
 }
 
-/** Past lists the versions of a key, each with who made it and what it changed. It looks anew when newest changes. */
+/** Past lists a key's versions, each with its writer and its diff. It reloads when `newest` changes. */
 function Past({ name, newest, changed }: { name: Bytes, newest: string, changed: () => void }) {
   const [listed, setListed] = useState<{ of: string, all: Version[], next: string | undefined }>()
   const [asked, setAsked] = useState(1)
@@ -167,7 +167,7 @@ function Past({ name, newest, changed }: { name: Bytes, newest: string, changed:
   )
 }
 
-/** Restore puts an old value back, over what the key is at the moment. */
+/** Restore is the dialog that overwrites a key's current value with an old one. */
 function Restore({ entry, close }: { entry: Entry, close: () => void }) {
   const polled = usePoll(signal => get(entry.key, '0', signal), 0)
   const current = polled.data?.entry

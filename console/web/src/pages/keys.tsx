@@ -11,12 +11,12 @@ import { About } from './key.tsx'
 import { Create } from './edit.tsx'
 import { Undo } from './undo.tsx'
 
-/** flat separates nothing, so that all keys are listed one by one. */
+/** flat is a separator that is not expected in any key, so that keys are listed without grouping. */
 const flat = encode('\0kvd console: no separator\0')
 
 interface Place { prefix: Bytes, separator: string, revision: string }
 
-/** text reads a key of the address bar; what nobody wrote is no key. */
+/** text parses a key from the URL. A missing parameter is the empty key, and invalid quoting is taken literally. */
 function text(from: string | null): Bytes {
   try {
     return read(from ?? '')
@@ -67,7 +67,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
   )
 }
 
-/** Path is the prefix, to be changed by hand or cut at one of its parts. */
+/** Path shows the prefix as an editable field and as breadcrumbs. */
 function Path({ place, remove }: { place: Place, remove: () => void }) {
   const current = place.prefix.length ? show(place.prefix) : ''
   const [typed, setTyped] = useState(current)
@@ -99,7 +99,7 @@ function Path({ place, remove }: { place: Place, remove: () => void }) {
   )
 }
 
-/** cut finds the prefixes above a prefix. A separator at the beginning of a part does not end it. */
+/** cut splits a prefix into breadcrumb segments. A separator at the start of a segment does not end the segment. */
 function cut(prefix: Bytes, separator: string): { name: string, prefix: Bytes }[] {
   const by = encode(separator)
   const parts: { name: string, prefix: Bytes }[] = []
@@ -121,7 +121,7 @@ function join(prefix: Bytes, rest: Bytes): Bytes {
   return key
 }
 
-/** tail is what of a prefix belongs to the names below it: all behind its last separator. */
+/** tail returns the part of a prefix after its last separator, which is shown as part of the children's names. */
 function tail(prefix: Bytes, separator: string): Bytes {
   const by = encode(separator)
   for (let at = prefix.length - by.length; at >= 0 && by.length > 0; at--) {
@@ -132,7 +132,7 @@ function tail(prefix: Bytes, separator: string): Bytes {
 
 interface Listed { nodes: TreeNode[], revision: string, next: string, gaps: NonNullable<Tree['gaps']> }
 
-/** Listing reads the children of a prefix page by page, all at the revision of the first. */
+/** Listing loads the children of a prefix page by page, all at the revision of the first page. */
 function Listing({ place, chosen }: { place: Place, chosen: Bytes | undefined }) {
   const [listed, setListed] = useState<Listed>({ nodes: [], revision: place.revision, next: '', gaps: [] })
   const [state, setState] = useState<'asking' | 'resting'>('asking')
@@ -147,7 +147,7 @@ function Listing({ place, chosen }: { place: Place, chosen: Bytes | undefined })
         nodes: old.nodes.concat(page.nodes ?? []), revision: page.revision ?? old.revision, next: page.next ?? '',
         gaps: old.gaps.concat(page.gaps ?? []),
       }))
-      // A page may be empty and be followed by others.
+      // An empty page may be followed by more pages.
       if (page.nodes?.length || !page.next) setState('resting')
       setError(undefined)
     }, (failure: unknown) => {
@@ -198,7 +198,7 @@ function Node({ node, place, chosen }: { node: TreeNode, place: Place, chosen: B
   const whole = join(tail(place.prefix, place.separator), name)
   const title = whole.length ? show(whole) : '(this key)'
   const current = node.key === true && chosen !== undefined && equal(path, chosen)
-  // What is a key and has longer keys below it leads to both.
+  // A node that is both a key and a prefix of other keys links to both.
   const into = where({ ...place, prefix: path })
   const target = node.key ? where(place, path) : into
   const keys = node.children ? `${count(node.keys)}${node.at_least ? '+' : ''}` : ''
@@ -215,7 +215,7 @@ function Node({ node, place, chosen }: { node: TreeNode, place: Place, chosen: B
   )
 }
 
-/** RemoveAll deletes all keys with a prefix, once their number was seen. */
+/** RemoveAll is the dialog that deletes all keys with a prefix. It shows their count first. */
 function RemoveAll({ prefix, close }: { prefix: Bytes, close: () => void }) {
   const [number, setNumber] = useState<number>()
   const [error, setError] = useState<unknown>()

@@ -13,7 +13,7 @@ import { DiskRoom, MemberState, mayStop, tightest, Trouble, version } from './ov
 interface Both { status: Status, list: Member[] }
 
 async function look(signal: AbortSignal): Promise<Both> {
-  // The list is asked for at this member alone, which answers also without a majority.
+  // A serializable member list is served locally, so it works without quorum.
   const [status, members] = await Promise.all([
     call<Status>('shardadmin/status', {}, signal),
     call<{ members?: Member[] }>('cluster/member/list', { linearizable: false }, signal),
@@ -27,7 +27,7 @@ export function Members({ query }: { query: URLSearchParams }) {
   const polled = usePoll(look, 5000)
   const [adding, setAdding] = useState(false)
   const chosen = query.get('id')
-  // Who was removed while it was looked at stays on the page, with what has come of it.
+  // If the selected member is removed, keep showing its panel and the action's result.
   const last = useRef<MemberStatus | undefined>(undefined)
   return (
     <>
@@ -87,10 +87,10 @@ function Row({ member, work, status, chosen }: { member: MemberStatus, work: Loa
   )
 }
 
-/** most is up to how many members all pairs fit on a page. */
+/** most is the largest number of members for which the round-trip table fits on the page. */
 const most = 15
 
-/** RoundTrips shows how long a message and its answer take between all pairs. */
+/** RoundTrips shows the round-trip time between each pair of members. */
 function RoundTrips({ members }: { members: MemberStatus[] }) {
   if (members.length < 2 || members.length > most || !members.some(one => one.report?.round_trips)) return null
   return (
@@ -218,7 +218,7 @@ function Addresses({ member, name, urls, close }: { member: MemberStatus, name: 
   )
 }
 
-/** Add writes the command line for a process that joins by itself. */
+/** Add is the dialog that builds the command line for a new member, which then joins automatically. */
 function Add({ both, close }: { both: Both, close: () => void }) {
   const peers = both.list.flatMap(one => one.peerURLs ?? [])
   const scheme = peers[0]?.startsWith('https:') ? 'https' : 'http'

@@ -117,7 +117,7 @@ function Tile({ name, value, note, tone = 'plain', title }: { name: string, valu
   return <div class={'tile ' + tone} title={title}><dt>{name}</dt><dd><b>{value}</b><small>{note}</small></dd></div>
 }
 
-/** tightest is the disk that fills up first. */
+/** tightest returns the disk with the smallest fraction of free space. */
 export function tightest(disks: readonly Disk[] | undefined): Disk | undefined {
   const share = (disk: Disk) => Number(disk.free ?? 0) / Math.max(1, Number(disk.total ?? 0))
   return (disks ?? []).filter(disk => Number(disk.total) > 0).sort((a, b) => share(a) - share(b))[0]
@@ -130,7 +130,7 @@ function Room({ members }: { members: readonly MemberStatus[] }) {
   return <Tile name="Free disk space" tone={close ? 'warn' : 'plain'} value={size(disk.free)} note="on the fullest disk" />
 }
 
-/** Size is what bounds a tenant, which is not told of disks. */
+/** Size shows a tenant's size and quota. It replaces the disk tile, because tenants get no disk information. */
 function Size({ members }: { members: readonly MemberStatus[] }) {
   const reports = members.flatMap(member => member.report ?? [])
   if (reports.length === 0) return <Tile name="Size" value="?" note="no data" />
@@ -140,7 +140,7 @@ function Size({ members }: { members: readonly MemberStatus[] }) {
   return <Tile name="Size" tone={used >= quota ? 'bad' : used > 0.85 * quota ? 'warn' : 'plain'} value={size(used)} note={`quota: ${size(quota)}`} />
 }
 
-/** Trouble says what is wrong and what to do; here is the page that it is shown on. */
+/** Trouble shows a problem and the advice for it. `here` is the page that it is shown on. */
 export function Trouble({ problem, here }: { problem: Problem, here?: 'members' }) {
   const kind = problem.kind ?? ''
   const page = kind.includes('SHARD') || kind === 'UNDER_REPLICATED' || kind === 'NOTHING_TO_SPARE' || kind === 'REPLICAS_DAMAGED' ? 'shards' : 'members'
@@ -180,7 +180,7 @@ function Row({ member, status }: { member: MemberStatus, status: Status }) {
 
 /** mayStop reports whether a member is safe to stop. */
 export function mayStop(status: Status, member: MemberStatus): string {
-  if (!status.groups) return '?' // an older member answers
+  if (!status.groups) return '?' // an older member responded
   if (!member.up) return 'already down'
   return member.stop_costs ? 'no: writes would block' : 'yes'
 }

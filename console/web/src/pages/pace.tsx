@@ -1,4 +1,4 @@
-// Requests, their durations and errors over time, of the cluster and of the member that is unlike the others.
+// Charts of request rate, latency and errors over time, for the cluster and for the selected or outlier member.
 import { useState } from 'preact/hooks'
 import { call } from '../api.ts'
 import { brief, rate, spans } from '../format.ts'
@@ -11,12 +11,12 @@ import type { Pace as Answer, PaceLines } from '../types.ts'
 
 const columns = 60
 
-/** A new cluster has a chart of ten steps at least. */
+/** fewest is the minimum number of columns in a chart, even for a new cluster. */
 const fewest = 10
 
 interface Line { name: string, kind: 'main' | 'second' | 'bad' | 'member', values: readonly (number | undefined)[] }
 
-/** Pace is left out where nobody has counted: it is an extra. */
+/** Pace shows the charts. They are optional, so it renders nothing if the data cannot be loaded. */
 export function Pace() {
   const [seconds, setSeconds] = useState(3600)
   const polled = usePoll(signal => call<Answer>('shardadmin/pace', { seconds, columns }, signal), 15_000, [seconds])
@@ -33,7 +33,7 @@ export function Pace() {
   const time = (column: number) => columnStart(column, length, data?.column_seconds ?? 60, when)
     .toLocaleString([], seconds > 86400 ? { weekday: 'short', hour: '2-digit', minute: '2-digit' } : { hour: '2-digit', minute: '2-digit' })
   const of = (lines: PaceLines | undefined, what: keyof PaceLines, still = false) => (lines?.[what] ?? []).slice(first).map((n, i) =>
-    // There is no duration where there were no requests.
+    // Latency is undefined for a column without requests.
     (lines?.requests?.[first + i] ?? -1) < 0 || (still && n === 0) ? undefined : n)
   const also = (what: keyof PaceLines, still = false, word = ''): Line[] =>
     member ? [{ name: memberName(member.name, member.member_id) + word, kind: 'member', values: of(member.lines, what, still) }] : []
@@ -89,7 +89,7 @@ export function Pace() {
   )
 }
 
-/** told is for who hears the lines instead of seeing them. */
+/** told describes a column's values for screen readers. */
 function told(lines: PaceLines | undefined, at: number): string {
   const requests = lines?.requests?.[at] ?? -1
   if (requests < 0) return 'no data'
@@ -105,7 +105,7 @@ function Says({ other: { member, what, has, most } }: { other: Unlike }) {
   }
 }
 
-/** Chart draws lines; what they say at the moment that is looked at stands above, or else what they say now. */
+/** Chart draws a line chart. Its caption shows the values at the cursor, or the latest values without a cursor. */
 function Chart({ title, lines, write, least, length, at, look, leave, times }: {
   title: string, lines: readonly Line[], write: (n: number | undefined) => string, least: number
   length: number, at: number | undefined, look: (event: MouseEvent) => void, leave: () => void, times: readonly string[]

@@ -1,4 +1,4 @@
-// Who uses the cluster, and how it feels to them.
+// The Requests page: slow requests, busiest clients and users, watches, leases and rate limits.
 import { useState } from 'preact/hooks'
 import { call } from '../api.ts'
 import { after, equal, fromBase64, printable, show } from '../bytes.ts'
@@ -34,7 +34,7 @@ function useRequests() {
   return usePoll(signal => call<Answer>('shardadmin/requests', { limit: 50 }, signal), 5000)
 }
 
-/** keysOf writes which keys a request or a watch is for. */
+/** keysOf formats the key range of a request or watch. */
 function keysOf(key: string | undefined, end: string | undefined): string {
   const from = fromBase64(key)
   if (!end) return from.length ? show(from) : ''
@@ -50,7 +50,7 @@ const parts: Record<string, string> = {
   OPERATION: 'cluster operation',
 }
 
-/** largeAnswer is how many bytes explain why an answer took long. */
+/** largeAnswer is the response size, in bytes, from which the size is shown as a likely cause of the latency. */
 const largeAnswer = 256 << 10
 
 function Slowest() {

@@ -7,7 +7,11 @@ import { Answered, Badge, Doing, Field, Heading } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Setting } from '../types.ts'
 
-/** changeable: a tenant has a replica on each seat, and leaves to its hosts what it takes of them. */
+/**
+ * changeable reports whether the user can change a setting. In a tenant, replicas and repair are fixed,
+ * because each tenant member has a replica. Except for history-seconds, the other settings use the hosts'
+ * resources, so only the host cluster's operator can change them, through kvctl.
+ */
 function changeable({ name }: Setting): boolean {
   return !inTenant() || name === 'history-seconds' || (byKvctl() && name !== 'replicas' && name !== 'repair')
 }

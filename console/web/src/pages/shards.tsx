@@ -10,13 +10,13 @@ import type { Member, MemberStatus, Shard } from '../types.ts'
 
 interface Both { shard: Shard, members: MemberStatus[] }
 
-/** Listed are the shards around those in sight. */
+/** Listed is the loaded page of shards around the visible rows. */
 interface Listed { shards: Shard[], offset: number, total: number }
 
 const orders = { KEY: 'By key', BUSIEST: 'Busiest first', LARGEST: 'Largest first', TROUBLED: 'Unhealthy first' } as const
 type Order = keyof typeof orders
 
-/** page is how many shards are asked for at a time, and step how far a page may begin from another. */
+/** page is the number of shards per request. Page offsets are multiples of step. */
 const page = 150
 const step = 50
 
@@ -24,11 +24,11 @@ interface Wish { find: string, order: Order, offset: number }
 
 async function list({ find, order, offset }: Wish, signal: AbortSignal): Promise<Listed> {
   const { shards = [], total } = await call<{ shards?: Shard[], total?: number }>('shardadmin/list', { find: toBase64(typed(find)), order, offset, limit: page }, signal)
-  // A member of an older release answers all of them.
+  // A member of an older release ignores the limit and returns all shards.
   return shards.length > page ? { shards, offset: 0, total: shards.length } : { shards, offset, total: total ?? 0 }
 }
 
-/** typed is what somebody looks for; what is half written is no Go string yet. */
+/** typed parses the search text. An incomplete Go string literal is taken as plain text. */
 function typed(text: string): Bytes {
   try {
     return read(text.trim())
@@ -44,7 +44,7 @@ export function Shards({ query }: { query: URLSearchParams }) {
   const wish = useRef<Wish>({ find, order, offset: 0 })
   const polled = usePoll(signal => list(wish.current, signal), 4000)
   const chosen = query.get('id')
-  // What is shown stays until the answer to another question is there.
+  // Keep showing the current list until the response to the new query arrives.
   const want = (change: Partial<Wish>) => {
     wish.current = { ...wish.current, offset: 0, ...change }
     polled.refresh()
@@ -92,7 +92,7 @@ export function Shards({ query }: { query: URLSearchParams }) {
   )
 }
 
-/** useShard looks at one shard, with the members that could have it. */
+/** useShard polls one shard and the list of members that could hold its replicas. */
 function useShard(id: string) {
   return usePoll(async (signal): Promise<Both | undefined> => {
     const [shown, list] = await Promise.all([
@@ -100,7 +100,7 @@ function useShard(id: string) {
         if (error instanceof ApiError && error.code === codes.notFound) return undefined
         throw error
       }),
-      // The list is asked for at this member alone, which answers also without a majority.
+      // A serializable member list is served locally, so it works without quorum.
       call<{ members?: Member[] }>('cluster/member/list', { linearizable: false }, signal),
     ])
     if (!shown?.shard) return undefined
@@ -113,7 +113,7 @@ function useShard(id: string) {
   }, 4000, [id])
 }
 
-/** holds tells whether a key is in a shard. */
+/** holds reports whether a key is in a shard's range. */
 function holds(shard: Shard, key: Bytes): boolean {
   if (shard.start_internal || compare(fromBase64(shard.start), key) > 0) return false
   return shard.end_internal === true || !shard.end || compare(key, fromBase64(shard.end)) < 0
@@ -194,7 +194,7 @@ function Found({ shard, members, split, changed }: Both & { split: string, chang
 
 interface Own extends Both { close: () => void }
 
-/** Dialogs shows the one that was asked for. */
+/** Dialogs shows the dialog for the selected action. */
 function Dialogs({ deed, at, why, ...own }: Own & { deed: Deeds | undefined, at: string, why?: string | undefined }) {
   const { shard, close } = own
   switch (deed) {
@@ -214,7 +214,7 @@ function Dialogs({ deed, at, why, ...own }: Own & { deed: Deeds | undefined, at:
   }
 }
 
-/** Relief shows the shard of busy keys, and what may help: to split it, or to give it to another member. */
+/** Relief shows the shard that holds hot keys, with actions that spread its load: split, transfer and move. */
 export function Relief({ id, at, why }: { id: string, at: string, why: string | undefined }) {
   const [deed, setDeed] = useState<Deeds>()
   const polled = useShard(id)
@@ -268,9 +268,9 @@ function Split({ shard, at, why, close }: Own & { at: string, why?: string | und
   )
 }
 
-/** rightOf finds the neighbour that begins where a shard ends. */
+/** rightOf returns the neighboring shard that starts where the given shard ends. */
 async function rightOf(shard: Shard, signal: AbortSignal): Promise<Shard> {
-  // What is internal cannot be looked for, and lies behind all that can.
+  // Internal keys sort after all user keys and cannot be searched for, so list all shards in that case.
   const { shards = [] } = await call<{ shards?: Shard[] }>('shardadmin/list', shard.end_internal ? {} : { find: shard.end }, signal)
   const right = shards.find(one => (one.start ?? '') === (shard.end ?? '') && (one.start_internal ?? false) === (shard.end_internal ?? false))
   if (!right) throw new Error('The neighboring shard is being changed. Try again.')
@@ -306,7 +306,7 @@ function Choose({ label, members, value, change, others }: { label: string, memb
   )
 }
 
-/** valid is what was chosen, as long as it can be: members come and go under an open dialog. */
+/** valid returns the selected member if it is still an option. Members can change while a dialog is open. */
 function valid(wanted: string | undefined, members: readonly MemberStatus[]): string | undefined {
   return members.some(one => one.member_id === wanted) ? wanted : undefined
 }

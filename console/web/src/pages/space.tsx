@@ -6,7 +6,7 @@ import { Key, memberName } from '../names.tsx'
 import { Answered, Empty, Heading, Notice } from '../parts.tsx'
 import type { Space as Answer, SpaceUse } from '../types.ts'
 
-/** Space shows what takes the room. It is asked for once: members read many keys for it. */
+/** Space shows what uses the storage. It does not poll periodically, because the query makes members read many keys. */
 export function Space({ query }: { query: URLSearchParams }) {
   const below = query.get('in') ?? ''
   const polled = usePoll(signal => call<Answer>('shardadmin/space', { prefix: toBase64(read(below)), limit: 100 }, signal), 0, [below])
@@ -22,7 +22,7 @@ function room(use: SpaceUse | undefined): number {
   return Number(use?.live_bytes ?? 0) + Number(use?.history_bytes ?? 0)
 }
 
-/** margin is how far an estimate may be off. */
+/** margin shows an estimate's margin of error as a percentage. */
 function margin(bytes: string | undefined, error: string | undefined) {
   const share = Number(error ?? 0) / Math.max(1, Number(bytes ?? 0))
   return share < 0.005 ? null : <small> ±{percent(share)}</small>

@@ -8,7 +8,7 @@ import { Answered, Aside, Badge, Command, Doing, Empty, Facts, Field, Heading, N
 import { consoleAt } from '../tenancy.ts'
 import type { SeatStatus, TenantLimits, TenantStatus } from '../types.ts'
 
-/** listTenants has those in trouble first, and the deleted ones last. */
+/** listTenants returns all tenants, with unhealthy tenants first and deleted tenants last. */
 export async function listTenants(signal: AbortSignal): Promise<TenantStatus[]> {
   return (await call<{ tenants?: TenantStatus[] }>('tenantadmin/list', { deleted: true }, signal)).tenants ?? []
 }
@@ -32,7 +32,7 @@ export function Tenants({ query }: { query: URLSearchParams }) {
       <Answered polled={polled}>
         {all => {
           const found = all.filter(one => matches(one, find))
-          // By number: a deleted tenant may have the name of another one.
+          // Select by number, because a deleted tenant may have the same name as another tenant.
           const chosen = all.find(one => String(one.tenant.number) === query.get('number'))
           return (
             <>

@@ -1,4 +1,4 @@
-// Bringing the keys of a prefix back to what they were: choose a moment, see the plan, write.
+// The undo dialog restores the keys under a prefix: choose a point in time, review the plan, then write.
 import { useState } from 'preact/hooks'
 import { explain } from '../api.ts'
 import { fromBase64, printable, show, toBase64, type Bytes } from '../bytes.ts'
@@ -13,10 +13,10 @@ import { plain } from '../values.ts'
 
 interface Choice { time: string, revision: string, deletedOnly: boolean, withoutLease: boolean, namespace: string }
 
-/** Planned is a plan with the request that writes no more than it shows. */
+/** Planned is an undo plan and a request that is limited to the changes in that plan. */
 interface Planned { request: UndoRequest, plan: UndoPlan }
 
-/** named is how many keys are named that were left out while an undo was written. */
+/** named is the maximum number of skipped keys that are listed while an undo runs. */
 const named = 20
 
 function keysOf({ total }: UndoPlan): number {

@@ -83,7 +83,7 @@ function Names({ title, kind, names, chosen, none }: { title: string, kind: 'use
   )
 }
 
-/** Own is for who may see no users but themselves. */
+/** Own is the page for a user who may not list other users. It shows only that user's roles and permissions. */
 function Own({ user }: { user: string }) {
   const polled = usePoll(signal => rolesOf(user, signal), 0, [user])
   return (
@@ -176,7 +176,7 @@ function AboutUser({ user, all, changed }: { user: string, all: All, changed: ()
   )
 }
 
-/** May answers whether somebody may read and write a key, or all keys with a prefix. */
+/** May shows whether a user can read and write a key, or all keys with a prefix. */
 function May({ roles, name }: { roles: Role[], name: string }) {
   const [text, setText] = useState('')
   const [prefix, setPrefix] = useState(false)
@@ -241,7 +241,7 @@ function AboutRole({ name, changed }: { name: string, changed: () => void }) {
 }
 
 function revocation(role: string, permission: Permission): string {
-  // Only what is text can be an argument of etcdctl's command.
+  // Offer the etcdctl-style command only if its key arguments are printable ASCII.
   const key = atob(permission.key ?? ''), end = atob(permission.range_end ?? '')
   return /^[\x20-\x7e]+$/.test(key) && /^[\x20-\x7e]*$/.test(end) ? `kvctl role revoke-permission ${word(role)} ${word(key)}${end ? ' ' + word(end) : ''}` : ''
 }
