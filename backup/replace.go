@@ -44,7 +44,7 @@ func setAside(path string, discardTenants bool) (*replacedDir, error) {
 		return r, nil
 	}
 	if r.dir, err = datadir.Open(path); err != nil {
-		return nil, err // for example, a running member has locked it
+		return nil, err // for example, a running member has locked the directory
 	}
 	if err := os.RemoveAll(r.aside); err != nil {
 		return nil, errors.Join(fmt.Errorf("remove the data replaced by an earlier restore: %w", err), r.dir.Close())

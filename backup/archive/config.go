@@ -146,7 +146,7 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		err = tolerate(err)
 	}
 	if err == nil {
-		err = readLater() // just after the oldest base snapshot, earlier records have been pruned
+		err = readLater() // if nothing was found: records before the oldest base snapshot may have been pruned
 	}
 	switch {
 	case err != nil:

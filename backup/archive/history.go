@@ -102,7 +102,9 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 	name := line.Prefix() + l.Name()
 	content, err := from.Get(ctx, name)
 	if l.Empty() && errors.Is(err, store.ErrMissing) {
-		return nil // heartbeat files get replaced; a missing state file is detected through the next file
+		// A log file without revisions may be missing. Heartbeat files get replaced by newer ones,
+		// and the loss of a state file is detected when the next file is read.
+		return nil
 	}
 	if err != nil {
 		return asFileError(l.Name(), fmt.Errorf("read %s: %w", name, err))

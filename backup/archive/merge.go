@@ -118,7 +118,7 @@ func (c *Catalog) partition() (needed, covered []Log) {
 		}
 	}
 	var reach, mergedReach int64
-	for _, l := range c.Logs { // sorted by first revision, then by most revisions and largest size
+	for _, l := range c.Logs { // c.Logs is sorted by first revision, then by most revisions and largest size
 		var replaced bool
 		switch {
 		case l.Empty():
