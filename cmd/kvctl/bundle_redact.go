@@ -35,7 +35,9 @@ func (b *bundle) redactMessage(m protoreflect.Message) {
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case field.IsMap():
-			m.Clear(field) // no response has a map yet; its keys would need redaction too
+			// No response has a map field yet. Drop any future one, because its keys would need
+			// redaction too.
+			m.Clear(field)
 		case field.Kind() == protoreflect.BytesKind && !b.keyNames:
 			m.Clear(field)
 		case field.IsList():

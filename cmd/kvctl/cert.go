@@ -96,7 +96,7 @@ func newAdminContext(cmd *cobra.Command, dir string) (admin contexts.Context, na
 	if name = cmd.Flag(contextFlag).Value.String(); name == "" {
 		name = filepath.Base(dir)
 	}
-	if file, err := loadContexts(cmd); err == nil { // otherwise, saving the context reports the error
+	if file, err := loadContexts(cmd); err == nil { // a load error is reported later, when the context is saved
 		if other, taken := file.Contexts[name]; taken && other.Cert != admin.Cert {
 			return admin, "", fmt.Errorf("a context named %s already exists: choose another name with --context, "+
 				"or run kvctl context delete %[1]s", name)
@@ -128,7 +128,7 @@ func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
 	for _, warning := range d.JoinWarnings() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
 	}
-	dir, _ := filepath.Abs(d.Path) // after an error, no context matches
+	dir, _ := filepath.Abs(d.Path) // if Abs fails, no context matches below, so none is changed
 	_, cert, _ := pki.UserFiles(dir, pki.Root)
 	file, err := loadContexts(cmd)
 	if err == nil {

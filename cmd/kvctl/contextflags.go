@@ -68,7 +68,7 @@ func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err er
 		_, err = os.Stat(path)
 	}
 	if err != nil && !named && !anyGiven(cmd, contextsFileFlag) {
-		return "", nil, nil // this user has no contexts
+		return "", nil, nil // the user has no contexts file
 	} else if err != nil {
 		return "", nil, fmt.Errorf("cannot read the contexts: %w", err)
 	}
@@ -145,7 +145,9 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 // error explains how to select the host cluster, which depends on whether the environment or the
 // context also selects a tenant.
 func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
-	if _, overrides := flag.Value.(pinnedValue); overrides { // only warn, because scripts may rely on this
+	// Only warn if the empty flag overrides the environment variable, because scripts may rely on
+	// that behavior.
+	if _, overrides := flag.Value.(pinnedValue); overrides {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --tenant is empty and overrides %s, so this command uses the host cluster\n",
 			flags.FlagToEnv(etcdctlPrefix, tenantFlag))
 	}

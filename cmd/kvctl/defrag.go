@@ -46,7 +46,7 @@ func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 			_ = client.Close() // the defragmentation's result is already known
 		}
 		if err := errors.Join(causes...); err != nil {
-			cmd.SilenceErrors = true // the errors were printed above, but not the members' advice
+			cmd.SilenceErrors = true // the errors were printed above; main still prints the members' advice
 			return &codedError{cobrautl.ExitError, err}
 		}
 		return nil

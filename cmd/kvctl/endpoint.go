@@ -49,7 +49,7 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), complaint, showKey([]byte(config.Endpoints[i])), cause)
 		}
-		pinFlags(cmd) // etcdctl reads the environment again
+		pinFlags(cmd) // needed because etcdctl reads the environment variables again
 		if err := prepareForEtcdctl(cmd, global); err != nil {
 			return err
 		}
@@ -97,7 +97,8 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 			return nil, err
 		}
 	}
-	return config, unpinned(cluster.Value).Set("false") // the members are now listed as endpoints
+	// Turn --cluster off, because the endpoints now list all members.
+	return config, unpinned(cluster.Value).Set("false")
 }
 
 // unpinned returns a flag's original value, so that the flag can be set again. It removes the

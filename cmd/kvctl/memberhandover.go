@@ -26,7 +26,9 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 	running := false
 	for range tick.Every(ctx, handoverInterval) {
 		replicas, tenants, err := heldBy(ctx, conn, member, running)
-		running = true // a member that is down holds nothing, which ends the loop
+		// Only the first call treats the member as possibly down. If it is down, heldBy returns
+		// zero and the loop ends. Otherwise the member is known to be running.
+		running = true
 		switch {
 		case status.Code(err) == codes.Unimplemented, err == nil && replicas+tenants == 0:
 			return ""

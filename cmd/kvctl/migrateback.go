@@ -85,7 +85,7 @@ func (t *backReporter) tell(p back.Progress) {
 	t.told = time.Now()
 	switch {
 	case t.json:
-		_ = json.NewEncoder(t.out).Encode(p) // a closed output does not stop the replication
+		_ = json.NewEncoder(t.out).Encode(p) // ignore the error: a closed output must not stop the replication
 	case terminal(t.progress):
 		fmt.Fprintf(t.progress, "\rRevision %d of %d", p.Reached, p.Current)
 	}

@@ -112,7 +112,7 @@ func (t *copyReporter) tell(p prefix.Progress) {
 func (t *copyReporter) now() {
 	switch {
 	case t.json:
-		_ = json.NewEncoder(t.out).Encode(t.last) // a closed output does not stop the copy
+		_ = json.NewEncoder(t.out).Encode(t.last) // ignore the error: a closed output must not stop the copy
 	case t.person:
 		fmt.Fprintf(t.progress, "\rRevision %d of %d, %d changes written", t.last.Reached, t.last.Current, t.last.Changes)
 	}

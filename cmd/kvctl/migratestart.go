@@ -108,7 +108,7 @@ func (t *moveReporter) say(format string, args ...any) {
 // write prints a value as one line of JSON, if the output format is JSON.
 func (t *moveReporter) write(what any) {
 	if t.json {
-		_ = json.NewEncoder(t.out).Encode(what) // a closed output does not stop the migration
+		_ = json.NewEncoder(t.out).Encode(what) // ignore the error: a closed output must not stop the migration
 	}
 }
 

@@ -66,7 +66,7 @@ func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 	if err != nil {
 		return err
 	}
-	pinFlags(cmd) // etcdctl reads the environment again
+	pinFlags(cmd) // needed because etcdctl reads the environment variables again
 	if relayed(global) {
 		return nil // --tenant has already checked that the tenant is reachable
 	}

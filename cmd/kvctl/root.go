@@ -107,7 +107,7 @@ func addGlobalFlags(root *cobra.Command, global *command.GlobalFlags) {
 	flags.BoolVar(&global.IsHex, "hex", false, "print byte strings as hex encoded strings")
 	formats := []string{"fields", "json", "protobuf", "simple", "table"}
 	if err := root.RegisterFlagCompletionFunc("write-out", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveDefault)); err != nil {
-		panic(err) // the flag was defined above
+		panic(err) // cannot happen: the flag was defined above
 	}
 
 	flags.DurationVar(&global.DialTimeout, "dial-timeout", 2*time.Second, "dial timeout for client connections")

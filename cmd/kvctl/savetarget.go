@@ -108,7 +108,7 @@ func savedIn(directory string) ([]string, error) {
 // newestIn returns the newest saved snapshot if path is a directory, and otherwise path itself.
 func newestIn(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
-		return path, nil // opening it will report the error
+		return path, nil // not a directory; if Stat failed, opening the file reports the error
 	}
 	saved, err := savedIn(path)
 	if err != nil {

@@ -155,7 +155,7 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 	f.BoolVar(&cfg.DiscardTenants, "discard-tenants", false, "With --replace, also delete the member's tenants, which a snapshot does not contain")
 	for _, dir := range []string{"data-dir", "wal-dir"} {
 		if err := restore.MarkFlagDirname(dir); err != nil {
-			panic(err) // the flag was defined above
+			panic(err) // cannot happen: the flag was defined above
 		}
 	}
 	return restore

@@ -246,7 +246,7 @@ func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p
 func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
 	return undoLine(cluster, &kvdpb.UndoRequest{
 		Prefix: req.Prefix, To: p.First - 1, Until: p.Last, Namespace: req.Namespace,
-		WrittenByUndo: p.First != p.Last, // other clients may have written in between
+		WrittenByUndo: p.First != p.Last, // other clients may have written between the undo's revisions
 	}, "")
 }
 

@@ -126,7 +126,7 @@ func logTail(path string) string {
 	defer f.Close()
 	const most = 8 << 10
 	if size, err := f.Seek(0, io.SeekEnd); err == nil {
-		_, _ = f.Seek(max(0, size-most), io.SeekStart) // after a failure, the read below returns nothing
+		_, _ = f.Seek(max(0, size-most), io.SeekStart) // if Seek fails, the read below returns nothing
 	}
 	content, err := io.ReadAll(io.LimitReader(f, most))
 	if err != nil {

@@ -268,7 +268,7 @@ func (d *Directory) memberLeaves(m Member) []leaf {
 	// localhost lets clients connect through an SSH tunnel.
 	client, peer := append(hostsOf(m.ClientURLs), "localhost", "127.0.0.1"), hostsOf(m.PeerURLs)
 	if slices.ContainsFunc(peer, isLoopback) {
-		peer = append(peer, "127.0.0.1") // the source address of connections to any loopback address
+		peer = append(peer, "127.0.0.1") // connections to any loopback address come from 127.0.0.1
 	}
 	for _, san := range d.SANs {
 		if name, host, own := strings.Cut(san, "="); !own {
