@@ -15,7 +15,7 @@ func (t *Table) Witnesses(peer uint64, b []byte) (members []uint64) {
 	defer t.mu.Unlock()
 	all, err := t.mu.decoder.decode(b)
 	if err != nil || t.conflictLocked(peer, all) != nil {
-		return nil // Merge rejects the table
+		return nil // no witnesses are needed, because Merge rejects the peer's table anyway
 	}
 	unconfirmed := false
 	for _, h := range all {

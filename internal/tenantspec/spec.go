@@ -132,7 +132,7 @@ func Write(w io.Writer, all []*Tenant) error {
 		}
 		one := node(yaml.MappingNode, plain("name"), text(t.Name), plain("port"), plain(*t.Port),
 			plain("clientCA"), text(*t.ClientCA), plain("limits"), limits)
-		if t.Settings != nil { // an empty mapping would reset all settings
+		if t.Settings != nil { // omit nil settings, because an empty mapping would reset all settings
 			one.Content = append(one.Content, plain("settings"), settings)
 		}
 		list.Content = append(list.Content, one)

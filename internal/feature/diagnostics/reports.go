@@ -137,7 +137,7 @@ func (s *server) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdpb
 	if err := boundEntries(&req.Limit); err != nil {
 		return nil, err
 	}
-	return s.reports.Watches(ctx, &kvdpb.WatchesRequest{Limit: req.Limit}) // rebuild the request, to forward no unknown fields
+	return s.reports.Watches(ctx, &kvdpb.WatchesRequest{Limit: req.Limit}) // copy the request, so that unknown fields are not forwarded
 }
 
 // Leases implements kvdpb.ShardAdminServer.

@@ -116,7 +116,7 @@ func (s *server) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	if err := feature.Bound(&req.Limit, "versions", defaultVersions, maxVersions); err != nil {
 		return nil, err
 	}
-	req.ProtoReflect().SetUnknown(nil) // the request is forwarded to the owner
+	req.ProtoReflect().SetUnknown(nil) // drop unknown fields, because the request is forwarded to the owner
 	read := &pb.RangeRequest{Key: req.Key}
 	err = s.admit.RunKV(ctx, read, func(ctx context.Context) error {
 		bill, err := s.admit.Limit(ctx, read, 0, limit.Patience)

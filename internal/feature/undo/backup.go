@@ -121,7 +121,7 @@ func (c *backupCall) receive() (*kvdpb.UndoFromBackupRequest, error) {
 	var m *kvdpb.UndoFromBackupRequest
 	var err error
 	received := make(chan struct{})
-	go func() { // returns when the call ends, at the latest
+	go func() { // this goroutine exits at the latest when the gRPC call ends
 		defer close(received)
 		m, err = c.stream.Recv()
 	}()

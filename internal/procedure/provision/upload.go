@@ -77,7 +77,7 @@ func compact(ctx context.Context, from, to string, skipHashCheck bool) error {
 		return err
 	}
 	defer r.Close()
-	if !skipHashCheck { // the copy gets a checksum of its own
+	if !skipHashCheck { // verify the original now, because the copy gets a new checksum
 		if err := r.VerifySum(ctx); err != nil {
 			return err
 		}

@@ -76,7 +76,9 @@ func (r *Rebuild) Run(ctx context.Context) error {
 	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
 		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
 	}
-	if err := r.retire(ctx, p.retired); err != nil { // an earlier run could not do this below compatibility level 5
+	// Retire the ports even though the rebuild is otherwise complete. An earlier run could not
+	// retire them if the cluster was below compatibility level 5.
+	if err := r.retire(ctx, p.retired); err != nil {
 		return err
 	}
 	for _, t := range p.tenants {
@@ -174,7 +176,7 @@ const uncertainConfig = "settings or tenants may have changed near that time, bu
 func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
 	all := *b
 	if v, ok := b.Store.(view); ok {
-		v.lostState = nil // tolerate no lost file, because it may have retired an encryption key
+		v.lostState = nil // fail if a file is lost, because that file may record that an encryption key was retired
 		all.Store = v
 	}
 	var err error

@@ -55,7 +55,7 @@ func (v Verifier) Live(ctx context.Context, f provision.Fleet, open func(url str
 			return err
 		}
 	}
-	b, err := open(url, IDOf(now.host.GetLine())) // other clusters may share the target
+	b, err := open(url, IDOf(now.host.GetLine())) // select the backup by ID, because other clusters may share the target
 	if err != nil {
 		return err
 	}
