@@ -150,7 +150,7 @@ func (l *systemListener) NodeReady(i raftio.NodeInfo) {
 func (l *systemListener) NodeDeleted(i raftio.NodeInfo) {
 	l.replica(ReplicaRemoved, i.ShardID, i.ReplicaID)
 	if r := l.h.replica(i.ShardID); r != nil && r.id == i.ReplicaID {
-		go func() { _ = r.stop() }() // which fails only when the host closes
+		go func() { _ = r.stop() }() // stop fails only when the host is closing
 	}
 }
 

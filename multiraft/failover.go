@@ -165,7 +165,7 @@ func (r *replica) timeoutTicks() []raftpb.Message {
 	if in == nil {
 		return nil
 	}
-	asleep := in.Asleep.Load() // read first, so that it cannot exceed ticks
+	asleep := in.Asleep.Load() // load before the clock's ticks, so that the difference cannot be negative
 	return inside.Ticks(r.shard, r.id, r.host.clock.ticks.Load()-asleep, int(2*r.host.cfg.electionTicks()-1))
 }
 

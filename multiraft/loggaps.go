@@ -39,7 +39,7 @@ func (h *Host) skipLostTail(shard, replica, applied uint64) error {
 	}
 	term, err := lastTerm(store, shard, replica, last)
 	if err != nil || term == 0 || !log.Member {
-		return err // Open rejects the log as outdated
+		return err // if err is nil, Open later rejects the log as outdated
 	}
 	h.log.Warn("the raft log was written without fsync and lost its last entries; continuing after the last applied entry",
 		zap.Uint64("shard", shard), zap.Uint64("replica", replica), zap.Uint64("last-entry", last), zap.Uint64("applied", applied))

@@ -160,7 +160,7 @@ func (m *machine) Lookup(any) (any, error) { return nil, errLookup }
 
 func (m *machine) Sync() error {
 	if m.r.broken.Load() {
-		return nil // logDB rejects the snapshot that follows
+		return nil // skipping the sync is safe, because logDB rejects the snapshot that follows
 	}
 	if err := m.sm.Sync(); errors.Is(err, ErrBroken) {
 		m.r.markBroken("sync", err)

@@ -29,7 +29,7 @@ func (r *replica) shrinkQueues() {
 // queue gets space for the messages of this batch, for the messages that other goroutines are
 // delivering, and for a few ticks.
 func (h *Host) withQueueSpace(batch raftpb.MessageBatch, deliver func(raftpb.MessageBatch)) {
-	receivers := make([]*replica, 0, 128) // on the stack, for all but the largest batches
+	receivers := make([]*replica, 0, 128) // the slice stays on the stack for all but the largest batches
 	defer func() {
 		for _, r := range receivers {
 			r.arriving.Add(-1)
@@ -52,7 +52,7 @@ func (h *Host) withQueueSpace(batch raftpb.MessageBatch, deliver func(raftpb.Mes
 func submit[T any](r *replica, grow func(*inside.Replica) bool, request func() (T, error)) (T, error) {
 	rs, err := request()
 	for in, longer := r.inside.Load(), true; in != nil && longer && errors.Is(err, dragonboat.ErrSystemBusy); {
-		longer = grow(in) // even if it is false, another goroutine may just have grown the queue
+		longer = grow(in) // retry even if grow returns false: another goroutine may just have grown the queue
 		rs, err = request()
 	}
 	return rs, err

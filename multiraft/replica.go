@@ -201,7 +201,7 @@ func (h *Host) start(
 		return fmt.Errorf("multiraft: starting replica %d of shard %d: %w", rc.Replica, rc.Shard, translate(err))
 	}
 	in, err := h.engine.Replica(rc.Shard)
-	if in == nil || err != nil { // it may have ended already
+	if in == nil || err != nil { // in is nil if the replica has already stopped
 		return err
 	}
 	r.inside.Store(in)

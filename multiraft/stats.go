@@ -70,7 +70,7 @@ func (h *Host) Stats() Stats {
 	s.Proposed = c.proposed.Load()
 	s.Pending = s.Proposed - settled
 	if logs := h.logs.Load(); logs != nil {
-		if err := h.enter(); err == nil { // the log must still be open
+		if err := h.enter(); err == nil { // enter keeps the log open while Stats reads it
 			s.Log = logs.Stats()
 			h.leave()
 		}

@@ -165,7 +165,7 @@ func trailer(b []byte, number uint32) bool {
 func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) error {
 	for at++; ; at = 0 {
 		if bytes.Equal(block[at:n], zeroBlock[at:n]) {
-			at = n // preallocated space that was never written
+			at = n // skip zeros, which are preallocated space that was never written
 		}
 		for at+plainHeader <= n {
 			b := block[at:n]

@@ -110,7 +110,7 @@ func (s *Store) eraseWriteAheadLogs(ctx context.Context) error {
 	fs := s.opts.FS.(*notingFS)
 	fs.erasing.Store(true)
 	defer fs.erasing.Store(false)
-	var fresh wal.NumWAL // the first log that is known not to be recycled
+	var fresh wal.NumWAL // number of the first WAL file that is known not to be recycled
 	for range 4 * memtables {
 		if err := s.db.Flush(); err != nil {
 			return err

@@ -26,7 +26,7 @@ func (m *Mesh) certified(conn net.Conn, from uint64) error {
 	}
 	chains := secure.ConnectionState().VerifiedChains
 	if len(chains) == 0 || len(chains[0]) == 0 {
-		return nil // no mutual TLS
+		return nil // without mutual TLS, there is no certificate to check
 	}
 	if owner := ownerOf(chains[0][0], from, m.cfg.Members()); owner != 0 {
 		return fmt.Errorf(
@@ -52,7 +52,7 @@ func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, [
 		}
 	}
 	if !listed {
-		return 0 // the claimed member's peer URLs are unknown
+		return 0 // the claimed member's peer URLs are unknown, so a mismatch cannot be proved
 	}
 	return owner
 }

@@ -226,7 +226,7 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 	}
 	from := raw.RemoteAddr()
 	if relayed {
-		from = nil // the address is the relay's
+		from = nil // the remote address belongs to the relay, not to the sending member
 	}
 	m.serveIncoming(raw, conn, h, from)
 	return false

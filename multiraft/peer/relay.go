@@ -80,7 +80,7 @@ func (m *Mesh) serveRelay(conn net.Conn) {
 		return
 	}
 	if _, err := io.ReadFull(conn, id[:]); err != nil {
-		return // the dialler only tested the link
+		return // the dialer named no target, because it was only testing the link
 	}
 	to := binary.BigEndian.Uint64(id[:])
 	url, ok := m.healthyLink(to)

@@ -121,7 +121,7 @@ func (b *Backlog) Stepped(r *Replica, u *raftpb.Update, leading bool) {
 	if bytes := entryBytes(u.EntriesToSave); !leading && !h.stopped && bytes > 0 {
 		last := len(u.EntriesToSave) - 1
 		for len(u.EntriesToSave[last].Cmd) == 0 {
-			last-- // state machines do not see empty entries
+			last-- // skip empty entries, which the state machine never sees
 		}
 		h.logged = append(h.logged, heldEntries{u.EntriesToSave[last].Index, bytes})
 		b.total.Add(bytes)

@@ -43,9 +43,9 @@ type rate uint8
 const (
 	noTicks rate = iota
 	everyTick
-	idleHeartbeat  // once in 3/5 of an election timeout
-	sleepHeartbeat // once in sleepFactor idle heartbeats
-	everyElection  // once in an election timeout
+	idleHeartbeat  // one tick every 3/5 of an election timeout
+	sleepHeartbeat // one tick every sleepFactor idle heartbeat intervals
+	everyElection  // one tick per election timeout
 )
 
 const (
