@@ -99,7 +99,7 @@ func (b *buildFS) complete(dir string) error {
 		g.Go(func() error {
 			f, err := b.FS.Open(path)
 			if errors.Is(err, os.ErrNotExist) && !in.has(path) {
-				return nil // removed meanwhile
+				return nil // the file was removed after the paths were listed
 			}
 			if err != nil {
 				return err

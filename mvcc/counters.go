@@ -29,7 +29,7 @@ type liveChange struct {
 // bucket holds the number of live keys in one key range, from its start key to the start key of the
 // next bucket.
 type bucket struct {
-	start []byte // never changed
+	start []byte // first key of the bucket; never modified
 	n     int64
 	known bool
 	// id changes whenever the bucket is split, merged or replaced, but not when [counters.apply]

@@ -111,7 +111,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	charges := blobChargesIn(fs, dir)
 	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)
-	for i := 2; i < len(opts.TargetFileSizes); i++ { // 0 is level 0, and 1 the base level
+	for i := 2; i < len(opts.TargetFileSizes); i++ { // skip index 0 (level 0) and index 1 (Pebble's base level)
 		opts.TargetFileSizes[i] = max(opts.TargetFileSizes[i], g.deepTableBytes)
 	}
 	s.rewrites.linkedAtOpen.Store(charges.shared >= minSharedBytes)

@@ -252,14 +252,14 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 		return diskError("list tables", err)
 	}
 	bounds, size := [][]byte{{localPrefix, terminator}}, uint64(0)
-	toRegroup := map[int][]pebble.SSTableInfo{} // by chunk
+	toRegroup := map[int][]pebble.SSTableInfo{} // tables to regroup, by the index of their key range in bounds
 	for _, t := range levels[len(levels)-1] {
 		if size >= reclaimChunkBytes {
 			bounds, size = append(bounds, slices.Clone(t.Smallest.UserKey)), 0
 		}
 		if size += t.Size; regroup {
 			toRegroup[len(bounds)-1] = append(toRegroup[len(bounds)-1], t)
-			size += uint64(g.deepTableBytes) // the values that belong to the table
+			size += uint64(g.deepTableBytes) // estimate of the table's values in blob files
 		}
 	}
 	bounds = append(bounds, []byte{rowsEnd, terminator})

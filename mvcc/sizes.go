@@ -161,7 +161,7 @@ func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, er
 	}
 	size, err := g.db.EstimateDiskUsage(lower, upper)
 	if g.staged.Load() != nil {
-		return int64(size), err // during a merge, most unflushed rows belong to the other shard
+		return int64(size), err // omit unflushed rows: during a merge, most of them belong to the other shard
 	}
 	return int64(size) + g.unflushed.Load(), err
 }

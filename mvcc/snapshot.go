@@ -171,7 +171,7 @@ func (sn *Snapshot) ScanLocal(prefix []byte, fn func(name, value []byte) error) 
 			return corruptf("local record %x", it.Key())
 		}
 		if bytes.Equal(name, countsRecord) || bytes.HasPrefix(name, []byte(headerRecords)) {
-			return nil // internal to the store
+			return nil // skip the store's internal records
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {

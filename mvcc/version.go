@@ -73,7 +73,7 @@ const (
 type version struct {
 	create, version, lease, sub int64
 	tombstone                   bool
-	value                       []byte // aliases the row
+	value                       []byte // shares memory with the encoded row
 	// ended is set on the tombstone of a key that one transaction has put and then deleted. It is
 	// the encoding of that put.
 	ended []byte

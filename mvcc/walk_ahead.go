@@ -67,7 +67,7 @@ func (w *walker) ascendReadingAhead() error {
 	}()
 	defer func() {
 		stop()
-		for range filled { // Wait until the goroutine has left the iterator.
+		for range filled { // wait until the goroutine has stopped using the iterator
 		}
 	}()
 	for c := range filled {
