@@ -56,7 +56,7 @@ func dashboard() []byte {
 		"panels": panels,
 	}, "", "  ")
 	if err != nil {
-		panic(err) // maps of strings and numbers can be written
+		panic(err) // cannot happen: maps of strings and numbers always marshal
 	}
 	return append(b, '\n')
 }
