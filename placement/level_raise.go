@@ -191,7 +191,7 @@ func (r *raiser) run() {
 		}
 		why, err := r.raise(r.ctx)
 		if backoff.Delay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
-			continue // members that are still starting are not worth a log message
+			continue // do not log the first failures, because members may still be starting
 		}
 		if err != nil {
 			r.log.Info("placement: failed to raise the cluster's level; retrying", zap.Error(err))

@@ -20,7 +20,7 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	case !s.initialized:
 		return Reject(kvdpb.PlacementResult_INVALID, "a level before the first entry")
 	case level <= s.Level:
-		return applied() // a repeated command
+		return applied() // the level is already reached, so this command is a duplicate
 	case !slices.Equal(c.Members, s.Everybody()):
 		return Reject(kvdpb.PlacementResult_STALE, "the members have changed since they were asked")
 	}

@@ -62,7 +62,7 @@ func (s *State) changeLimit(c *kvdpb.ChangeLimit) *kvdpb.PlacementResult {
 	case name == "" || (c.After != nil && c.After.Name != name):
 		return Reject(kvdpb.PlacementResult_INVALID, "a limit named %q in the place of %q", c.GetAfter().GetName(), name)
 	case proto.Equal(existing, c.After):
-		return applied() // a repeated command
+		return applied() // the limit already has this value, so this command is a duplicate
 	case !proto.Equal(existing, c.Before):
 		return Reject(kvdpb.PlacementResult_STALE, "limit %q has changed", name)
 	}

@@ -147,7 +147,7 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 	for _, t := range c.GetPut() {
 		before := findTenant(next, t.GetNumber())
 		if before != nil && proto.Equal(before, t) {
-			continue // already stored
+			continue // an identical tenant record is already stored
 		}
 		if t.GetVersion() != before.GetVersion()+1 || (before == nil && (t.Number != last+1 || last == math.MaxUint32)) {
 			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has changed", t.GetNumber())

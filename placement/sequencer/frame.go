@@ -58,9 +58,9 @@ const (
 	// notSequencer means that the responding member is not the sequencer. hint may name the
 	// sequencer.
 	notSequencer
-	// refused means that no revisions were assigned, because the request's auth version is outdated
-	// or the cluster is a standby. Callers that only requested the current revision can still use
-	// Answer.first and Answer.stamp.
+	// refused means that no revisions were assigned, because the request's auth version is
+	// outdated, the cluster is a standby, or a migration has cut over to another cluster. Callers
+	// that only requested the current revision can still use Answer.first and Answer.stamp.
 	refused
 	verdicts
 )
