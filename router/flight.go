@@ -251,7 +251,7 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	// different one on each attempt.
 	if others := co.others(d, own.member); len(others) > 0 {
 		if own.member != 0 {
-			attempt /= 2 // every other try goes to the owner
+			attempt /= 2 // even attempts go to the owner, so count only the odd ones
 		}
 		return nil, others[attempt%len(others)], nil
 	}

@@ -137,7 +137,7 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}
-	if rep != nil { // a local replica has just started
+	if rep != nil { // target chose a local replica, which has only just started
 		resp, err := r.copies.readHash(ctx, rep, req)
 		return resp.GetSum(), err
 	}

@@ -214,7 +214,7 @@ func (l *link) reply(frame []byte) error {
 	}
 	c := l.take(f.id)
 	if c == nil {
-		return nil // cancelled
+		return nil // the request was canceled, so drop its reply
 	}
 	if f.err == nil {
 		c.res = result{revision: f.revision, applied: f.applied, generation: f.generation, body: mem.Copy(f.body, buffers.Pool)}

@@ -44,7 +44,7 @@ func parseObject(key, value []byte) *object {
 func objectFromKey(key []byte) *object {
 	parts := strings.Split(string(key), "/")
 	o := &object{name: parts[len(parts)-1]}
-	if len(parts) > 4 { // "/registry/secrets/NAMESPACE/NAME"
+	if len(parts) > 4 { // the key includes a namespace, as in "/registry/secrets/NAMESPACE/NAME"
 		o.namespace = parts[len(parts)-2]
 	}
 	return o
