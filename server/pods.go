@@ -51,7 +51,7 @@ func (m *Member) remove(ctx context.Context, id uint64) error {
 
 // leave removes this member from the cluster and returns once its data has moved.
 func (m *Member) leave(ctx context.Context) error {
-	if m.cluster.Placement.View().Member(m.host.Identity.Member) != nil { // otherwise it is already leaving
+	if m.cluster.Placement.View().Member(m.host.Identity.Member) != nil { // a member that is not in the view is already leaving
 		if err := m.remove(ctx, m.host.Identity.Member); err != nil {
 			return err
 		}

@@ -211,7 +211,7 @@ func (a *Archiver) run(ctx context.Context) {
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
 			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().Standby() == nil {
-				a.flush(ctx, flushTimeout) // only if the encryption keys are unchanged
+				a.flush(ctx, flushTimeout) // flush to the old target, but only if the encryption keys are unchanged
 			}
 			a.end(ctx, job) // the next job starts only after this one has ended
 		}

@@ -87,7 +87,9 @@ func (a *Archiver) observeConfig() {
 	j.mu.Lock()
 	active := a.destination().target != ""
 	if active && j.paused {
-		j.entries = nil // dropped only on resuming, because the last file of a stopped backup needs them
+		// Drop the old entries when the backup resumes, not when it stops. The last file of a
+		// stopped backup still needs them.
+		j.entries = nil
 	}
 	j.paused = !active
 	j.mu.Unlock()

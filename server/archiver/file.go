@@ -84,7 +84,9 @@ func (w *writer) addObserved(f *file) error {
 	auth, leases := w.a.auth.due(w.auth.number, w.from, w.upto), w.job.leases.due(w.upto, f.leases)
 	f.state = f.log.Empty() && len(auth)+len(leases) > 0
 	if len(auth) == 0 && w.stateMs != 0 && !f.log.Empty() && w.auth.auth != nil {
-		auth = append(auth, w.auth) // repeat it, because older releases skip files without revisions
+		// Repeat the latest users and roles in this file, because older releases skip files without
+		// revisions.
+		auth = append(auth, w.auth)
 	}
 	for _, e := range auth {
 		if err := f.w.Observed(e.at, nil, e.auth); err != nil {

@@ -67,7 +67,7 @@ func (a *Archiver) askWriter(ctx context.Context, timeout time.Duration, req *kv
 		if member == a.cfg.Member {
 			report = a.answer(short, req)
 		} else if a.cfg.Alive(member) {
-			report, _ = a.turn.ask(short, member, req) // a member that does not respond is not the writer
+			report, _ = a.turn.ask(short, member, req) // ignore the error: an unresponsive member is assumed not to be the backup writer
 		}
 		if cancel(); report.GetWriting() {
 			if writer = report; report.Error == "" {

@@ -84,7 +84,7 @@ func (j *problemFinder) shards() {
 			j.found(&kvdpb.Problem{Kind: kind, Shards: l.ids, ShardCount: l.count, What: plural(l, what), Advice: advice, Command: command})
 		}
 	}
-	if j.majority { // otherwise the loss of quorum has already been reported
+	if j.majority { // without a majority, the loss of quorum has already been reported
 		shards(kvdpb.Problem_SHARDS_LOST, j.k.lost,
 			"without a majority of running replicas: quorum is lost, so the affected keys cannot be read or written",
 			"start the members that are down; to see which members hold the replicas, run", j.to.Command("shard list"))

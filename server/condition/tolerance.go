@@ -34,7 +34,7 @@ func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 			out.TenantFailures = &n
 		}
 	}
-	if own < 2 { // only the placement group: the shards could not be listed
+	if own < 2 { // only the placement group was counted, so the shards could not be listed
 		out.Failures = 0
 	}
 	for _, m := range p.View.Members {

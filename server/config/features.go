@@ -33,7 +33,7 @@ var featureSpecs = map[featuregate.Feature]featuregate.FeatureSpec{
 func newFeatureGate() featuregate.MutableFeatureGate {
 	gate := featuregate.New("kvd", nil)
 	if err := gate.Add(featureSpecs); err != nil {
-		panic(fmt.Sprintf("config: the table of feature gates contradicts itself: %v", err)) // a constant table
+		panic(fmt.Sprintf("config: the table of feature gates contradicts itself: %v", err)) // the table is constant, so this is a bug
 	}
 	return gate
 }

@@ -130,7 +130,7 @@ func lastValidPair[T any](read func(*T) (*tls.Certificate, error)) func(*T) (*tl
 		}
 		return nil, err
 	}
-	_, _ = get(new(T)) // the files may be replaced before the first handshake
+	_, _ = get(new(T)) // remember a valid pair now, because the files may be replaced before the first handshake
 	return get
 }
 

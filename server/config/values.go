@@ -121,7 +121,7 @@ func size[T uint | int64](p *T) *value {
 			}
 		}
 		if err == nil && parsed < 0 && T(0)-1 > 0 {
-			err = strconv.ErrSyntax // the same error as for other unsigned values
+			err = strconv.ErrSyntax // T is unsigned: reject a negative size with the same error as other unsigned settings
 		}
 		if err != nil {
 			return expected(err, what)

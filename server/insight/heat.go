@@ -124,7 +124,9 @@ func buildHeatMap(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
 	starts := rows(keys, hotKeys(columns, start, int(req.Rows)/rowsPerHotKey), start, borders, int(req.Rows))
-	if len(req.End) > 0 { // the row after a hot key may start at the end of the range
+	// Drop rows outside the requested range. The row after a hot key may start exactly at the
+	// range's end.
+	if len(req.End) > 0 {
 		starts = slices.DeleteFunc(starts, func(first string) bool { return first >= string(req.End) })
 	}
 	for i, first := range starts {

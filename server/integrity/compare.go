@@ -140,7 +140,9 @@ func (c *Checker) hashOwn(ctx context.Context, id uint64) (*kvdpb.HashAnswer, *k
 	}
 	defer view.Close()
 	call := &kvdpb.HashCall{Shard: id, Generation: view.Generation(), Applied: view.Applied(), Revision: view.Revision()}
-	if c.cfg.Compacted != nil { // older history may be discarded before the other members hash it
+	// Hash only the history since the compaction revision, because the other members may discard
+	// older history before they hash it.
+	if c.cfg.Compacted != nil {
 		call.CompactRevision = min(c.cfg.Compacted(), call.Revision)
 	}
 	answer, err := hashOf(ctx, view, call)

@@ -130,7 +130,7 @@ func (l *Limits) round(ctx context.Context) (rests bool) {
 	default:
 		told, err = kvdpb.NewLimitsClient(l.cfg.Conn(at)).Share(ctx, request)
 	}
-	if err == nil { // otherwise keep the previous shares
+	if err == nil { // after an error, keep this member's previous shares of the rate limits
 		l.limiter.SetShares(told.Shares)
 	}
 	return rests

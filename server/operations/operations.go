@@ -426,7 +426,7 @@ func (o *Operations) ChangeSetting(ctx context.Context, name, value string, rese
 			if again, _, err := clusterstate.ChangeSetting(now.Settings, name, value, reset); err == nil && proto.Equal(again, now.Settings) {
 				return placement.Applied
 			}
-			if now.SettingsVersion == v.SettingsVersion+1 { // the only change since then was not ours
+			if now.SettingsVersion == v.SettingsVersion+1 { // the settings changed exactly once since v, and that change was not ours
 				return placement.NotAppended
 			}
 			return placement.Unknown

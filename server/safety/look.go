@@ -222,7 +222,7 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 		}
 		switch {
 		case r.Joining && v.Standing != Current:
-			continue // it votes only after it has caught up
+			continue // a joining replica votes only after it has caught up
 		case r.NonVoting && !r.Joining:
 			continue
 		case r.Rebuild, p.View.Corrupt(d.Shard, r.Member):
@@ -286,7 +286,7 @@ func askOlderRelease(ctx context.Context, conn grpc.ClientConnInterface, q *kvdp
 	var open []uint64
 	for i, id := range q.Groups {
 		if id == placement.Shard {
-			a.standings[id] = Current // assumed, because Describe covers only shards
+			a.standings[id] = Current // assume that the placement group is current, because Describe covers only shards
 			continue
 		}
 		indexes[id] = q.Indexes[i]

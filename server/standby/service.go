@@ -90,7 +90,7 @@ func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb
 	}
 	now := s.now()
 	if cmd.GetFollow() != nil {
-		now.Standby = result.GetStandby() // the caller's session, even if another one has begun since
+		now.Standby = result.GetStandby() // return the session that this call started, even if another has begun since
 	}
 	return now, nil
 }

@@ -146,7 +146,7 @@ func (a admin) flush(ctx context.Context, included bool, grace time.Duration) (*
 func (a admin) flushForTenant(ctx context.Context) error {
 	_, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
 	if status.Code(err) == codes.Unimplemented {
-		return nil // an older release stores the changes within seconds
+		return nil // an older release cannot flush on request, but stores the changes within seconds anyway
 	}
 	return err
 }

@@ -48,7 +48,7 @@ func (c *Cluster) openPlacement() error {
 	} else if err != nil {
 		return err
 	}
-	c.OnClose(func() { _ = store.Close() }) // if the replica has started, it closes the store first
+	c.OnClose(func() { _ = store.Close() }) // needed only if the replica never starts; otherwise the replica closes the store first
 	replica.Contains = new(store.AppliedIndex())
 	if err := c.openNode(store, replica.Replica); err != nil {
 		return err

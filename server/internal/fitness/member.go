@@ -141,7 +141,7 @@ func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
 // a slow disk or a bad link. Like Accepts, it does not block.
 func (m *Member) Relieves(member uint64) bool {
 	r := m.cached(member)
-	if m.cfg.Disk.OutOfInodes() != "" { // even a target with a slow disk is better
+	if m.cfg.Disk.OutOfInodes() != "" { // this member is out of inodes, so even a target with a slow disk is better
 		return r != nil && !r.NoSequencer && r.OutOfInodes == ""
 	}
 	return r != nil && !r.NoSequencer && (m.hasBadLink() || !r.SlowDisk && !r.RecentSlowSync)

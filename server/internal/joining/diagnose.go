@@ -77,7 +77,7 @@ func diagnoseAll(ctx context.Context, urls []string, clientTLS *tls.Config) (pro
 func diagnose(ctx context.Context, peerURL string, clientTLS *tls.Config) (problem string, listening bool) {
 	u, err := url.Parse(peerURL)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
-		return "", true // a Unix socket
+		return "", true // not an HTTP(S) URL (a Unix socket, for example), so there is nothing to diagnose
 	}
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()

@@ -16,7 +16,7 @@ import (
 // openInsight builds the components that record and report how the cluster is used.
 func (c *Server) openInsight() {
 	cfg := usage.Config{Member: c.Identity.Member, Logger: c.Log.Named("api")}
-	if c.Tenant == nil { // a thousand tenants would write a thousand files each minute
+	if c.Tenant == nil { // tenants get no files, because 1,000 tenants would write 1,000 files each minute
 		cfg.HeatFile, cfg.SlowFile = filepath.Join(c.Dir, datadir.HeatName), filepath.Join(c.Dir, datadir.SlowName)
 	}
 	c.usage = usage.New(cfg)

@@ -90,7 +90,7 @@ func openClientPorts(c *cluster.Cluster) ([]api.Port, error) {
 		}
 		for i := range opened {
 			l := &opened[i]
-			c.OnClose(func() { _ = l.Close() }) // in case the API server never takes ownership of it
+			c.OnClose(func() { _ = l.Close() }) // close the listener in case the API server never takes ownership of it
 			port := kind.port
 			port.Listener, port.Secure, port.Plain = kind.limit(l.Listener), l.Secure(), l.Either
 			ports = append(ports, port)

@@ -147,7 +147,7 @@ func (e *erasure) eraseStore(ctx context.Context, r *shard.Replica) (*erasedStor
 	case store == nil || store.CompactRevision() < e.floor:
 		return nil, fmt.Errorf("the replica has not applied the compaction at revision %d", e.floor)
 	case r.Pending() != nil:
-		return nil, errors.New("a split is in progress") // the store still has a copy of the right half
+		return nil, errors.New("a split is in progress") // the store still has a copy of the keys that were split off
 	}
 	index := store.AppliedIndex()
 	if err := store.Erase(ctx); err != nil {

@@ -52,7 +52,7 @@ func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 // quota.
 func (s *Storage) Feature() feature.Feature {
 	loops := []feature.Loop{s.limitHistory}
-	if s.c.Tenant != nil { // the host cluster starts its guard earlier, before it is ready
+	if s.c.Tenant != nil { // the host cluster starts Guard.Watch earlier, before the cluster is ready
 		loops = append(loops, s.Guard.Watch)
 	}
 	return feature.Feature{Periodic: loops}

@@ -243,7 +243,8 @@ func (a *Admin) Delete(ctx context.Context, req *kvdpb.TenantDeleteRequest) (*kv
 // retentionEnd returns when a tenant that is deleted now may be purged. It uses the latest of the
 // hosts' clocks, so that one slow clock does not shorten the retention period.
 func (a *Admin) retentionEnd(ctx context.Context) (unix int64) {
-	ctx, cancel := context.WithTimeout(ctx, factsTimeout/4) // kvctl's deadline also has to cover the change
+	// Use a short timeout, because kvctl's deadline must also cover the change to the tenant.
+	ctx, cancel := context.WithTimeout(ctx, factsTimeout/4)
 	defer cancel()
 	now := time.Now().Unix()
 	for _, h := range a.survey.facts(ctx) {

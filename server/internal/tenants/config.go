@@ -133,7 +133,7 @@ func (t *Tenants) Start() error {
 		return err
 	}
 	if len(t.supervisor.cfg.HostCluster.View().Tenants()) > 0 {
-		t.survey.facts(t.supervisor.ctx) // to learn the other hosts' domains before clients connect
+		t.survey.facts(t.supervisor.ctx) // learn the other hosts' domains before clients connect
 	}
 	for _, p := range t.Warnings() { // the flags or the CA files may have changed since the last start
 		t.supervisor.cfg.Logger.Warn("tenants are not isolated", zap.String("problem", p.What), zap.String("advice", p.Advice))

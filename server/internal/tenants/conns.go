@@ -80,7 +80,7 @@ func (g *clientConns) endAll() {
 
 func (g *clientConns) endLocked() {
 	for one := range g.open {
-		go one.Conn.Close() // closing a TLS connection writes, and may block
+		go one.Conn.Close() // in a goroutine, because closing a TLS connection writes to it and may block
 	}
 	clear(g.open)
 }

@@ -66,7 +66,7 @@ func (p *ports) retry() {
 	defer p.mu.Unlock()
 	for _, one := range p.open {
 		if one.failure != nil {
-			_ = p.listenLocked(one) // follow has logged the error
+			_ = p.listenLocked(one) // ignore the error: ports.follow logged the first failure
 		}
 	}
 }

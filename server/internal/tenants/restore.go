@@ -156,10 +156,10 @@ func (a *Admin) seedAll(ctx context.Context, t *kvdpb.Tenant, req *kvdpb.TenantR
 			return nil
 		})
 	}
-	go func() { // the copy may block on the client until the call ends
+	go func() { // copy in a goroutine, because reading from the client may block until the call ends
 		_, err := io.Copy(io.MultiWriter(pipes...), file)
 		if errors.Is(err, io.ErrClosedPipe) {
-			return // a host has failed and returns the reason
+			return // a host has failed, and its goroutine above returns the reason
 		}
 		for _, w := range pipes {
 			_ = w.(*io.PipeWriter).CloseWithError(err)

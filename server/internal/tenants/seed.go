@@ -57,7 +57,7 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	defer context.AfterFunc(l.ctx, cancel)()
 	path := filepath.Join(l.dir, seedName)
 	if err := l.ctx.Err(); err != nil {
-		return 0, err // the directory may have been deleted
+		return 0, err // the tenant member was stopped, so its directory may have been deleted
 	}
 	if err := l.makeDir(); err != nil {
 		return 0, err

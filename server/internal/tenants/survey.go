@@ -90,7 +90,7 @@ func (l *localSeat) awaitSettled(ctx context.Context) {
 	for l.record.Load().State == kvdpb.Tenant_SERVING {
 		r, changed, failure := l.state()
 		if r != nil {
-			_ = r.Follow(ctx) // serve retries after an error
+			_ = r.Follow(ctx) // ignore the error: localSeat.serve retries
 			select {
 			case <-r.CaughtUp():
 			case <-ctx.Done():
