@@ -25,7 +25,7 @@ const (
 	idle state = iota
 	waiting
 	held
-	ghost // cancelled while waiting
+	ghost // canceled while waiting, but still in the queue
 )
 
 // Guard is one request's set of latches. The zero value is ready for use, and a guard can be reused

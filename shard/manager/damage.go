@@ -123,7 +123,7 @@ func (m *Manager) repair(now time.Time) {
 		desc := m.described(p.shard)
 		r := desc.ReplicaByID(p.replica)
 		if desc != nil && r == nil {
-			m.damaged.Delete(p) // it was replaced, or is gone
+			m.damaged.Delete(p) // the corrupt replica was replaced or removed
 			m.cfg.Fencing(p.shard)
 			return true
 		}

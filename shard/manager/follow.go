@@ -271,7 +271,7 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 	}
 	var (
 		wg   sync.WaitGroup
-		mu   sync.Mutex // guards again, given and errs from here on
+		mu   sync.Mutex // guards the variables again, given and errs while the goroutines below run
 		errs []error
 	)
 	for id, r := range owned {
@@ -321,7 +321,7 @@ func (m *Manager) bestSuccessor(ctx context.Context, owner *shard.Replica, d *kv
 	for i, r := range all {
 		wg.Go(func() {
 			if applied[i] = m.applies(ctx, owner.Shard(), r, index); applied[i] >= index {
-				cancel() // one is enough
+				cancel() // one replica that has caught up is enough, so stop the other queries
 			}
 		})
 	}

@@ -229,7 +229,7 @@ func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, inde
 		status, err := m.cfg.Ask(ctx, r.Member, id)
 		switch {
 		case err != nil:
-			return behind // it is down, or has not started its replica yet
+			return behind // the member is down, or has not started its replica yet
 		case status.GetReplica() != r.Replica:
 			return behind // the member still runs its previous replica
 		case status.GetPhase() == string(shard.PhaseUnfed):

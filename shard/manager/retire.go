@@ -24,7 +24,8 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 		return err
 	}
 	m.mu.Lock()
-	m.mu.found[replicaID{a.shard, a.replica}] = true // so that a failure is retried
+	// Record the replica as present on disk, so that its removal is retried if it fails below.
+	m.mu.found[replicaID{a.shard, a.replica}] = true
 	if l := (*m.replicas.Load())[a.shard]; l != nil && l.replica == a.replica {
 		next := maps.Clone(*m.replicas.Load())
 		delete(next, a.shard)

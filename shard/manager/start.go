@@ -32,7 +32,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	defer func() { <-m.starting }()
 	if _, running := m.Replica(a.shard); running {
-		return nil // a stale decision from before the shard's last step ended
+		return nil // already running: this start was decided before the shard's previous step ended
 	}
 	rc := multiraft.ReplicaConfig{Shard: a.shard, Replica: a.replica, QuickFirstElection: a.campaign}
 	desc := m.described(a.shard)

@@ -188,7 +188,7 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		// like lost data, but m.wanted has checked again while no other step was running.
 		desc := m.described(a.shard)
 		if desc == nil {
-			return nil // merged into its neighbor since then
+			return nil // the shard was merged into its neighbor after that check
 		}
 		r, err := m.replica(a, desc)
 		if err == nil {

@@ -33,8 +33,9 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 // Relaunch puts writes of the previous epoch in flight again, with this epoch's sequence numbers.
 // The writes must already hold their latches in this epoch.
 func (p *Pipeline) Relaunch(f Flight) error {
-	// Decode the effects from the raft command, instead of using those in the writes. A client that
-	// was told that the outcome is unknown may have reused its request's memory.
+	// Reuse the raft command that was already proposed, instead of building a new one from the
+	// writes. The new command then has the same transactions and revisions, and differs only in its
+	// epoch and sequence number.
 	var c command.Batch
 	if err := c.Decode(f.cmd); err != nil {
 		return err
