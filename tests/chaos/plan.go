@@ -49,7 +49,7 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 		if rng.IntN(3) == 0 {
 			over := choose()
 			over.hold = min(over.hold, s.hold)
-			if !s.fault.disk || !over.fault.disk { // a frozen disk cannot be filled
+			if !s.fault.disk || !over.fault.disk { // never overlap two disk faults, because a frozen disk cannot be filled
 				s.overlap = &over
 			}
 		}

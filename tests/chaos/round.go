@@ -99,7 +99,7 @@ type round struct {
 	traffic    *traffic.Traffic
 	clients    []*traffic.Client
 	watchers   *traffic.Watchers
-	background sync.WaitGroup // splits, compactions and bursts
+	background sync.WaitGroup // tracks the goroutines that run splits, compactions and write bursts
 	started    time.Time
 
 	mu struct {

@@ -45,7 +45,7 @@ type limits struct {
 // lossLimits returns the range of revisions that a failover may have skipped. The two time
 // arguments are when the member was killed, and when all shards accepted writes again.
 func lossLimits(puts []put, killed, recovered time.Duration) limits {
-	oldest := killed // start of the oldest put in flight at the kill
+	oldest := killed // start time of the oldest put that was in flight when the member was killed
 	for _, p := range puts {
 		if p.started < killed && (p.ended == 0 || p.ended >= killed) {
 			oldest = min(oldest, p.started)

@@ -64,7 +64,7 @@ type demo struct {
 	o         *options
 	model     *model
 	cluster   *cluster.Cluster
-	clients   []*clientv3.Client // for puts: each reaches all members
+	clients   []*clientv3.Client // clients for puts; each is connected to all members
 	pinned    []*clientv3.Client // one per member
 	load      *writers
 	followers []*follower

@@ -30,8 +30,8 @@ type model struct {
 type put struct {
 	stanza   int32
 	outcome  outcome
-	revision int64         // if answered
-	started  time.Duration // since base
+	revision int64         // set only if the put was answered
+	started  time.Duration // time since model.base
 	ended    time.Duration // 0 while the put is in flight
 }
 

@@ -168,7 +168,7 @@ func (c *checker) checkRealTime() {
 	slices.SortStableFunc(byCall, func(a, b placed) int { return int(min(1, max(-1, a.op.Call-b.op.Call))) })
 	byReturn := slices.DeleteFunc(slices.Clone(c.placed), func(p placed) bool { return p.op.Outcome != Answered })
 	slices.SortStableFunc(byReturn, func(a, b placed) int { return int(min(1, max(-1, a.op.Return-b.op.Return))) })
-	var last placed // the highest position among operations that returned before p was sent
+	var last placed // the latest in revision order among the operations that returned before p was sent
 	next := 0
 	for _, p := range byCall {
 		for next < len(byReturn) && byReturn[next].op.Return < p.op.Call {

@@ -97,7 +97,7 @@ func checkUnique(_ *Evidence, w *Watch) error {
 }
 
 func checkAtomic(_ *Evidence, w *Watch) error {
-	told := map[int64]int{} // the index of the response that had each revision
+	told := map[int64]int{} // for each revision, the index of the response that contained it
 	keys := map[string]bool{}
 	for i, r := range w.Responses {
 		for _, e := range r.Events {

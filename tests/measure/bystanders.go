@@ -98,7 +98,7 @@ func (r *bystanderRun) run(ctx context.Context, rounds int) (err error) {
 		stop()
 		err = errors.Join(err, requests.Stop())
 	}()
-	if _, _, err := r.measure(ctx, noFault); err != nil { // warm-up
+	if _, _, err := r.measure(ctx, noFault); err != nil { // warm-up run, whose result is discarded
 		return err
 	}
 	for n := range rounds {

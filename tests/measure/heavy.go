@@ -211,6 +211,6 @@ func processMemory(m *cluster.Member, file, field string) (int64, error) {
 	if match == nil {
 		return 0, errors.Join(fmt.Errorf("cannot read the memory of member %s", m.Name), err)
 	}
-	kb, _ := strconv.ParseInt(string(match[1]), 10, 64) // digits only
+	kb, _ := strconv.ParseInt(string(match[1]), 10, 64) // cannot fail: the pattern matches only digits
 	return kb << 10, nil
 }

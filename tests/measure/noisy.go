@@ -126,7 +126,7 @@ func sendLoad(ctx context.Context, kind, address string, tenant int, duration ti
 	seconds := time.Since(began).Seconds()
 	result := loadResult{Rate: float64(n.bytes.Load()-bytes) / (1 << 20) / seconds}
 	cancel()
-	_ = n.clients.Stop() // repeat counts the errors
+	_ = n.clients.Stop() // ignore the error: noisy.repeat has counted the failed requests
 	if err := n.lastRefusal.Load(); err != nil {
 		result.Refused, result.LastRefusal = n.refused.Load(), (*err).Error()
 	}

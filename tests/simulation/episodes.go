@@ -82,7 +82,7 @@ func (r *round) strike(f fault) (victim *member) {
 	if victim = role.find(r, coordinator); victim == nil {
 		victim = pick(r.rng, r.members)
 	}
-	peer := victim // only in a cluster of one member
+	peer := victim // the victim remains its own peer only in a cluster of one member
 	if others := r.others(victim); len(others) > 0 {
 		if peer = pick(r.rng, roles).find(r, coordinator); peer == nil || peer == victim {
 			peer = pick(r.rng, others)

@@ -85,7 +85,7 @@ func missCutover(s *spread) {
 		return err
 	})
 	paused.Pause()
-	time.Sleep(3 * time.Second) // until the other members own its shards
+	time.Sleep(3 * time.Second) // wait until the other members own the paused member's shards
 	x.cutOver(false)
 	for _, key := range s.keys {
 		s.working.Go(func() {
@@ -168,7 +168,7 @@ func (x *migration) changeSource() {
 		return err
 	})
 	if err != nil {
-		x.Note("changing the source: %v", err) // it may be fenced
+		x.Note("changing the source: %v", err) // not a failure, because the source may be fenced
 	}
 }
 

@@ -113,7 +113,7 @@ func (c *migratingClient) write() error {
 // at the same time.
 func (c *migratingClient) useLock(key string, rival *migratingClient) {
 	ttl, asked := 2+c.rng.Int64N(migrationLockTTL-1), c.Now()
-	lasts := time.Duration(ttl) * time.Second * 99 / 100 // the members' clocks drift
+	lasts := time.Duration(ttl) * time.Second * 99 / 100 // subtract 1%, because the members' clocks drift
 	var lease *clientv3.LeaseGrantResponse
 	if _, err := c.call(func(ctx context.Context, cli *clientv3.Client) (err error) {
 		lease, err = cli.Grant(ctx, ttl)

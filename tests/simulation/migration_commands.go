@@ -220,7 +220,7 @@ func (c *migrateCommand) intercept(method string, call func() error, delay func(
 	switch at.effect {
 	case callReplyLost:
 		_ = call()
-		time.Sleep(upTo(x.rng, 20*time.Millisecond)) // a sent message is still on its way
+		time.Sleep(upTo(x.rng, 20*time.Millisecond)) // a message that was already sent may still be in transit
 	case callDelayed:
 		delay()
 	}

@@ -331,7 +331,7 @@ func (r *rebuildRound) restoreTenant() {
 	t := &storeModel{name: old.name, id: resp.Tenant.Tenant.ClusterId, port: old.port, watches: old.watches, changes: map[string][]change{}}
 	for entry, value := range r.saved.data {
 		if !isConfig(entry) {
-			t.changes[entry] = []change{{value: value}} // from the tenant's beginning
+			t.changes[entry] = []change{{value: value}} // the zero time means that the value exists from the tenant's creation
 		}
 	}
 	for entry, value := range old.current() {

@@ -121,7 +121,7 @@ func (r *rebuildRound) replaceOneTenant() {
 	}
 	r.compareEntry("the host cluster", r.host, tenantPrefix+name, record, claims[""])
 	if own := settingPrefix + "backup-target"; got[own] != "" {
-		c.skip = append(c.skip, own) // the backup of the replaced tenant continues
+		c.skip = append(c.skip, own) // do not compare this setting: the replaced tenant's backup continues
 	}
 	r.compareStore("the replaced tenant "+name, model, got, c)
 }

@@ -205,7 +205,7 @@ func (s state) readConfig(ctx context.Context, conn provision.Conn) error {
 	}
 	limits, err := admin.Limits(ctx, &kvdpb.LimitsRequest{})
 	for _, l := range limits.GetLimits() {
-		if l.Limit.Name != "tenant" { // the host cluster imposes this one
+		if l.Limit.Name != "tenant" { // skip the limit named "tenant", which the host cluster imposes
 			s[limitPrefix+l.Limit.Name] = fmt.Sprint(l.Limit.Writes)
 		}
 	}

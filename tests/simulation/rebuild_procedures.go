@@ -137,7 +137,7 @@ func (r *rebuildRound) start() {
 	}
 	old, began := r.backupState().Settings, time.Now()
 	if old.Target == "" {
-		r.repairStorage() // a new target is checked
+		r.repairStorage() // the storage must work, because backup start checks a new target
 	}
 	req := &kvdpb.BackupChangeRequest{Target: wanted.Target, EncryptTo: &wanted.Keys, KeepDays: new(uint32(wanted.Days)), Tenants: new(true)}
 	err := r.persist("backup start", 6, 0, func(ctx context.Context, v invocation) error {

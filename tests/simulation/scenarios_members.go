@@ -136,7 +136,7 @@ func pauseSequencer(s *spread) {
 			})
 		})
 	}
-	time.Sleep(100 * time.Millisecond) // the reads reach the member's socket
+	time.Sleep(100 * time.Millisecond) // let the reads reach the paused member's socket
 	paused.Resume()
 	reads.Wait()
 	s.awaitService(s.members)

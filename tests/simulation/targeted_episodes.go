@@ -119,7 +119,7 @@ func deposeOwner(r *round) {
 		return history.Request{Range: &pb.RangeRequest{Key: []byte(key)}}
 	}
 	write := func(c *traffic.Client) history.Request { return history.Request{Put: c.Put([]byte(key))} }
-	send(victim, read) // starts a read lease
+	send(victim, read) // this read makes the owner acquire a read lease
 	time.Sleep(between(r.rng, 10*time.Millisecond, 100*time.Millisecond))
 
 	f := pick(r.rng, faultsNamed("half-open", "stall-raft", "suspend"))

@@ -39,7 +39,7 @@ func startBadly(r *round) {
 		bad := badStarts[i]
 		paths := m.glob(bad.pattern)
 		if len(paths) == 0 {
-			continue // the round has no WAL directory
+			continue // no file matches if the round has no WAL directory
 		}
 		r.Note("FAULT %s starts with a bad %s", m.Name, bad.pattern)
 		r.changeFiles(m, paths, func(path string) error {

@@ -223,8 +223,8 @@ func (c *Client) txn(depth int) *pb.TxnRequest {
 // the transaction are taken.
 type txnMaker struct {
 	*Client
-	free     []int                  // keys that the transaction does not write yet
-	wide     *pb.DeleteRangeRequest // a range delete to use at most once; excludes free
+	free     []int                  // keys that the transaction has not written yet
+	wide     *pb.DeleteRangeRequest // a range delete to use at most once; its range has no key of free
 	readable func() (from, to int)
 }
 

@@ -54,7 +54,7 @@ func (c *control) run(ctx context.Context) {
 	defer c.file.Close()
 	for ctx.Err() == nil {
 		began := c.t.now()
-		time.Sleep(probeInterval) // oversleeping shows the scheduling delay
+		time.Sleep(probeInterval) // any extra time asleep measures the scheduling delay
 		_, err := c.file.WriteAt([]byte("beat"), 0)
 		err = errors.Join(err, c.file.Sync())
 		end := c.t.now()

@@ -100,7 +100,7 @@ func (w *Watchers) random(rng *rand.Rand, seen int64) history.WatchRequest {
 	switch rng.IntN(5) {
 	case 0: // start at the current revision
 	case 1:
-		req.Revision = seen + 1 + rng.Int64N(30) // from a future revision
+		req.Revision = seen + 1 + rng.Int64N(30) // start at a future revision
 	default:
 		req.Revision = max(1, seen-rng.Int64N(400))
 	}
