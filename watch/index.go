@@ -39,7 +39,7 @@ type node struct {
 type streamSet struct {
 	stream   *Stream
 	watchers []*watcher
-	pos      int // in node.sets
+	pos      int // index of this set in node.sets
 }
 
 // branch is a vertex of the interval tree.

@@ -217,7 +217,7 @@ func (r *prevReader) read(e *entry) error {
 	if sn.have < e.rev-1 {
 		return errLags
 	}
-	if e.rev-1 < r.hub.compacted.Load() { // even if the replica still has the value
+	if e.rev-1 < r.hub.compacted.Load() { // treat a compacted previous value as missing, even if the replica still has it
 		e.setPrev(nil)
 		return nil
 	}

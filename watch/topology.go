@@ -48,7 +48,7 @@ type claim struct {
 	span       keyspace.Span
 	generation uint64
 	local      *source // nil if the events must come from another member
-	remote     uint64  // shard ID, or zero if it is unknown
+	remote     uint64  // ID of the shard on other members, or zero if it is unknown
 }
 
 func (c claim) sameFeeder(o claim) bool { return c.local == o.local && c.remote == o.remote }
