@@ -18,6 +18,8 @@ interface Difference { seconds: number, requests: number, failed: number, cpuSec
 function difference(before: Work | undefined, now: Work | undefined): Difference | undefined {
   const seconds = (Number(now?.at_micros ?? 0) - Number(before?.at_micros ?? 0)) / 1e6
   if (!before || !now || seconds <= 0) return undefined
+  // A counter that has decreased also reveals a restart.
+  if (Number(now.requests ?? 0) < Number(before.requests ?? 0) || Number(now.cpu_micros ?? 0) < Number(before.cpu_micros ?? 0)) return undefined
   const than = new Map((before.durations ?? []).map(one => [one.micros ?? '0', Number(one.requests ?? 0)]))
   return {
     seconds,

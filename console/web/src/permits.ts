@@ -49,11 +49,12 @@ export function permits(roles: readonly Role[], kind: 'READ' | 'WRITE', span: Sp
     .sort((a, b) => compare(a.from, b.from))
   const used = new Set<string>()
   let reached = span.from
-  while (!isEnd(reached) && (isEnd(span.to) || compare(reached, span.to) < 0)) {
+  while (isEnd(span.to) || compare(reached, span.to) < 0) {
     const best = grants.filter(one => compare(one.from, reached) <= 0 && (isEnd(one.to) || compare(one.to, reached) > 0))
       .reduce<typeof grants[number] | undefined>((a, b) => !a || isEnd(b.to) || (!isEnd(a.to) && compare(b.to, a.to) > 0) ? b : a, undefined)
     if (!best) return undefined
     used.add(best.role)
+    if (isEnd(best.to)) break
     reached = best.to
   }
   return [...used]

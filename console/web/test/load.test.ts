@@ -22,6 +22,7 @@ test('rates and latencies are computed from the difference between two reports',
 
 test('a member that restarted, is new or runs an older release is ignored', () => {
   assert.equal(load([member('1', 10, 1000, 1000)], [member('1', 1, 5, 5)]), undefined)
+  assert.equal(load([member('1', 1, 1000, 1000)], [member('1', 10, 5, 5)]), undefined, 'restarted, and up for longer than before')
   assert.equal(load([], [member('1', 1, 5, 5)]), undefined)
   assert.equal(load([{ member_id: '1' }], [{ member_id: '1', report: {} }]), undefined)
   assert.equal(load([member('1', 1, 0, 0)], [member('1', 2, 0, 0)])?.median, undefined)

@@ -25,6 +25,12 @@ test('the permissions of several roles are combined', () => {
   assert.equal(permits([], 'READ', key('a')), undefined)
 })
 
+test('the key that is one zero byte needs a permission like any other', () => {
+  assert.equal(permits(roles, 'READ', key('\0')), undefined)
+  assert.equal(permits([], 'WRITE', prefix('\0')), undefined)
+  assert.deepEqual(permits([{ name: 'all', permissions: [{ key: 'AA==', range_end: 'AA==' }] }], 'READ', key('\0')), ['all'])
+})
+
 test('words describes the keys that a permission covers', () => {
   assert.equal(words(below('a/')), 'keys that begin with a/')
   assert.equal(words({ key: toBase64(encode('one')) }), 'one')

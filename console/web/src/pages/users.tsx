@@ -252,7 +252,7 @@ function Grant({ name, close }: { name: string, close: () => void }) {
   const [scope, setScope] = useState<'prefix' | 'key' | 'all'>('prefix')
   let permission: Permission | undefined, wrong = ''
   try {
-    const key = read(text)
+    const key = read(scope === 'all' ? '' : text) // the text field is hidden for this scope
     if (scope === 'all') permission = { permType: kind, key: 'AA==', range_end: 'AA==' }
     else if (key.length) permission = { permType: kind, key: toBase64(key), range_end: scope === 'prefix' ? toBase64(after(key)) : '' }
   } catch (error) {
