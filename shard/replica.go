@@ -207,6 +207,7 @@ func (r *Replica) Status() *kvdpb.ReplicaStatus {
 func (r *Replica) Brief() *kvdpb.ReplicaStatus {
 	owner, epoch := r.Owner()
 	index, revision := r.Applied()
+	store := r.store.Load()
 	return &kvdpb.ReplicaStatus{
 		Shard:        r.cfg.Shard,
 		Replica:      r.cfg.Replica,
@@ -217,6 +218,7 @@ func (r *Replica) Brief() *kvdpb.ReplicaStatus {
 		Phase:        string(r.Phase()),
 		Traffic:      r.Traffic(),
 		AwaitedKeys:  r.awaitedKeys(),
+		Damaged:      store != nil && store.Damage() != nil,
 	}
 }
 

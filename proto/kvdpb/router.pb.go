@@ -507,7 +507,9 @@ type ReplicaStatus struct {
 	Traffic *Traffic `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	// awaited_keys is set by an owner whose writes are blocked by undecided cross-shard transactions.
 	// It holds encoded keys of the shards that have to report the outcomes.
-	AwaitedKeys   [][]byte `protobuf:"bytes,20,rep,name=awaited_keys,json=awaitedKeys,proto3" json:"awaited_keys,omitempty"`
+	AwaitedKeys [][]byte `protobuf:"bytes,20,rep,name=awaited_keys,json=awaitedKeys,proto3" json:"awaited_keys,omitempty"`
+	// damaged is set if the replica has found corrupt data in its store. Older releases never set it.
+	Damaged       bool `protobuf:"varint,21,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -617,6 +619,13 @@ func (x *ReplicaStatus) GetAwaitedKeys() [][]byte {
 		return x.AwaitedKeys
 	}
 	return nil
+}
+
+func (x *ReplicaStatus) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
 }
 
 type SplitRequest struct {
@@ -849,7 +858,7 @@ const file_kvdpb_router_proto_rawDesc = "" +
 	"\x05brief\x18\x02 \x01(\bR\x05brief\"]\n" +
 	"\x10DescribeResponse\x120\n" +
 	"\breplicas\x18\x01 \x03(\v2\x14.kvdpb.ReplicaStatusR\breplicas\x12\x17\n" +
-	"\ano_room\x18\x02 \x01(\tR\x06noRoom\"\xcf\x02\n" +
+	"\ano_room\x18\x02 \x01(\tR\x06noRoom\"\xe9\x02\n" +
 	"\rReplicaStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12!\n" +
 	"\fowner_member\x18\x02 \x01(\x04R\vownerMember\x12\x14\n" +
@@ -863,7 +872,8 @@ const file_kvdpb_router_proto_rawDesc = "" +
 	"\areplica\x18\t \x01(\x04R\areplica\x12(\n" +
 	"\atraffic\x18\n" +
 	" \x01(\v2\x0e.kvdpb.TrafficR\atraffic\x12!\n" +
-	"\fawaited_keys\x18\x14 \x03(\fR\vawaitedKeys\" \n" +
+	"\fawaited_keys\x18\x14 \x03(\fR\vawaitedKeys\x12\x18\n" +
+	"\adamaged\x18\x15 \x01(\bR\adamaged\" \n" +
 	"\fSplitRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"_\n" +
 	"\rSplitResponse\x12%\n" +

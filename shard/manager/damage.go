@@ -20,9 +20,9 @@ import (
 )
 
 // A corrupt replica is replaced automatically: this member asks placement to rebuild it, which
-// needs a quorum of the other replicas. Until then the replica keeps working as far as it can. A
-// replica that cannot apply its log (shard.Replica.Broken) transfers its leadership but still
-// votes, because its log is intact. So corruption never costs a group its quorum.
+// needs a quorum of the other replicas. Until then the replica keeps working as far as it can. It
+// gives up its leadership (damage_leader.go) but still votes, because its log is intact. So
+// corruption never costs a group its quorum.
 //
 // Corruption is not recorded on disk. After a restart, the member detects it again.
 
@@ -36,14 +36,15 @@ type damage struct {
 	// clock of package monotime.
 	again atomic.Int64
 	// said is the last logged reason why the replica cannot be replaced, so that retries do not log
-	// it again. Only the running call of replace uses it.
+	// it again. Only the shard's running background step uses it.
 	said string
+	// leadsSince is when the corrupt replica was first seen to be the raft leader, or zero if it is
+	// not the leader. Only the manager's main goroutine uses it.
+	leadsSince time.Time
 	// tries counts the attempts to transfer raft leadership away from the replica. Only the running
-	// call of replace uses it.
+	// call of stepDown uses it.
 	tries int
 }
-
-func (d *damage) pause(wait time.Duration) { d.again.Store(monotime.After(wait)) }
 
 const (
 	// repairPause is the delay before the next attempt to replace a corrupt replica, for example
@@ -131,8 +132,15 @@ func (m *Manager) repair(now time.Time) {
 			d.seen = true
 			m.cfg.Fencing(p.shard)
 		}
-		if r != nil && (!leaves(r) || m.leadsBroken(p)) && monotime.Of(now) >= d.again.Load() {
-			m.background(p.shard, func(ctx context.Context) { m.replace(ctx, p, d) })
+		leader := m.overdueLeader(p, d, now)
+		if r != nil && (!leaves(r) || leader != nil) && monotime.Of(now) >= d.again.Load() {
+			m.background(p.shard, func(ctx context.Context) {
+				if leader != nil {
+					m.stepDown(ctx, leader, d)
+				}
+				m.replace(ctx, p, d)
+				d.again.Store(monotime.After(repairPause))
+			})
 		}
 		return true
 	})
@@ -141,31 +149,12 @@ func (m *Manager) repair(now time.Time) {
 // leaves reports whether a replica is already being removed or rebuilt.
 func leaves(r *kvdpb.Replica) bool { return r.Leaving || r.Rebuild && !r.Joining }
 
-// leadsBroken reports whether the replica is the raft leader although corruption has stopped it
-// from applying its log.
-func (m *Manager) leadsBroken(p replicaID) bool {
-	l := (*m.replicas.Load())[p.shard]
-	return l != nil && l.replica == p.replica && l.Broken() != nil && l.Leads()
-}
-
 // replace asks the placement group to replace a corrupt replica, unless that is already in
-// progress. If the replica is the raft leader and can no longer apply its log, replace first
-// transfers its leadership.
+// progress.
 func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
-	d.pause(repairPause)
 	desc := m.described(p.shard)
 	r := desc.ReplicaByID(p.replica)
-	if r == nil {
-		return
-	}
-	if all := m.successors(desc); m.leadsBroken(p) && len(all) > 0 {
-		d.tries++
-		to := all[d.tries%len(all)]
-		if err := (*m.replicas.Load())[p.shard].StepDown(ctx, to.Replica); err != nil {
-			m.say(p, d, "leadership has not moved away from a damaged replica yet", err)
-		}
-	}
-	if leaves(r) {
+	if r == nil || leaves(r) {
 		return
 	}
 	if !m.spared(p.shard) {
@@ -173,8 +162,7 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 			"restart their members, or restore a snapshot if there are none", nil)
 		return
 	}
-	if wait := m.waitsFor(p.shard, time.Now()); wait > 0 {
-		d.pause(wait)
+	if m.waitsFor(p.shard, time.Now()) > 0 {
 		m.say(p, d, "a replica is damaged again: check the disk; the replica will be replaced later", nil)
 		return
 	}

@@ -142,9 +142,14 @@ type failedHandOver struct {
 // up, or the shard would have no owner until it does.
 func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 	m.background(id, func(ctx context.Context) {
-		err := fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
-		// Check the target again, because the shard's previous step may have removed that replica.
-		if m.stays(id, to) {
+		var err error
+		switch {
+		case !m.stays(id, to): // the shard's previous step may have removed the replica
+			err = fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
+		case !m.cfg.Placement.Corrupt(id, m.cfg.Member) && m.reportsDamage(ctx, id, to.Member):
+			// The target would hand the shard back. Only a diverged owner is worse than that target.
+			err = fmt.Errorf("replica %d on member %016x is damaged", to.Replica, to.Member)
+		default:
 			err = m.giveTo(ctx, r, to)
 		}
 		m.note(id, func(r *record) {

@@ -198,10 +198,13 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 		p = m.ask(ctx, r, step.replica)
 		step, ok = decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	}
-	if to := successor(d, g, r.ID(), home, sound); to != nil && m.Harmed(id) {
-		// This replica is corrupt, so it cannot send snapshots and is going to be replaced.
-		// Transfer the ownership first.
-		step, ok = reshapeStep{changeHandOver, to}, true
+	if m.Harmed(id) || ok && step.change == changeHandOver {
+		// A corrupt replica cannot send snapshots. So it transfers the ownership before any other
+		// step, and is not chosen as the successor while there is an intact one.
+		intact := func(member uint64) bool { return sound(member) && !m.reportsDamage(ctx, id, member) }
+		if to := successor(d, g, r.ID(), home, intact); to != nil {
+			step, ok = reshapeStep{changeHandOver, to}, true
+		}
 	}
 	if !ok {
 		return false, nil

@@ -56,7 +56,7 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	m.background(d.Shard, func(ctx context.Context) {
 		defer m.note(d.Shard, func(r *record) { r.resignAgain = time.Now().Add(m.cfg.scaled(handOverFirst)) })
 		for _, to := range successors {
-			if m.ask(ctx, r, to) != caughtUp {
+			if m.reportsDamage(ctx, d.Shard, to.Member) || m.ask(ctx, r, to) != caughtUp {
 				continue
 			}
 			if err := r.Resign(ctx, to.Replica); err != nil {

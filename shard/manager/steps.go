@@ -35,6 +35,9 @@ func (m *Manager) step() {
 		m.schedulePoll()
 		return
 	}
+	// A shard runs one step at a time. Repairs go first, because a corrupt replica can make another
+	// step fail again and again.
+	m.repair(time.Now())
 	actions := decide(v)
 	for _, a := range actions {
 		m.begin(a)
@@ -43,7 +46,6 @@ func (m *Manager) step() {
 		m.schedulePoll()
 	}
 	m.forget(v.shards)
-	m.repair(time.Now())
 	m.reshapeAll(v)
 	m.mergeAll()
 }

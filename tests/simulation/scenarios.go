@@ -67,6 +67,8 @@ var scenarios = []scenario{
 	{name: "paused-sequencer", members: 3, shards: 4, story: pauseSequencer},
 	{name: "clock-set-back", members: 3, shards: 3, story: setClocksBack},
 	{name: "snapshot-and-clock", members: 3, shards: 1, together: true, story: failSnapshotThenSetClocksBack},
+	{name: "damaged-owner", members: 3, shards: 1, together: true, flags: shortLog, story: damageOwnerWhileAnotherLags},
+	{name: "damaged-home", members: 3, shards: 1, together: true, flags: shortLog, story: damageOwnerWhileAnotherIsDown},
 	{name: "migration", members: 3, shards: 3, story: migrateWithInterruptions},
 	{name: "missed-cutover", members: 3, shards: 3, story: missCutover},
 	{name: "lost-quorum", members: 3, shards: 1, together: true, story: loseQuorum},
