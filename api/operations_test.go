@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestShardAdminForwardsOperationsAndTheirErrors(t *testing.T) {
+func TestShardAdminRPCsCallBackendAndReturnItsResults(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	admin := kvdpb.NewShardAdminClient(f.client.ActiveConnection())

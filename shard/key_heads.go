@@ -83,10 +83,10 @@ func (m *Heads) lock(key []byte) *headStripe {
 // during which only this owner's writes apply. And a key is added or changed only while it is
 // latched, when a request is evaluated or applied.
 //
-// Reads share a set of open snapshots (see [keySnapshots]), and the period during which one set is
-// in use is called a round. The cache marks the keys that have changed in the current round,
-// because the snapshots may be outdated for them. A key that is unmarked or not cached has not
-// changed. To keep that true, evicting a marked key ends the round.
+// The cache also tells reads whether they can use the store snapshots that they share (see
+// [keySnapshots]). It marks each key that has changed since those snapshots were opened. Reads use
+// the snapshots for all other keys, including keys that are not cached. Evicting a marked key
+// therefore replaces the snapshots. The period in which one set of snapshots is used is a round.
 type keyHeads struct {
 	in *Heads
 	// round is the number of the set of snapshots that reads currently share (see [keySnapshots]).

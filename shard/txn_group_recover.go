@@ -77,12 +77,13 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 
 // answerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
 // merge. All steps fail, except a query for the outcome of a parallel commit (invariant 7 of
-// [commitGroup]). The response to that query is "aborted".
+// [commitGroup]). If the shard froze after that commit began, the response is "aborted".
 //
-// A shard freezes only when it has no prepared transactions and no transaction records. So if it
-// froze after the parallel commit began, "aborted" is safe in both possible cases:
+// A shard freezes only when it has no prepared transactions and no transaction records. That response
+// is therefore safe in both possible cases:
 //   - The shard has not logged the commit's Prepare and never will.
-//   - All participating shards have already applied the outcome.
+//   - All participating shards have already applied the outcome, so none of them acts on the
+//     response.
 //
 // This replica may instead have frozen before the commit began, if it lags or its keys have been
 // merged away. Its generation or epoch is then older than the one in the query, and the query

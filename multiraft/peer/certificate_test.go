@@ -86,7 +86,7 @@ func TestCertificateOfAnotherMemberIsRejected(t *testing.T) {
 }
 
 // A gRPC connection may send only maxStrangerBytes until a member's call has been admitted on it.
-func TestNonMemberGRPCTrafficIsLimited(t *testing.T) {
+func TestNonMemberCanSendOnlyFewBytesOverGRPC(t *testing.T) {
 	n := newTestNet(t)
 	b := n.member(2, func(c *Config) { c.Open = []string{grpc_health_v1.Health_Check_FullMethodName} })
 	grpc_health_v1.RegisterHealthServer(b.Registrar(), whoami{})

@@ -16,13 +16,13 @@ import (
 //
 //  1. The dialler connects to the relay on channelRelay and sends the target's id (8 bytes).
 //  2. The relay connects to the target on channelRelayed, as itself. It then sends the dialler a
-//     reply whose reason is the URL that it dialled, or a refusal.
+//     refusal, or an acceptance with the target's URL in the reply's field for the reason.
 //  3. The relay copies bytes in both directions. The dialler and the target treat the stream as a
 //     new connection, with their own TLS session and handshake.
 //
 // Raft, requests and gRPC therefore work unchanged, and the relay can neither read the traffic nor
-// impersonate a member. A relay connects only to members, at the URL where it has found them
-// itself. It accepts only while its own direct link to the target is healthy, so a path has at most
+// impersonate a member. A relay connects only to members, at the URLs that its own connections
+// use. It accepts only while its own direct link to the target is healthy, so a path has at most
 // one relay. A member shows that it supports relaying by confirming incoming data with unsolicited
 // pongs (receipts). Older releases send no receipts, so they are never chosen as relay or target.
 

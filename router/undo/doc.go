@@ -15,7 +15,8 @@
 //
 // Up to 4,000 keys and 8 MiB are written in one revision. Larger undos are written in atomic parts
 // of 1,000 keys, because a large transaction blocks other writes for seconds. Other clients may
-// write between the parts, so such an undo is reversed with [Request.WrittenByUndo].
+// write between the parts. To reverse such an undo without reverting their writes, a user runs a
+// second undo with [Request.WrittenByUndo].
 //
 // Kubernetes objects, which are recognized by their values (object.go), get one revision each, and
 // owners are written before their dependents (owners.go):

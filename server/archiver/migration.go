@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// A migration replaces a cluster's history with that of its source. Nothing is stored while the
-// cluster is a standby, and the backup then continues in a new timeline.
+// A migration replaces a cluster's history with that of its source. The backup pauses while the
+// cluster is a standby, and then continues in a new timeline.
 
 // claimTimeout limits one attempt to record a new backup timeline in the cluster state.
 const claimTimeout = 5 * time.Second
