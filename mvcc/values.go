@@ -67,7 +67,7 @@ func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	if target := s.rewrites.target.Load(); target != nil {
 		policy.TargetGarbageRatio = *target
 	} else if s.holdsForeignValues() {
-		policy.TargetGarbageRatio = 1 // No rewrites: the files stay shared, or their values will soon be copied to new files.
+		policy.TargetGarbageRatio = 1 // The files stay shared, or their values will be regrouped soon.
 	}
 	if s.Damage() != nil || s.rewrites.paused() {
 		policy.TargetGarbageRatio = 1

@@ -79,8 +79,8 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 // merge. All steps fail, except a query for the outcome of a parallel commit (invariant 7 of
 // [commitGroup]). If the shard froze after that commit began, the response is "aborted".
 //
-// A shard freezes only when it has no prepared transactions and no transaction records. That response
-// is therefore safe in both possible cases:
+// A shard freezes only when it has no prepared transactions and no transaction records. That
+// response is therefore safe in both possible cases:
 //   - The shard has not logged the commit's Prepare and never will.
 //   - All participating shards have already applied the outcome, so none of them acts on the
 //     response.

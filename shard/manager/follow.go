@@ -147,7 +147,7 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 		case !m.stays(id, to): // the shard's previous step may have removed the replica
 			err = fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
 		case !m.cfg.Placement.Corrupt(id, m.cfg.Member) && m.reportsDamage(ctx, id, to.Member):
-			// The target would hand the shard back. Only a diverged owner is worse than that target.
+			// The target would hand the shard back. Only a diverged owner transfers it anyway.
 			err = fmt.Errorf("replica %d on member %016x is damaged", to.Replica, to.Member)
 		default:
 			err = m.giveTo(ctx, r, to)

@@ -59,7 +59,7 @@ END
 
 controllers="cpu cpuacct cpuset memory devices freezer blkio pids systemd"
 
-# Removes the control groups of nodes that have exited. Groups that are in use cannot be removed.
+# Removes the control groups of nodes that have ended; those in use cannot be removed.
 remove_groups() {
   local controller
   for controller in $controllers; do

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Checks each model with spin: the unmodified model must hold, and every mutation that breaks one of its rules must be
-# caught. Needs spin and gcc, and takes a minute or two.
+# Checks the models with spin: each as it is, and each with every mutation that breaks one of its rules, which must be caught. Needs spin and gcc; takes a minute or two.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -12,8 +11,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 failed=0
 
-# explore MODEL DEFINES runs spin's verifier with the defines and prints its output. The define LIVE checks the liveness
-# property under weak fairness.
+# explore MODEL DEFINES prints what spin's verifier says, with all defines; LIVE among them asks for the liveness property with weak fairness.
 explore() {
   local model=$1 defines=$2 flags=(-DSAFETY) run=(-m200000) dir
   dir=$(mktemp -d -p "$work")
