@@ -70,9 +70,12 @@ type FitnessResponse struct {
 	Relayed []*RelayedLink `protobuf:"bytes,4,rep,name=relayed,proto3" json:"relayed,omitempty"`
 	// out_of_inodes is a directory of the member whose disk has no free inodes. slow_disk is then set
 	// too, so that older releases do not hand shards to the member.
-	OutOfInodes   string `protobuf:"bytes,5,opt,name=out_of_inodes,json=outOfInodes,proto3" json:"out_of_inodes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OutOfInodes string `protobuf:"bytes,5,opt,name=out_of_inodes,json=outOfInodes,proto3" json:"out_of_inodes,omitempty"`
+	// sequencer_relayed is set, together with no_sequencer, if another member relays this member's
+	// connection to the sequencer. Older releases never set it.
+	SequencerRelayed bool `protobuf:"varint,6,opt,name=sequencer_relayed,json=sequencerRelayed,proto3" json:"sequencer_relayed,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *FitnessResponse) Reset() {
@@ -140,6 +143,13 @@ func (x *FitnessResponse) GetOutOfInodes() string {
 	return ""
 }
 
+func (x *FitnessResponse) GetSequencerRelayed() bool {
+	if x != nil {
+		return x.SequencerRelayed
+	}
+	return false
+}
+
 type RelayedLink struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -198,13 +208,14 @@ var File_kvdpb_fitness_proto protoreflect.FileDescriptor
 const file_kvdpb_fitness_proto_rawDesc = "" +
 	"\n" +
 	"\x13kvdpb/fitness.proto\x12\x05kvdpb\"\x10\n" +
-	"\x0eFitnessRequest\"\xcd\x01\n" +
+	"\x0eFitnessRequest\"\xfa\x01\n" +
 	"\x0fFitnessResponse\x12!\n" +
 	"\fno_sequencer\x18\x01 \x01(\bR\vnoSequencer\x12\x1b\n" +
 	"\tslow_disk\x18\x02 \x01(\bR\bslowDisk\x12(\n" +
 	"\x10recent_slow_sync\x18\x03 \x01(\bR\x0erecentSlowSync\x12,\n" +
 	"\arelayed\x18\x04 \x03(\v2\x12.kvdpb.RelayedLinkR\arelayed\x12\"\n" +
-	"\rout_of_inodes\x18\x05 \x01(\tR\voutOfInodes\"<\n" +
+	"\rout_of_inodes\x18\x05 \x01(\tR\voutOfInodes\x12+\n" +
+	"\x11sequencer_relayed\x18\x06 \x01(\bR\x10sequencerRelayed\"<\n" +
 	"\vRelayedLink\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x10\n" +
 	"\x03via\x18\x02 \x01(\x04R\x03via2A\n" +

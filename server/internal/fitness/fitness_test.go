@@ -102,6 +102,9 @@ func TestShardOwnershipNeverMovesBackAndForthBetweenTwoMembers(t *testing.T) {
 				if a.Impaired() && a.Relieves(2) {
 					require.False(t, b.Accepts(1) || b.Impaired() && b.Relieves(1), "from %+v to %+v and back", from, to)
 				}
+				if from.link == Missing && to.link == Relayed {
+					require.True(t, a.Relieves(2), "a relayed link to the sequencer is better than none")
+				}
 				if to == (state{}) {
 					require.True(t, a.Relieves(2) && a.Accepts(2), "%+v", from)
 				}

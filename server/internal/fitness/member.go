@@ -103,9 +103,10 @@ func (m *Member) hasBadLink() bool {
 // Check implements kvdpb.FitnessServer.
 func (m *Member) Check(context.Context, *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
 	slow, recent := m.cfg.Disk.State()
+	link := m.cfg.Link()
 	return &kvdpb.FitnessResponse{
-		NoSequencer: m.cfg.Link() != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
-		OutOfInodes: m.cfg.Disk.OutOfInodes(),
+		NoSequencer: link != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
+		SequencerRelayed: link == Relayed, OutOfInodes: m.cfg.Disk.OutOfInodes(),
 	}, nil
 }
 
@@ -141,6 +142,9 @@ func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
 // a slow disk or a bad link. Like Accepts, it does not block.
 func (m *Member) Relieves(member uint64) bool {
 	r := m.cached(member)
+	if r.GetSequencerRelayed() && r.OutOfInodes == "" && m.hasBadLink() && m.cfg.Link() == Missing {
+		return true // this member cannot serve at all, so even a target that needs a relay is better
+	}
 	if m.cfg.Disk.OutOfInodes() != "" { // this member is out of inodes, so even a target with a slow disk is better
 		return r != nil && !r.NoSequencer && r.OutOfInodes == ""
 	}
