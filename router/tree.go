@@ -303,7 +303,7 @@ func (c *copies) readChildren(ctx context.Context, rep Replica, req *kvdpb.Child
 
 func node(c *mvcc.Child, prefix int) *kvdpb.TreeNode {
 	n := &kvdpb.TreeNode{
-		Name: c.Name[prefix:], Key: c.Head.Exists, Children: c.Keys > 1 || !c.Head.Exists,
+		Name: c.Name[prefix:], Key: c.Head.Exists, Children: c.Keys > 1 || !c.KeysExact || !c.Head.Exists,
 		Keys: c.Keys, AtLeast: !c.KeysExact, Bytes: c.Bytes, Estimated: !c.BytesExact,
 	}
 	if c.Head.Exists {
