@@ -2196,11 +2196,13 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.FitnessResponse).RecentSlowSync
 	var _ *[]*kvdpb.RelayedLink = &new(kvdpb.FitnessResponse).Relayed
 	var _ *string = &new(kvdpb.FitnessResponse).OutOfInodes
+	var _ *bool = &new(kvdpb.FitnessResponse).SequencerRelayed
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetNoSequencer() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetOutOfInodes() string } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetRecentSlowSync() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetRelayed() []*kvdpb.RelayedLink } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetSequencerRelayed() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetSlowDisk() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ ProtoMessage() } = new(kvdpb.FitnessResponse)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.FitnessResponse)
@@ -6345,9 +6347,11 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.ReplicaStatus).Replica
 	var _ **kvdpb.Traffic = &new(kvdpb.ReplicaStatus).Traffic
 	var _ *[][]byte = &new(kvdpb.ReplicaStatus).AwaitedKeys
+	var _ *bool = &new(kvdpb.ReplicaStatus).Damaged
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetAppliedIndex() uint64 } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetAwaitedKeys() [][]byte } = new(kvdpb.ReplicaStatus)
+	var _ interface{ GetDamaged() bool } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetKeys() int64 } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetOwnerMember() uint64 } = new(kvdpb.ReplicaStatus)
