@@ -38,24 +38,24 @@ func (r *Router) Shards(ctx context.Context) (infos []ShardInfo, version uint64,
 // ShardsAmong is like Shards, but queries only the live shards that choose returns. A nil choose
 // selects all shards.
 func (r *Router) ShardsAmong(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) (infos []ShardInfo, version uint64, err error) {
-	return survey{courier: r.courier}.among(ctx, choose)
+	return survey{shardClient: r.shardClient}.among(ctx, choose)
 }
 
 // ShardsBriefly is like Shards, but omits sizes and key counts, which dominate the cost in a
 // cluster with many shards.
 func (r *Router) ShardsBriefly(ctx context.Context) ([]ShardInfo, uint64, error) {
-	return survey{courier: r.courier, brief: true}.among(ctx, nil)
+	return survey{shardClient: r.shardClient, brief: true}.among(ctx, nil)
 }
 
 // survey queries the replicas of a set of shards for their status. If brief is set, the replicas
 // omit sizes and key counts.
 type survey struct {
-	courier *courier
-	brief   bool
+	shardClient *shardClient
+	brief       bool
 }
 
 func (v survey) among(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) ([]ShardInfo, uint64, error) {
-	m := v.courier.cfg.Placement.Map()
+	m := v.shardClient.cfg.Placement.Map()
 	live := m.Live()
 	if len(live) == 0 {
 		return nil, 0, clientError(errNoRoute)
@@ -80,7 +80,7 @@ func (r *Router) Shard(ctx context.Context, id uint64) (ShardInfo, error) {
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
 		return ShardInfo{}, status.Errorf(codes.NotFound, "kvd: no shard %d", id)
 	}
-	return survey{courier: r.courier}.describe(ctx, []*kvdpb.Descriptor{d})[0], nil
+	return survey{shardClient: r.shardClient}.describe(ctx, []*kvdpb.Descriptor{d})[0], nil
 }
 
 // askTimeout limits the status query to one member, so that an unresponsive member does not hide
@@ -113,22 +113,22 @@ func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
 func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInfo {
 	infos, asked := make([]ShardInfo, len(ds)), make([]uint64, len(ds))
 	first := questions{}
-	placed := v.courier.cfg.Placement.Map()
+	placed := v.shardClient.cfg.Placement.Map()
 	for i, d := range ds {
 		infos[i].Descriptor, infos[i].Operation, infos[i].Child = d, clusterstate.Doing(placed, d), placed.SplitChild(d.Shard)
-		rep, here := v.courier.cfg.Replicas.Replica(d.Shard)
+		rep, here := v.shardClient.cfg.Replicas.Replica(d.Shard)
 		if here {
 			infos[i].Status = report(rep, v.brief)
 		}
-		asked[i] = v.courier.cfg.Member
-		if local, member, err := v.courier.target(d, 0); err == nil && local == nil {
+		asked[i] = v.shardClient.cfg.Member
+		if local, member, err := v.shardClient.target(d, 0); err == nil && local == nil {
 			asked[i] = member
 			first.ask(member, d.Shard, &infos[i].Status)
 		}
 		for _, replica := range d.Replicas {
 			switch {
 			case !replica.Joining || replica.Member == asked[i]:
-			case replica.Member == v.courier.cfg.Member && here:
+			case replica.Member == v.shardClient.cfg.Member && here:
 				infos[i].Joining = report(rep, v.brief)
 			default:
 				first.ask(replica.Member, d.Shard, &infos[i].Joining)
@@ -143,7 +143,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 		}
 		others[i] = make([]*kvdpb.ReplicaStatus, len(d.Replicas))
 		for j, replica := range d.Replicas {
-			if m := replica.Member; m != v.courier.cfg.Member && m != asked[i] && !replica.Joining && !silent[m] {
+			if m := replica.Member; m != v.shardClient.cfg.Member && m != asked[i] && !replica.Joining && !silent[m] {
 				second.ask(m, d.Shard, &others[i][j])
 			}
 		}
@@ -196,11 +196,11 @@ func (v survey) put(ctx context.Context, all questions) (silent map[uint64]bool)
 }
 
 func (v survey) queryMember(ctx context.Context, member uint64, q *question) error {
-	conn, err := v.courier.cfg.Ask(member)
+	conn, err := v.shardClient.cfg.Ask(member)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeouts.Scale(askTimeout, v.courier.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, timeouts.Scale(askTimeout, v.shardClient.cfg.Election))
 	defer cancel()
 	for part := range slices.Chunk(q.shards, maxResolve) {
 		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: v.brief})

@@ -11,8 +11,8 @@ import (
 
 // conn returns the gRPC connection to a member. A failure wraps errNoRoute, because nothing was
 // sent and a retry is safe.
-func (co *courier) conn(member uint64) (*grpc.ClientConn, error) {
-	conn, err := co.cfg.Mesh.Conn(member)
+func (sc *shardClient) conn(member uint64) (*grpc.ClientConn, error) {
+	conn, err := sc.cfg.Mesh.Conn(member)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoRoute, err)
 	}
@@ -23,20 +23,20 @@ func (co *courier) conn(member uint64) (*grpc.ClientConn, error) {
 // carries the shard's error in a Failure field. If this member owns the shard, callOwner calls
 // here(replica) with the local replica. Otherwise it calls there(conn) with a connection to the
 // owner. A nil descriptor d means that no shard is known for the key.
-func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *courier, d *kvdpb.Descriptor, attempt int,
+func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, sc *shardClient, d *kvdpb.Descriptor, attempt int,
 	here func(Replica) (A, error), there func(*grpc.ClientConn) (A, error),
 ) (none A, err error) {
 	if d == nil {
 		return none, errNoRoute
 	}
-	local, member, err := co.target(d, attempt)
+	local, member, err := sc.target(d, attempt)
 	if err != nil {
 		return none, err
 	}
 	if local != nil {
 		return here(local)
 	}
-	conn, err := co.conn(member)
+	conn, err := sc.conn(member)
 	if err != nil {
 		return none, err
 	}
@@ -49,7 +49,7 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *cour
 		return none, fmt.Errorf("%w: %w", errConnectionLost, err)
 	}
 	if err = failureOf(member, answer.GetFailure()); err == nil {
-		co.answered(d.Shard, member)
+		sc.answered(d.Shard, member)
 	}
 	return answer, err
 }

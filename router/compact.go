@@ -62,7 +62,7 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 // compactNothing handles a compaction request for a revision of zero or less. Like etcd, it accepts
 // zero if nothing has been compacted yet.
 func (r *Router) compactNothing(ctx context.Context, rev int64) (*pb.CompactionResponse, error) {
-	g, err := r.courier.current(ctx)
+	g, err := r.shardClient.current(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -20,9 +20,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// courier delivers a single-shard request to the shard's owner, local or remote, and retries until
+// shardClient delivers a single-shard request to the shard's owner, local or remote, and retries until
 // the owner responds. Cross-shard ranges and transactions are built on top of it.
-type courier struct {
+type shardClient struct {
 	cfg *Config
 	// ctx is canceled when the router closes.
 	ctx    context.Context
@@ -71,14 +71,14 @@ func newFlight() *flight {
 	return f
 }
 
-func (co *courier) takeFlight() *flight {
-	f := co.flight.Get().(*flight)
+func (sc *shardClient) takeFlight() *flight {
+	f := sc.flight.Get().(*flight)
 	f.began, f.redirects = time.Now(), 0
 	return f
 }
 
 // putFlight resets a request's state and returns it to the pool.
-func (co *courier) putFlight(f *flight) {
+func (sc *shardClient) putFlight(f *flight) {
 	if f.ticking {
 		f.timer.Stop()
 		f.ticking = false
@@ -92,23 +92,23 @@ func (co *courier) putFlight(f *flight) {
 		invariants.Poison(f.buf)
 		f.call = newCall()
 	}
-	co.flight.Put(invariants.Recycle(f))
+	sc.flight.Put(invariants.Recycle(f))
 }
 
 // askOwner executes q on the owner of the shard that contains q.span. It follows redirects and
 // retries until it gets a response or times out. It returns errSplit if the span crosses shards.
-func (co *courier) askOwner(ctx context.Context, q *op) (result, error) {
-	f := co.takeFlight()
-	res, err := co.askOwnerIn(ctx, f, q)
-	co.putFlight(f)
+func (sc *shardClient) askOwner(ctx context.Context, q *op) (result, error) {
+	f := sc.takeFlight()
+	res, err := sc.askOwnerIn(ctx, f, q)
+	sc.putFlight(f)
 	return res, err
 }
 
 // askOwnerIn is like askOwner, but uses the caller's per-request state f instead of taking one from
 // the pool.
-func (co *courier) askOwnerIn(ctx context.Context, f *flight, q *op) (result, error) {
+func (sc *shardClient) askOwnerIn(ctx context.Context, f *flight, q *op) (result, error) {
 	for attempt := 0; ; {
-		d := co.routes.lookup(q.span.Start)
+		d := sc.routes.lookup(q.span.Start)
 		var res result
 		var err error
 		switch {
@@ -117,17 +117,17 @@ func (co *courier) askOwnerIn(ctx context.Context, f *flight, q *op) (result, er
 		case bytes.Compare(q.span.End, d.End) > 0:
 			return result{}, errSplit
 		default:
-			res, err = co.try(ctx, f, q, d, attempt)
+			res, err = sc.try(ctx, f, q, d, attempt)
 		}
 		if err == nil {
 			at := queue{shard: d.Shard}
-			co.waits.served(at)
+			sc.waits.served(at)
 			if f.waited != at {
-				co.waits.served(f.waited)
+				sc.waits.served(f.waited)
 			}
 			return res, nil
 		}
-		if attempt, err = co.nextTry(ctx, f, d, attempt, q.write, err); err != nil {
+		if attempt, err = sc.nextTry(ctx, f, d, attempt, q.write, err); err != nil {
 			return result{}, err
 		}
 	}
@@ -136,7 +136,7 @@ func (co *courier) askOwnerIn(ctx context.Context, f *flight, q *op) (result, er
 // nextTry handles an attempt that failed with cause. It updates the routes, backs off if necessary,
 // and returns the number of the next attempt. An error means that the request must not be retried.
 // If once is set, a request that may have been executed is not retried.
-func (co *courier) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, once bool, cause error) (next int, err error) {
+func (sc *shardClient) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, once bool, cause error) (next int, err error) {
 	switch judge(cause) {
 	case final:
 		return 0, cause
@@ -145,67 +145,67 @@ func (co *courier) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, 
 			return 0, cause
 		}
 	case stale:
-		if co.learnFrom(cause) {
+		if sc.learnFrom(cause) {
 			attempt = ownerNext(attempt)
 			if f.redirects++; f.redirects <= maxRedirects {
 				return attempt + 1, nil
 			}
 		}
 	}
-	return attempt + 1, co.pause(ctx, f, d, attempt, cause)
+	return attempt + 1, sc.pause(ctx, f, d, attempt, cause)
 }
 
 // learnFrom updates the routes from a redirect error, and reports whether they changed.
-func (co *courier) learnFrom(err error) (news bool) {
+func (sc *shardClient) learnFrom(err error) (news bool) {
 	var wrongRange *shard.WrongRangeError
 	var notOwner *shard.NotOwnerError
 	if errors.As(err, &wrongRange) {
-		return co.routes.learn(wrongRange.Descriptors)
+		return sc.routes.learn(wrongRange.Descriptors)
 	}
 	if errors.As(err, &notOwner) {
-		return co.routes.learnOwner(notOwner.Shard, notOwner.Owner, notOwner.Epoch)
+		return sc.routes.learnOwner(notOwner.Shard, notOwner.Owner, notOwner.Epoch)
 	}
 	return false
 }
 
 // pause backs off before the next attempt. cause is the error of the previous attempt.
-func (co *courier) pause(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, cause error) error {
-	deadline := f.began.Add(co.cfg.RequestTimeout)
+func (sc *shardClient) pause(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, cause error) error {
+	deadline := f.began.Add(sc.cfg.RequestTimeout)
 	wait, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	stop := context.AfterFunc(co.ctx, cancel)
+	stop := context.AfterFunc(sc.ctx, cancel)
 	defer stop()
 	f.waited = queue{shard: d.GetShard(), moving: errors.Is(cause, shard.ErrSpanMoving)}
-	err := co.waits.wait(wait, f.waited, attempt)
+	err := sc.waits.wait(wait, f.waited, attempt)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case co.ctx.Err() != nil:
+	case sc.ctx.Err() != nil:
 		return errClosed
 	}
 	return endOf(cause)
 }
 
 // try sends a request once.
-func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descriptor, attempt int) (res result, err error) {
-	local, member, err := co.target(d, attempt)
+func (sc *shardClient) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descriptor, attempt int) (res result, err error) {
+	local, member, err := sc.target(d, attempt)
 	if err != nil {
 		return result{}, err
 	}
 	switch {
 	case tracing.Sampled(ctx):
-		res, err = co.tryTraced(ctx, f, q, d.Shard, local, member)
+		res, err = sc.tryTraced(ctx, f, q, d.Shard, local, member)
 	case local != nil:
-		res, err = co.tryLocal(ctx, f, q, local)
+		res, err = sc.tryLocal(ctx, f, q, local)
 	default:
-		res, err = co.tryRemote(ctx, f, q, d.Shard, member)
+		res, err = sc.tryRemote(ctx, f, q, d.Shard, member)
 	}
 	if local != nil {
-		member = co.cfg.Member
+		member = sc.cfg.Member
 	} else if err == nil {
-		co.answered(d.Shard, member)
+		sc.answered(d.Shard, member)
 	}
 	res.desc, res.owner = d, member
 	return res, err
@@ -213,11 +213,11 @@ func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descripto
 
 // owner returns the last known owner of a shard. If this member has a replica of the shard, owner
 // also returns that replica and true.
-func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) {
-	if rep, here = co.cfg.Replicas.Replica(shard); here {
+func (sc *shardClient) owner(shard uint64) (own knownOwner, rep Replica, here bool) {
+	if rep, here = sc.cfg.Replicas.Replica(shard); here {
 		own.member, own.epoch = rep.Owner()
 	}
-	if learned := co.routes.owner(shard); learned.epoch > own.epoch || learned.answered && own.member == 0 {
+	if learned := sc.routes.owner(shard); learned.epoch > own.epoch || learned.answered && own.member == 0 {
 		own = learned
 	}
 	return own, rep, here
@@ -226,9 +226,9 @@ func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) 
 // answered records in the route cache that another member has responded as a shard's owner. The
 // cache normally learns owners from redirects. This call covers an owner that was found by trying
 // the replicas one by one, which involves no redirect.
-func (co *courier) answered(shard, member uint64) {
-	if own, _, _ := co.owner(shard); own.member != member {
-		co.routes.learnAnswer(shard, member)
+func (sc *shardClient) answered(shard, member uint64) {
+	if own, _, _ := sc.owner(shard); own.member != member {
+		sc.routes.learnAnswer(shard, member)
 	}
 }
 
@@ -236,26 +236,26 @@ func (co *courier) answered(shard, member uint64) {
 // the shard, and otherwise to another member. Even-numbered attempts go to the known owner, and
 // odd-numbered attempts to the other replicas. target avoids members that have announced their
 // shutdown. On retries, it also avoids disconnected members.
-func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
-	own, rep, here := co.owner(d.Shard)
+func (sc *shardClient) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
+	own, rep, here := sc.owner(d.Shard)
 	switch {
-	case own.member == co.cfg.Member && here && attempt%2 == 0:
+	case own.member == sc.cfg.Member && here && attempt%2 == 0:
 		return rep, 0, nil
-	case own.member == co.cfg.Member:
+	case own.member == sc.cfg.Member:
 		// This member is recorded as the owner, but ask another member anyway. The local replica
 		// may have been removed, or may lag and wrongly believe that it is still the owner.
-	case own.member != 0 && attempt%2 == 0 && !co.links.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
+	case own.member != 0 && attempt%2 == 0 && !sc.links.hasLeft(own.member) && (attempt == 0 || sc.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
 	// The owner is unknown or may be unreachable, so try the members with other replicas, a
 	// different one on each attempt.
-	if others := co.others(d, own.member); len(others) > 0 {
+	if others := sc.others(d, own.member); len(others) > 0 {
 		if own.member != 0 {
 			attempt /= 2 // even attempts go to the owner, so count only the odd ones
 		}
 		return nil, others[attempt%len(others)], nil
 	}
-	if own.member != 0 && own.member != co.cfg.Member {
+	if own.member != 0 && own.member != sc.cfg.Member {
 		return nil, own.member, nil
 	}
 	if here {
@@ -268,12 +268,12 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 // others returns the members that could name the shard's current owner: those with a voting
 // replica, apart from this member and the last known owner. It returns disconnected members only if
 // none of these members is connected.
-func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
+func (sc *shardClient) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	var there, lost []uint64
 	for _, c := range d.Replicas {
 		switch {
-		case c.Member == co.cfg.Member || c.Member == owner || c.NonVoting || co.links.hasLeft(c.Member):
-		case co.cfg.Connected(c.Member):
+		case c.Member == sc.cfg.Member || c.Member == owner || c.NonVoting || sc.links.hasLeft(c.Member):
+		case sc.cfg.Connected(c.Member):
 			there = append(there, c.Member)
 		default:
 			lost = append(lost, c.Member)
@@ -286,14 +286,14 @@ func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 }
 
 // ownerNext adjusts a request's attempt counter so that the next attempt goes to the shard's known
-// owner. [courier.target] sends even-numbered attempts to the owner, so ownerNext rounds the
+// owner. [shardClient.target] sends even-numbered attempts to the owner, so ownerNext rounds the
 // counter up to an odd number.
 func ownerNext(attempt int) int { return attempt | 1 }
 
-func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
+func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
 	c := f.call
 	// The replica may keep the request after it has responded, so requests are not pooled.
-	req := &shard.Request{Ctx: ctx, Done: c.onDone, Auth: co.auth(ctx)}
+	req := &shard.Request{Ctx: ctx, Done: c.onDone, Auth: sc.auth(ctx)}
 	q.fill(req)
 	if q.write {
 		req.Writer = auth.Writer(ctx)
@@ -304,7 +304,7 @@ func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) 
 		return c.res, c.err
 	default:
 	}
-	if err := co.await(ctx, f); err != nil {
+	if err := sc.await(ctx, f); err != nil {
 		// The replica may still write its result to f.call, so use a new call for later attempts.
 		f.call = newCall()
 		return result{}, err
@@ -312,18 +312,18 @@ func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) 
 	return c.res, c.err
 }
 
-func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
-	frame := requestFrame{op: q.kind, confirm: q.confirm, shard: shardID, readRev: q.readRev, stamp: q.stamp, auth: co.auth(ctx), body: q.body()}
-	if q.write && co.level() >= version.Level3 {
+func (sc *shardClient) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
+	frame := requestFrame{op: q.kind, confirm: q.confirm, shard: shardID, readRev: q.readRev, stamp: q.stamp, auth: sc.auth(ctx), body: q.body()}
+	if q.write && sc.level() >= version.Level3 {
 		frame.writer = auth.Writer(ctx)
 	}
 	// When the request times out, the gateway normally sends the owner a cancellation. The timeout
 	// in the request frame is only a fallback.
-	frame.timeout = max(co.remaining(ctx, f), 0) + ownerGrace
+	frame.timeout = max(sc.remaining(ctx, f), 0) + ownerGrace
 	if tracing.Sampled(ctx) {
 		frame.parent = tracing.AppendParent(nil, ctx)
 	}
-	err := co.exchange(ctx, f, member, len(frame.body), func(b []byte, id uint64) []byte {
+	err := sc.exchange(ctx, f, member, len(frame.body), func(b []byte, id uint64) []byte {
 		frame.id = id
 		return appendRequestFrame(b, &frame)
 	})
@@ -338,13 +338,13 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 
 // exchange sends a request frame to a member, and waits until the reply or an error has completed
 // f.call.
-func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size int, encode func(b []byte, id uint64) []byte) error {
-	l := co.links.to(member)
+func (sc *shardClient) exchange(ctx context.Context, f *flight, member uint64, size int, encode func(b []byte, id uint64) []byte) error {
+	l := sc.links.to(member)
 	id, err := l.send(f.call, size, encode)
 	if err != nil {
 		return err
 	}
-	if err := co.await(ctx, f); err != nil {
+	if err := sc.await(ctx, f); err != nil {
 		if l.cancel(id) {
 			return err
 		}
@@ -356,16 +356,16 @@ func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size 
 }
 
 // level returns the cluster compatibility level that this member has applied.
-func (co *courier) level() version.Level {
-	if co.cfg.Level == nil {
+func (sc *shardClient) level() version.Level {
+	if sc.cfg.Level == nil {
 		return version.Newest
 	}
-	return co.cfg.Level()
+	return sc.cfg.Level()
 }
 
 // auth returns the auth version under which the request was authorized.
-func (co *courier) auth(ctx context.Context) uint64 {
-	if co.cfg.AuthOff == nil || co.cfg.AuthOff() {
+func (sc *shardClient) auth(ctx context.Context) uint64 {
+	if sc.cfg.AuthOff == nil || sc.cfg.AuthOff() {
 		return 0
 	}
 	return auth.Version(ctx)
@@ -385,8 +385,8 @@ func ownerContextError(err error) error {
 }
 
 // remaining returns the time until the request's deadline.
-func (co *courier) remaining(ctx context.Context, f *flight) time.Duration {
-	left := time.Until(f.began.Add(co.cfg.RequestTimeout))
+func (sc *shardClient) remaining(ctx context.Context, f *flight) time.Duration {
+	left := time.Until(f.began.Add(sc.cfg.RequestTimeout))
 	if d, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(d))
 	}
@@ -395,10 +395,10 @@ func (co *courier) remaining(ctx context.Context, f *flight) time.Duration {
 
 // await waits until the current attempt (f.call) has completed, and then returns nil. It returns an
 // error if ctx ends, the request times out or the router closes first.
-func (co *courier) await(ctx context.Context, f *flight) error {
+func (sc *shardClient) await(ctx context.Context, f *flight) error {
 	if !f.ticking {
 		f.ticking = true
-		f.timer.Reset(co.cfg.RequestTimeout)
+		f.timer.Reset(sc.cfg.RequestTimeout)
 	}
 	select {
 	case <-f.call.done:
@@ -407,7 +407,7 @@ func (co *courier) await(ctx context.Context, f *flight) error {
 		return ctx.Err()
 	case <-f.timer.C:
 		return errTimeout
-	case <-co.ctx.Done():
+	case <-sc.ctx.Done():
 		return errClosed
 	}
 }

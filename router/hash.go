@@ -41,10 +41,10 @@ func (r *Router) HashKV(ctx context.Context, rev int64) (Hash, error) {
 }
 
 func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	for attempt := 0; ; attempt++ {
-		at, g, err := r.courier.readAt(ctx, rev)
+		at, g, err := r.shardClient.readAt(ctx, rev)
 		if err != nil {
 			return Hash{}, err
 		}
@@ -63,7 +63,7 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 		// Hashing a large store is slow, so exclude the hashing time from the request timeout. Only
 		// the time spent waiting counts.
 		f.began = f.began.Add(busy)
-		if err := r.courier.pause(ctx, f, nil, attempt, err); err != nil {
+		if err := r.shardClient.pause(ctx, f, nil, attempt, err); err != nil {
 			return Hash{}, err
 		}
 	}
@@ -81,7 +81,7 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 	for i, d := range live {
 		ids[i] = d.Shard
 	}
-	got, err := resolveAll(ctx, r.courier, h.Revision, ids)
+	got, err := resolveAll(ctx, r.shardClient, h.Revision, ids)
 	if err != nil {
 		return 0, errors.Join(ErrStaleView, err)
 	}
@@ -133,7 +133,7 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	if d == nil {
 		return 0, fmt.Errorf("%w: %w of shard %d", ErrStaleView, errNoRoute, res.Shard)
 	}
-	rep, member, err := r.courier.target(d, 0)
+	rep, member, err := r.shardClient.target(d, 0)
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}
@@ -141,7 +141,7 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 		resp, err := r.copies.readHash(ctx, rep, req)
 		return resp.GetSum(), err
 	}
-	conn, err := r.courier.conn(member)
+	conn, err := r.shardClient.conn(member)
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}

@@ -85,24 +85,24 @@ func typed[M proto.Message](ctx context.Context, r *Router, req proto.Message, i
 }
 
 func (r *Router) doPut(ctx context.Context, req *pb.PutRequest, raw []byte) (Response, error) {
-	f := r.courier.takeFlight()
+	f := r.shardClient.takeFlight()
 	q := op{kind: opPut, put: req, raw: raw, write: true}
 	q.span, f.buf = pointSpan(f.buf, req.Key)
-	res, err := r.courier.askOwnerIn(ctx, f, &q)
-	r.courier.putFlight(f)
+	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
+	r.shardClient.putFlight(f)
 	return res.response(), err
 }
 
 func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw []byte) (Response, error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	q := op{kind: opDelete, del: req, raw: raw, write: true}
 	if len(req.RangeEnd) == 0 {
 		q.span, f.buf = pointSpan(f.buf, req.Key)
 	} else {
 		q.span = keyspace.UserSpan(req.Key, req.RangeEnd)
 	}
-	res, err := r.courier.askOwnerIn(ctx, f, &q)
+	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
 		return r.txns.deleteAcross(ctx, req)
 	}
@@ -125,17 +125,17 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	h.txn(req)
 	if !h.any {
 		// The transaction touches no keys. It has no compares, so it succeeds.
-		g, err := r.courier.current(ctx)
+		g, err := r.shardClient.current(ctx)
 		if err != nil {
 			return Response{}, err
 		}
 		return Response{Message: emptyTxnResponse(req, g.First), Revision: g.First}, nil
 	}
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	q := op{kind: opTxn, txn: req, raw: raw, write: h.writes}
 	q.span, f.buf = h.span(f.buf)
-	res, err := r.courier.askOwnerIn(ctx, f, &q)
+	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) && q.write {
 		if res, done, err := r.txns.tryParallel(ctx, f, &q); done {
 			return res, err

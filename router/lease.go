@@ -16,14 +16,14 @@ import (
 // lost response. In that case it sets unsure, because the earlier attempt may have taken effect.
 // Lease modifies call.
 func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	bounded, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
 	defer cancel()
 	for attempt := 0; ; {
-		d := r.courier.routes.lookup(key)
+		d := r.shardClient.routes.lookup(key)
 		// The response may carry a revision even if the lease operation failed.
-		answer, err = callOwner(bounded, r.courier, d, attempt,
+		answer, err = callOwner(bounded, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
 			func(conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
 				call.Shard = d.Shard
@@ -41,7 +41,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 		case unknown:
 			unsure, call.Repeated = true, true
 		}
-		if attempt, err = r.courier.nextTry(ctx, f, d, attempt, false, err); err != nil {
+		if attempt, err = r.shardClient.nextTry(ctx, f, d, attempt, false, err); err != nil {
 			return nil, unsure, clientError(err)
 		}
 	}
@@ -55,7 +55,7 @@ func (r *Router) forwardLease(ctx context.Context, owner kvdpb.LeasesClient, cal
 		if status.Code(err) != codes.InvalidArgument {
 			return answer, err
 		}
-		if _, err := r.courier.current(ctx); err != nil {
+		if _, err := r.shardClient.current(ctx); err != nil {
 			return &kvdpb.LeaseAnswer{Failure: appendError(nil, clientError(err))}, nil
 		}
 	}

@@ -42,7 +42,7 @@ func (a authAt) TryCurrent() (ownership.Grant, bool) {
 func TestGatewayChecksAuthForLeaseRequestIfShardOwnerIsTooOldToCheck(t *testing.T) {
 	call := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Revoke{Revoke: 7}, Auth: new(uint64)}
 	forward := func(owner *leaseOwner, current uint64) error {
-		r := &Router{courier: &courier{cfg: &Config{Placement: authAt{version: current}}}}
+		r := &Router{shardClient: &shardClient{cfg: &Config{Placement: authAt{version: current}}}}
 		answer, err := r.forwardLease(t.Context(), owner, call)
 		require.NoError(t, err)
 		return clientError(failureOf(2, answer.Failure))

@@ -84,7 +84,7 @@ type link struct {
 		// firstOnConn is the ID of the first request that this member sent after it accepted the
 		// peer's current connection. Replies to requests from this ID on arrive before the peer's
 		// shutdown announcement. So if the announcement comes first, the request was not executed
-		// (see farewell.go).
+		// (see drain.go).
 		firstOnConn uint64
 	}
 	// unsent counts the replies that are being sent. dropped is set once a reply was discarded.

@@ -16,9 +16,9 @@ type links struct {
 	byMember atomic.Pointer[map[uint64]*link]
 	mu       struct {
 		sync.Mutex
-		// farewell is set once this member is draining for shutdown, so that links that are created
+		// draining is set once this member is draining for shutdown, so that links that are created
 		// later also reject requests.
-		farewell bool
+		draining bool
 	}
 }
 
@@ -43,7 +43,7 @@ func (ls *links) to(member uint64) *link {
 	}
 	next := maps.Clone(ls.all())
 	next[member] = newLink(member, rand.Uint64(), ls.cfg, ls.tasks)
-	next[member].mu.refuses = ls.mu.farewell
+	next[member].mu.refuses = ls.mu.draining
 	ls.byMember.Store(&next)
 	return next[member]
 }

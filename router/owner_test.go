@@ -49,7 +49,7 @@ func TestRetriesAlternateBetweenLocalOwnerAndOtherMembers(t *testing.T) {
 	m := w.member(1)
 	var asked []uint64
 	for attempt := range 4 {
-		rep, member, err := m.router.courier.target(w.shards[100].desc, attempt)
+		rep, member, err := m.router.shardClient.target(w.shards[100].desc, attempt)
 		require.NoError(t, err)
 		require.Equal(t, attempt%2 == 0, rep != nil)
 		asked = append(asked, member)
@@ -63,7 +63,7 @@ func TestRetriesSkipDisconnectedOwner(t *testing.T) {
 	r, d := w.member(2).router, w.shards[100].desc
 	asked := func(attempts int) (members []uint64) {
 		for attempt := range attempts {
-			_, member, err := r.courier.target(d, attempt)
+			_, member, err := r.shardClient.target(d, attempt)
 			require.NoError(t, err)
 			members = append(members, member)
 		}
@@ -91,7 +91,7 @@ func TestHashKVSucceedsWhenCachedShardOwnerIsDead(t *testing.T) {
 	asked := w.member(3)
 	asked.without[100] = true
 	const lost = 99
-	require.True(t, asked.router.courier.routes.learnOwner(100, lost, 1000))
+	require.True(t, asked.router.shardClient.routes.learnOwner(100, lost, 1000))
 	asked.router.cfg.Connected = func(member uint64) bool { return member == 1 }
 	asked.router.cfg.Mesh = meshWithout{asked.router.cfg.Mesh, lost}
 	got, err := asked.router.HashKV(t.Context(), 0)
@@ -124,13 +124,13 @@ func TestRouteCacheLearnsShardOwnerFromResponses(t *testing.T) {
 	w := newWorld(t, 3)
 	gateway := w.member(3)
 	gateway.without[100] = true
-	co := gateway.router.courier
+	sc := gateway.router.shardClient
 	first := func() uint64 {
-		_, member, err := co.target(w.shards[100].desc, 0)
+		_, member, err := sc.target(w.shards[100].desc, 0)
 		require.NoError(t, err)
 		return member
 	}
-	require.True(t, co.routes.learnOwner(100, 1, w.epoch))
+	require.True(t, sc.routes.learnOwner(100, 1, w.epoch))
 	w.setOwner(100, 2)
 	gateway.setDown(1, true)
 	put(t, gateway.router, "a", "v")
@@ -138,10 +138,10 @@ func TestRouteCacheLearnsShardOwnerFromResponses(t *testing.T) {
 
 	gateway.setDown(1, false)
 	for range 2 { // the second redirect names an epoch that is already known
-		co.answered(100, 1)
+		sc.answered(100, 1)
 		require.EqualValues(t, 1, first())
-		require.True(t, co.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 2, Epoch: w.epoch}))
+		require.True(t, sc.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 2, Epoch: w.epoch}))
 		require.EqualValues(t, 2, first())
 	}
-	require.False(t, co.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 1, Epoch: w.epoch - 1}))
+	require.False(t, sc.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 1, Epoch: w.epoch - 1}))
 }

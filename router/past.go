@@ -89,7 +89,7 @@ func streamable(req *pb.RangeRequest) bool {
 // Oldest returns the oldest revision that ReadPast can read. It also returns the sequencer's
 // response, which holds the current revision.
 func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
-	g, err := r.courier.current(ctx)
+	g, err := r.shardClient.current(ctx)
 	if err != nil {
 		return 0, g, clientError(err)
 	}
@@ -103,10 +103,10 @@ func (r *reader) oldest(g ownership.Grant) int64 {
 	return min(r.cfg.Oldest(), g.Stamp.CompactRevision)
 }
 
-// pastAt validates the revision of a read, like [courier.readAt]. It also accepts compacted
+// pastAt validates the revision of a read, like [shardClient.readAt]. It also accepts compacted
 // revisions, as long as the replicas still keep them.
 func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
-	g, err := r.courier.current(ctx)
+	g, err := r.shardClient.current(ctx)
 	p := readPoint{at: revision, stamp: g.Stamp}
 	switch {
 	case err != nil:

@@ -38,8 +38,8 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	if p.at < oldest {
 		return &kvdpb.HistoryVersionsResponse{Oldest: oldest}, nil
 	}
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	span := keyspace.Key(keyspace.User(req.Key))
 	for attempt := 0; ; attempt++ {
 		resp, err := r.reads.tryVersions(ctx, span, p, &kvdpb.ShardVersionsRequest{Oldest: oldest, Versions: req})
@@ -49,7 +49,7 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 		if !mendable(err) || ctx.Err() != nil {
 			return nil, clientError(err)
 		}
-		if err := r.courier.pause(ctx, f, r.courier.routes.lookup(span.Start), attempt, err); err != nil {
+		if err := r.shardClient.pause(ctx, f, r.shardClient.routes.lookup(span.Start), attempt, err); err != nil {
 			return nil, clientError(err)
 		}
 	}
@@ -67,7 +67,7 @@ func (r *reader) tryVersions(ctx context.Context, key keyspace.Span, p readPoint
 	if rep != nil {
 		return r.copies.readVersions(ctx, rep, req)
 	}
-	conn, err := r.courier.conn(member)
+	conn, err := r.shardClient.conn(member)
 	if err != nil {
 		return nil, err
 	}

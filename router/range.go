@@ -30,12 +30,12 @@ const (
 // listings and hashes. It reads from the shard's owner, or from another replica once that replica
 // has reached the raft index that the owner reported.
 type reader struct {
-	cfg     *Config
-	courier *courier
-	stale   *staleReader
-	copies  *copies
-	near    *nearCopies
-	counts  rangeCounts
+	cfg         *Config
+	shardClient *shardClient
+	stale       *staleReader
+	copies      *copies
+	near        *nearCopies
+	counts      rangeCounts
 }
 
 func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) (Response, error) {
@@ -52,11 +52,11 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		}
 	}
 	if len(req.RangeEnd) == 0 {
-		f := r.courier.takeFlight()
+		f := r.shardClient.takeFlight()
 		q := op{kind: opRange, rng: req, raw: raw}
 		q.span, f.buf = pointSpan(f.buf, req.Key)
-		res, err := r.courier.askOwnerIn(ctx, f, &q)
-		r.courier.putFlight(f)
+		res, err := r.shardClient.askOwnerIn(ctx, f, &q)
+		r.shardClient.putFlight(f)
 		if errors.Is(err, errTooLarge) {
 			return r.doRangeAcross(ctx, req)
 		}
@@ -78,7 +78,7 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 
 // splits reports whether a span crosses shards, according to the known routes.
 func (r *reader) splits(span keyspace.Span) bool {
-	d := r.courier.routes.lookup(span.Start)
+	d := r.shardClient.routes.lookup(span.Start)
 	return d != nil && bytes.Compare(span.End, d.End) > 0
 }
 
@@ -92,7 +92,7 @@ func (r *reader) doRangeAcross(ctx context.Context, req *pb.RangeRequest) (Respo
 
 // emptyRange returns the response for a range whose span is empty.
 func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response, error) {
-	_, g, err := r.courier.readAt(ctx, req.Revision)
+	_, g, err := r.shardClient.readAt(ctx, req.Revision)
 	if err != nil {
 		return Response{}, err
 	}
@@ -108,7 +108,7 @@ func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response
 // limits the combined results.
 func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	for try := 0; ; try++ {
-		at, g, err := r.courier.readAt(ctx, req.Revision)
+		at, g, err := r.shardClient.readAt(ctx, req.Revision)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +178,7 @@ func shallowCopy(req *pb.RangeRequest) *pb.RangeRequest {
 // limited serves a cross-shard range that has a limit and is sorted by key. It reads the shards one
 // by one until it reaches the limit, and counts the keys of the later shards in parallel.
 func (r *reader) limited(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint, desc bool) (*pb.RangeResponse, error) {
-	pieces, ok := r.courier.routes.split(span)
+	pieces, ok := r.shardClient.routes.split(span)
 	if !ok {
 		return nil, errNoRoute
 	}
@@ -260,7 +260,7 @@ func (r *reader) count(ctx context.Context, span keyspace.Span, p readPoint) (n 
 // gather reads all shards of a span in parallel at one revision, and returns their responses in key
 // order.
 func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
-	pieces, ok := r.courier.routes.split(span)
+	pieces, ok := r.shardClient.routes.split(span)
 	if !ok {
 		return nil, errNoRoute
 	}

@@ -112,7 +112,7 @@ type remoteChunks struct {
 }
 
 func (r *reader) remoteChunks(ctx context.Context, member uint64, s scanSpec) (chunks, error) {
-	conn, err := r.courier.conn(member)
+	conn, err := r.shardClient.conn(member)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 // from that local replica. Otherwise the caller reads from the owner, whose member ID is also
 // returned.
 func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
-	pieces, ok := r.courier.routes.split(spec.span)
+	pieces, ok := r.shardClient.routes.split(spec.span)
 	if !ok {
 		spec.span = keyspace.Span{}
 		return spec, nil, 0, errNoRoute
@@ -181,7 +181,7 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 		spec.span = pieces[len(pieces)-1].span
 	}
 	confirm := op{kind: opRange, rng: subRange(&pb.RangeRequest{}, spec.span), span: spec.span, confirm: true, readRev: p.at, stamp: p.stamp}
-	res, err := r.courier.askOwner(ctx, &confirm)
+	res, err := r.shardClient.askOwner(ctx, &confirm)
 	if err != nil {
 		return spec, nil, 0, err
 	}

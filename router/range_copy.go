@@ -40,7 +40,7 @@ func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 			return res, err
 		}
 	}
-	res, err := r.courier.askOwner(ctx, q)
+	res, err := r.shardClient.askOwner(ctx, q)
 	switch {
 	case err != nil:
 	case res.owner == r.cfg.Member:
@@ -58,11 +58,11 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	if q.rng.CountOnly || len(q.rng.RangeEnd) == 0 || (q.rng.Limit > 0 && q.rng.Limit <= copyThreshold) {
 		return nil, false
 	}
-	d := r.courier.routes.lookup(q.span.Start)
+	d := r.shardClient.routes.lookup(q.span.Start)
 	if d == nil {
 		return nil, false
 	}
-	owner, rep, here := r.courier.owner(d.Shard)
+	owner, rep, here := r.shardClient.owner(d.Shard)
 	switch {
 	case owner.member == r.cfg.Member || owner.member == 0:
 		return nil, false
@@ -83,7 +83,7 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
 	confirm := *q
 	confirm.confirm = true
-	res, err := r.courier.askOwner(ctx, &confirm)
+	res, err := r.shardClient.askOwner(ctx, &confirm)
 	if err != nil {
 		return result{}, err
 	}

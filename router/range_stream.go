@@ -32,7 +32,7 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 		}
 		return send(m)
 	}
-	at, g, err := r.courier.readAt(ctx, req.Revision)
+	at, g, err := r.shardClient.readAt(ctx, req.Revision)
 	if err != nil {
 		return clientError(err)
 	}
@@ -84,8 +84,8 @@ func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint
 // spec.desc). It returns where it stopped: after the last key if it reached the limit, and
 // otherwise at the end of the span. After a retryable error it resumes after the last emitted key.
 func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func([]*mvccpb.KeyValue) error) (end []byte, err error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	attempt := 0
 	for !spec.span.Empty() && spec.limit != 0 {
 		src, part, err := r.open(ctx, spec, p)
@@ -124,7 +124,7 @@ func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 		if spec.limit == 0 {
 			break
 		}
-		if err := r.courier.pause(ctx, f, r.courier.routes.lookup(spec.span.Start), attempt, err); err != nil {
+		if err := r.shardClient.pause(ctx, f, r.shardClient.routes.lookup(spec.span.Start), attempt, err); err != nil {
 			return nil, err
 		}
 		attempt++

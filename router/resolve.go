@@ -19,7 +19,7 @@ import (
 // shard, from any goroutine, with revision 0 if the query for that shard failed. It returns when
 // all shards have a result or ctx ends. Retrying is up to the caller.
 func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
-	resolveEach(ctx, r.courier, rev, shards, func(a resolved) {
+	resolveEach(ctx, r.shardClient, rev, shards, func(a resolved) {
 		if a.err != nil {
 			a.Resolved = shard.Resolved{Shard: a.Shard}
 		}
@@ -29,10 +29,10 @@ func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer
 
 // resolveAll is like [Router.Resolve], but collects the results. It returns the results of the
 // shards that responded, and the joined errors of the other shards.
-func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([]shard.Resolved, error) {
+func resolveAll(ctx context.Context, sc *shardClient, rev int64, shards []uint64) ([]shard.Resolved, error) {
 	var all []shard.Resolved
 	var errs []error
-	resolveEach(ctx, co, rev, shards, func(a resolved) {
+	resolveEach(ctx, sc, rev, shards, func(a resolved) {
 		if a.err == nil {
 			all = append(all, a.Resolved)
 		} else {
@@ -44,8 +44,8 @@ func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([
 
 // resolveEach queries the resolved revisions of shards, and calls answer with each shard's result.
 // The calls are never concurrent.
-func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, answer func(resolved)) {
-	g := &resolveQuery{co: co, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
+func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint64, answer func(resolved)) {
+	g := &resolveQuery{sc: sc, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
 	for _, id := range shards {
 		g.open[id] = 0
 	}
@@ -70,7 +70,7 @@ type askedReplica struct {
 // resolveQuery is a query for the resolved revisions of many shards. Results are delivered as they
 // arrive, so that a slow shard or a retry does not delay the other shards.
 type resolveQuery struct {
-	co     *courier
+	sc     *shardClient
 	ctx    context.Context
 	rev    int64
 	answer func(resolved)
@@ -93,7 +93,7 @@ const resolveTries = 2 * 5
 func (g *resolveQuery) ask(shards []uint64, attempt int) {
 	var local []askedReplica
 	remote := make(map[uint64][]uint64)
-	m := g.co.cfg.Placement.Map()
+	m := g.sc.cfg.Placement.Map()
 	for _, id := range shards {
 		var (
 			rep    Replica
@@ -101,7 +101,7 @@ func (g *resolveQuery) ask(shards []uint64, attempt int) {
 			err    error
 		)
 		if d := m.ByID(id); d != nil {
-			rep, member, err = g.co.target(d, attempt)
+			rep, member, err = g.sc.target(d, attempt)
 		} else {
 			err = fmt.Errorf("%w of shard %d", errNoRoute, id)
 		}
@@ -177,7 +177,7 @@ func (g *resolveQuery) take(answers []resolved, attempt int) {
 func (g *resolveQuery) nextAttempt(a resolved, attempt int) (next int) {
 	switch {
 	case a.err == nil:
-	case g.co.learnFrom(a.err):
+	case g.sc.learnFrom(a.err):
 		return ownerNext(attempt) + 1
 	case errors.Is(a.err, errNoReplica), errors.Is(a.err, errConnectionLost), errors.Is(a.err, peer.ErrNotConnected):
 		return attempt + 1
@@ -218,21 +218,21 @@ func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer fu
 // askMember asks another member for the resolved revisions of shards that it owns, and passes the
 // results to take.
 func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]resolved)) {
-	f := g.co.takeFlight()
+	f := g.sc.takeFlight()
 	f.call.partial = func(answers []resolved) {
 		for i := range answers {
 			if answers[i].err == nil {
-				g.co.answered(answers[i].Shard, member)
+				g.sc.answered(answers[i].Shard, member)
 			}
 		}
 		take(answers)
 	}
-	q := resolveFrame{timeout: max(g.co.remaining(g.ctx, f), 0) + ownerGrace, rev: g.rev, shards: ids}
-	err := g.co.exchange(g.ctx, f, member, 10*len(ids), func(b []byte, id uint64) []byte {
+	q := resolveFrame{timeout: max(g.sc.remaining(g.ctx, f), 0) + ownerGrace, rev: g.rev, shards: ids}
+	err := g.sc.exchange(g.ctx, f, member, 10*len(ids), func(b []byte, id uint64) []byte {
 		q.id = id
 		return appendResolveFrame(b, &q)
 	})
-	g.co.putFlight(f)
+	g.sc.putFlight(f)
 	if err == nil {
 		return
 	}

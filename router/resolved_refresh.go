@@ -115,6 +115,6 @@ func (r *staleReader) refresh(ctx context.Context, m *clusterstate.Map, ids []ui
 	if err != nil {
 		return
 	}
-	got, _ := resolveAll(ctx, r.courier, g.First, ids)
+	got, _ := resolveAll(ctx, r.shardClient, g.First, ids)
 	r.table.learn(got, func(id uint64) bool { return m.ByID(id) != nil })
 }

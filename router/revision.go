@@ -11,18 +11,18 @@ import (
 
 // current gets the current revision from the sequencer, retrying until the request timeout, and
 // checks the request's auth version against the response.
-func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
-	if g, ok := co.cfg.Placement.TryCurrent(); ok {
-		return g, co.checked(ctx, g)
+func (sc *shardClient) current(ctx context.Context) (ownership.Grant, error) {
+	if g, ok := sc.cfg.Placement.TryCurrent(); ok {
+		return g, sc.checked(ctx, g)
 	}
-	f := co.takeFlight()
-	defer co.putFlight(f)
+	f := sc.takeFlight()
+	defer sc.putFlight(f)
 	for attempt := 0; ; attempt++ {
-		wait, cancel := context.WithDeadline(ctx, f.began.Add(co.cfg.RequestTimeout))
-		g, err := co.cfg.Placement.Current(wait)
+		wait, cancel := context.WithDeadline(ctx, f.began.Add(sc.cfg.RequestTimeout))
+		g, err := sc.cfg.Placement.Current(wait)
 		cancel()
 		if err == nil {
-			return g, co.checked(ctx, g)
+			return g, sc.checked(ctx, g)
 		}
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 			return g, errTimeout
@@ -30,7 +30,7 @@ func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
 		if judge(err) == final {
 			return g, err
 		}
-		if err := co.pause(ctx, f, nil, attempt, err); err != nil {
+		if err := sc.pause(ctx, f, nil, attempt, err); err != nil {
 			return g, err
 		}
 	}
@@ -39,8 +39,8 @@ func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
 // readAt gets the current revision from the sequencer, and returns the revision to read at: the
 // requested revision, or the current revision if none was requested. It returns etcd's errors for a
 // future or compacted revision.
-func (co *courier) readAt(ctx context.Context, revision int64) (at int64, g ownership.Grant, err error) {
-	g, err = co.current(ctx)
+func (sc *shardClient) readAt(ctx context.Context, revision int64) (at int64, g ownership.Grant, err error) {
+	g, err = sc.current(ctx)
 	switch {
 	case err != nil:
 		return 0, g, err
@@ -56,8 +56,8 @@ func (co *courier) readAt(ctx context.Context, revision int64) (at int64, g owne
 
 // checked returns ownership.ErrOldAuth if the request was authorized under an auth version other
 // than the one in the sequencer's response.
-func (co *courier) checked(ctx context.Context, g ownership.Grant) error {
-	if v := co.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
+func (sc *shardClient) checked(ctx context.Context, g ownership.Grant) error {
+	if v := sc.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
 		return ownership.ErrOldAuth
 	}
 	return nil

@@ -11,12 +11,12 @@ type Router struct {
 	cfg   Config
 	tasks *tasks
 	links *links
-	// courier delivers single-shard requests. The components below build on it, and none of them
+	// shardClient delivers single-shard requests. The components below build on it, and none of them
 	// refers back to the Router.
-	courier *courier
-	reads   *reader
-	stale   *staleReader
-	txns    *transactions
+	shardClient *shardClient
+	reads       *reader
+	stale       *staleReader
+	txns        *transactions
 }
 
 // New returns a router. The caller must register its gRPC services (Register), and report incoming
@@ -28,11 +28,11 @@ func New(cfg Config) (*Router, error) {
 	}
 	r := &Router{cfg: cfg, tasks: newTasks()}
 	r.links = newLinks(&r.cfg, r.tasks)
-	r.courier = &courier{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
-	r.courier.flight.New = func() any { return newFlight() }
-	r.stale = &staleReader{cfg: &r.cfg, courier: r.courier, table: newResolvedTable()}
-	r.reads = &reader{cfg: &r.cfg, courier: r.courier, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
-	r.txns = &transactions{courier: r.courier, reads: r.reads, tasks: r.tasks}
+	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
+	r.shardClient.flight.New = func() any { return newFlight() }
+	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
+	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
+	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
 	if cfg.ResolveInterval > 0 {
 		r.tasks.run(r.stale.refreshResolved)
 	}
@@ -106,10 +106,10 @@ func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {
 
 // MapChanged must be called after the range map of Config.Placement changed.
 func (r *Router) MapChanged() {
-	r.courier.routes.forget()
-	r.courier.waits.all()
+	r.shardClient.routes.forget()
+	r.shardClient.waits.all()
 }
 
 // OwnerChanged wakes the requests that are waiting to retry on a shard. Calling it is optional, but
 // shortens their wait after the shard's owner has changed.
-func (r *Router) OwnerChanged(shard uint64) { r.courier.waits.served(queue{shard: shard}) }
+func (r *Router) OwnerChanged(shard uint64) { r.shardClient.waits.served(queue{shard: shard}) }

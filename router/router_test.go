@@ -103,12 +103,12 @@ func TestStaleRouteIsCorrected(t *testing.T) {
 	w.setOwner(1001, 2)
 	put(t, w.member(2).router, "z", "right")
 	put(t, w.member(2).router, "a", "left")
-	require.Len(t, *w.member(2).router.courier.routes.learned.Load(), 2)
+	require.Len(t, *w.member(2).router.shardClient.routes.learned.Load(), 2)
 
 	// Once the range map has caught up, the learned routes are dropped.
 	w.member(2).lagging = nil
 	w.publish()
-	require.Empty(t, *w.member(2).router.courier.routes.learned.Load())
+	require.Empty(t, *w.member(2).router.shardClient.routes.learned.Load())
 	require.Equal(t, "right", get(t, w.member(1).router, "z"))
 }
 
@@ -122,7 +122,7 @@ func TestGatewayFollowsShardOwnerChanges(t *testing.T) {
 		}
 		w.setOwner(100, owner)
 		put(t, w.member(3).router, "a", fmt.Sprint(owner))
-		require.Equal(t, owner, w.member(3).router.courier.routes.owner(100).member)
+		require.Equal(t, owner, w.member(3).router.shardClient.routes.owner(100).member)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestRequestsWaitWhileTheirKeysMoveToAnotherShard(t *testing.T) {
 		wg.Go(func() { put(t, w.members[i%2].router, fmt.Sprintf("k%d", i), "v") })
 	}
 	require.Eventually(t, func() bool {
-		return w.member(1).router.courier.waits.waiting.Load()+w.member(2).router.courier.waits.waiting.Load() == 20
+		return w.member(1).router.shardClient.waits.waiting.Load()+w.member(2).router.shardClient.waits.waiting.Load() == 20
 	}, time.Minute, time.Millisecond)
 	w.edit(100, func(s *fakeShard) { s.fail = nil })
 	w.publish()
@@ -210,7 +210,7 @@ func TestWriteWaitsForUnreachableOwner(t *testing.T) {
 		_, err := w.member(2).router.Put(context.Background(), &pb.PutRequest{Key: []byte("a")})
 		done <- err
 	}()
-	require.Eventually(t, func() bool { return w.member(2).router.courier.waits.waiting.Load() == 1 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return w.member(2).router.shardClient.waits.waiting.Load() == 1 }, time.Minute, time.Millisecond)
 	w.member(2).setDown(1, false)
 	require.NoError(t, <-done)
 	require.Equal(t, 1, w.writes)
@@ -392,7 +392,7 @@ func TestResolvedRevisionQuerySendsOneMessagePerMember(t *testing.T) {
 
 	// After an ownership change, the query follows the redirect to the new owner immediately.
 	gateway.without[101] = true
-	gateway.router.courier.routes.learnOwner(101, 3, 1)
+	gateway.router.shardClient.routes.learnOwner(101, 3, 1)
 	w.setOwner(101, 2)
 	clear(got)
 	clear(frames)
@@ -409,7 +409,7 @@ func newGatewayWithLearnedOwner(t *testing.T) (*world, *fakeMember) {
 	gateway.without[100] = true
 	w.setOwner(100, 2)
 	put(t, gateway.router, "a", "1")
-	require.EqualValues(t, 2, gateway.router.courier.routes.owner(100).member)
+	require.EqualValues(t, 2, gateway.router.shardClient.routes.owner(100).member)
 	return w, gateway
 }
 
@@ -418,7 +418,7 @@ func TestResolvedRevisionQueryFindsNewOwnerAfterFailure(t *testing.T) {
 	w, gateway := newGatewayWithLearnedOwner(t)
 	ask := func() {
 		t.Helper()
-		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
+		all, err := resolveAll(context.Background(), gateway.router.shardClient, w.rev, []uint64{100})
 		require.NoError(t, err)
 		require.Len(t, all, 1)
 	}
@@ -432,7 +432,7 @@ func TestResolvedRevisionQueryFindsNewOwnerAfterFailure(t *testing.T) {
 	// If no replica is reachable, the query fails instead of retrying forever.
 	gateway.setDown(1, true)
 	gateway.setDown(2, true)
-	_, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
+	_, err := resolveAll(context.Background(), gateway.router.shardClient, w.rev, []uint64{100})
 	require.ErrorIs(t, err, peer.ErrNotConnected)
 }
 

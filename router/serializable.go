@@ -21,9 +21,9 @@ const emptyRevision = 1
 
 // staleReader serves serializable ranges from local replicas.
 type staleReader struct {
-	cfg     *Config
-	courier *courier
-	table   *resolvedTable
+	cfg         *Config
+	shardClient *shardClient
+	table       *resolvedTable
 }
 
 // serializable serves a range from local replicas. By default, it reads at the highest revision up
@@ -35,7 +35,7 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 	if span.Empty() {
 		return nil, errNotResolved
 	}
-	pieces, ok := r.courier.routes.split(span)
+	pieces, ok := r.shardClient.routes.split(span)
 	if !ok {
 		return nil, errNotResolved
 	}

@@ -20,10 +20,10 @@ func (r *Router) Split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 }
 
 func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	for attempt := 0; ; {
-		d := r.courier.routes.lookup(key)
+		d := r.shardClient.routes.lookup(key)
 		switch {
 		case d == nil:
 			err = errNoRoute
@@ -38,9 +38,9 @@ func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 			return left, right, nil
 		case status.Code(err) == codes.Aborted:
 			// The member that was asked does not own the shard.
-			attempt, err = attempt+1, r.courier.pause(ctx, f, d, attempt, err)
+			attempt, err = attempt+1, r.shardClient.pause(ctx, f, d, attempt, err)
 		default:
-			attempt, err = r.courier.nextTry(ctx, f, d, attempt, true, err)
+			attempt, err = r.shardClient.nextTry(ctx, f, d, attempt, true, err)
 		}
 		if err != nil {
 			return nil, nil, err
@@ -49,14 +49,14 @@ func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 }
 
 func (r *Router) trySplit(ctx context.Context, d *kvdpb.Descriptor, key []byte, attempt int) (left, right *kvdpb.Descriptor, err error) {
-	local, member, err := r.courier.target(d, attempt)
+	local, member, err := r.shardClient.target(d, attempt)
 	if err != nil {
 		return nil, nil, err
 	}
 	if local != nil {
 		return r.cfg.Replicas.Split(ctx, key)
 	}
-	conn, err := r.courier.conn(member)
+	conn, err := r.shardClient.conn(member)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -40,7 +40,7 @@ type History struct {
 // A batch without events goes to all shards and acts as a barrier. Afterward, no write from an
 // earlier replication session can be applied.
 func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, err error) {
-	pieces, ok := r.courier.routes.split(keyspace.All())
+	pieces, ok := r.shardClient.routes.split(keyspace.All())
 	if !ok {
 		return 0, clientError(errNoRoute)
 	}
@@ -83,12 +83,12 @@ func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.His
 // shard. The shard may have been split in the meantime. Its owner then writes only the start of the
 // span, and writePiece sends the remaining events to the next shard's owner.
 func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.HistoryEvent, span keyspace.Span) (newest int64, err error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
+	f := r.shardClient.takeFlight()
+	defer r.shardClient.putFlight(f)
 	for attempt := 0; !span.Empty(); {
-		d := r.courier.routes.lookup(span.Start)
+		d := r.shardClient.routes.lookup(span.Start)
 		req := &kvdpb.HistoryRequest{Shard: d.GetShard(), Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events}
-		answer, err := callOwner(ctx, r.courier, d, attempt,
+		answer, err := callOwner(ctx, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.HistoryAnswer, error) { return writeSource(ctx, rep, req) },
 			func(conn *grpc.ClientConn) (*kvdpb.HistoryAnswer, error) { return sendHistory(ctx, conn, req) })
 		if err == nil {
@@ -98,7 +98,7 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 			attempt = 0
 			continue
 		}
-		if attempt, err = r.courier.nextTry(ctx, f, d, attempt, false, err); err != nil {
+		if attempt, err = r.shardClient.nextTry(ctx, f, d, attempt, false, err); err != nil {
 			return newest, err
 		}
 	}

@@ -38,7 +38,7 @@ type ChildLister interface {
 // spans in allowed, which must be sorted and must not overlap.
 func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error) {
 	for try := 0; ; try++ {
-		at, g, err := r.courier.readAt(ctx, req.Revision)
+		at, g, err := r.shardClient.readAt(ctx, req.Revision)
 		if err != nil {
 			return nil, clientError(err)
 		}
@@ -126,7 +126,7 @@ func (t *tree) permitted(span keyspace.Span) keyspace.Span {
 func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	var spans []keyspace.Span
 	for _, a := range t.allowed {
-		pieces, ok := t.r.courier.routes.split(span.Intersect(a))
+		pieces, ok := t.r.shardClient.routes.split(span.Intersect(a))
 		if !ok {
 			return errNoRoute
 		}
@@ -227,8 +227,8 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	f := t.r.courier.takeFlight()
-	defer t.r.courier.putFlight(f)
+	f := t.r.shardClient.takeFlight()
+	defer t.r.shardClient.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		spec, rep, member, err := t.r.confirmed(ctx, scanSpec{span: span}, t.p)
 		if err == nil {
@@ -249,7 +249,7 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 		if !mendable(err) || ctx.Err() != nil {
 			return nil, spec.span, err
 		}
-		if err := t.r.courier.pause(ctx, f, t.r.courier.routes.lookup(span.Start), attempt, err); err != nil {
+		if err := t.r.shardClient.pause(ctx, f, t.r.shardClient.routes.lookup(span.Start), attempt, err); err != nil {
 			return nil, spec.span, err
 		}
 	}
@@ -257,7 +257,7 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 
 // askChildren asks another member to list the children of a prefix from its replica.
 func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
-	conn, err := r.courier.conn(member)
+	conn, err := r.shardClient.conn(member)
 	if err != nil {
 		return nil, err
 	}

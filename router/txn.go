@@ -17,9 +17,9 @@ import (
 // transactions executes cross-shard transactions, with one [coordinator] per attempt. It also helps
 // shards to finish the transactions of failed coordinators.
 type transactions struct {
-	courier *courier
-	reads   *reader
-	tasks   *tasks
+	shardClient *shardClient
+	reads       *reader
+	tasks       *tasks
 }
 
 // Settle sends the outcome of a cross-shard transaction to all participating shards. It returns nil
@@ -47,8 +47,8 @@ func (x *transactions) doAcross(ctx context.Context, req *pb.TxnRequest) (Respon
 // keys of req, calls run to compute the writes, and commits them. It retries attempts that are
 // known not to have committed.
 func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run evaluator) (Response, error) {
-	f := x.courier.takeFlight()
-	defer x.courier.putFlight(f)
+	f := x.shardClient.takeFlight()
+	defer x.shardClient.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		a := &coordinator{x: x, req: req, run: run, id: make([]byte, 16)}
 		// crypto/rand.Read never fails.
@@ -60,9 +60,9 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 			return res, err
 		}
 		discard()
-		x.courier.learnFrom(aborted.cause)
+		x.shardClient.learnFrom(aborted.cause)
 		backOff(ctx, attempt, aborted.cause)
-		if err := x.courier.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
+		if err := x.shardClient.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
 			return Response{}, err
 		}
 	}
@@ -83,7 +83,7 @@ func (x *transactions) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequ
 // sendStep sends a step of a cross-shard transaction to the owner of the shard that contains span.
 // If once is set, a step that may have been executed is not retried.
 func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest, once bool) (*kvdpb.PartReply, error) {
-	res, err := x.courier.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
+	res, err := x.shardClient.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdp
 // sendStepToAll sends a step of a cross-shard transaction to the owner of every shard that overlaps
 // span.
 func (x *transactions) sendStepToAll(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest) error {
-	pieces, ok := x.courier.routes.split(span)
+	pieces, ok := x.shardClient.routes.split(span)
 	if !ok {
 		return errNoRoute
 	}

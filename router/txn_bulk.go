@@ -30,7 +30,7 @@ func (r *Router) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(conte
 }
 
 // CanDeleteLeased reports whether the cluster compatibility level is high enough for DeleteLeased.
-func (r *Router) CanDeleteLeased() bool { return r.courier.level() >= version.Level5 }
+func (r *Router) CanDeleteLeased() bool { return r.shardClient.level() >= version.Level5 }
 
 // DeleteLeased deletes all keys within spans that are attached to the given lease. It deletes them
 // in one revision, as bulk deletes that do not list the individual keys. The spans must hold user
@@ -62,7 +62,7 @@ func (r *Router) DeleteLeased(ctx context.Context, lease int64, spans []keyspace
 }
 
 // CanBulkDelete implements eval.BulkDeleter.
-func (l *latchedReader) CanBulkDelete() bool { return l.a.x.courier.level() >= version.Level5 }
+func (l *latchedReader) CanBulkDelete() bool { return l.a.x.shardClient.level() >= version.Level5 }
 
 // PlanBulkDelete implements eval.BulkDeleter.
 func (l *latchedReader) PlanBulkDelete(ctx context.Context, span keyspace.Span) ([]mvcc.Effect, error) {

@@ -120,7 +120,7 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	if err := a.plan(); err != nil {
 		return Response{}, again(err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.x.courier.cfg.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, a.x.shardClient.cfg.RequestTimeout)
 	defer cancel()
 	if err := a.awaitOwners(ctx); err != nil {
 		return Response{}, again(err)
@@ -147,7 +147,7 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	}
 	// Ignore the client's cancellation from here on, so that shards that have prepared the
 	// transaction always get a commit or an abort.
-	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.courier.cfg.RequestTimeout)
+	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.shardClient.cfg.RequestTimeout)
 	defer cancel()
 	rev, err := a.finish(finish, res)
 	if err != nil {
@@ -165,7 +165,7 @@ func (a *coordinator) plan() error {
 		if t.Span.Empty() {
 			continue
 		}
-		pieces, ok := a.x.courier.routes.split(t.Span)
+		pieces, ok := a.x.shardClient.routes.split(t.Span)
 		if !ok {
 			return errNoRoute
 		}
@@ -304,7 +304,7 @@ func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 		p.used = true
 		p.effects = append(p.effects, shardstate.KeyEffect(e, sub))
 		sub += e.Changes()
-		if e.Ended != nil && a.x.courier.level() < version.Level1 {
+		if e.Ended != nil && a.x.shardClient.level() < version.Level1 {
 			return nil, shard.ErrPutAndDeleted
 		}
 	}
@@ -374,7 +374,7 @@ func (a *coordinator) abandon() {
 // first gets the current revision while the latches are held. Each shard's owner then confirms that
 // it had not been replaced when that revision was obtained, and releases the latches.
 func (a *coordinator) confirm(ctx context.Context) (int64, error) {
-	g, err := a.x.courier.current(ctx)
+	g, err := a.x.shardClient.current(ctx)
 	if err != nil {
 		return 0, err
 	}

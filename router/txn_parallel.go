@@ -22,12 +22,12 @@ func (x *transactions) tryParallel(ctx context.Context, f *flight, q *op) (_ Res
 	if first == nil {
 		return Response{}, false, nil
 	}
-	res, err := x.courier.try(ctx, f, q, first, 0)
+	res, err := x.shardClient.try(ctx, f, q, first, 0)
 	if err == nil {
 		return Response{Message: res.msg, Body: res.body, Revision: res.revision}, true, nil
 	}
 	if v := judge(err); v == stale || v == later || errors.Is(err, errTooLarge) || errors.Is(err, peer.ErrFrameTooLarge) {
-		x.courier.learnFrom(err)
+		x.shardClient.learnFrom(err)
 		return Response{}, false, nil
 	}
 	return Response{}, true, err
@@ -37,16 +37,16 @@ func (x *transactions) tryParallel(ctx context.Context, f *flight, q *op) (_ Res
 // a parallel commit, which needs one member to own all its shards. Otherwise it returns nil. The
 // check only saves a useless attempt, because the owner checks the conditions again.
 func (x *transactions) firstOfOneOwner(req *pb.TxnRequest) (first *kvdpb.Descriptor) {
-	if x.courier.level() < version.Level6 || eval.NeedsBounds(req) {
+	if x.shardClient.level() < version.Level6 || eval.NeedsBounds(req) {
 		return nil
 	}
 	var member uint64
 	for _, t := range eval.Spans(req) {
-		d := x.courier.routes.lookup(t.Span.Start)
+		d := x.shardClient.routes.lookup(t.Span.Start)
 		if d == nil || t.Span.Empty() || bytes.Compare(t.Span.End, d.End) > 0 || t.Write && !t.Span.IsKey() {
 			return nil
 		}
-		own, _, _ := x.courier.owner(d.Shard)
+		own, _, _ := x.shardClient.owner(d.Shard)
 		if own.member == 0 || member != 0 && own.member != member {
 			return nil
 		}

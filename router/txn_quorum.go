@@ -17,7 +17,7 @@ import (
 const maxBackoff = 200 * time.Millisecond
 
 // backOff delays the retry of a transaction that is rejected repeatedly, for example by a shard
-// that lacks quorum or is blocked. The normal wait between retries (courier.pause) would be too
+// that lacks quorum or is blocked. The normal wait between retries (shardClient.pause) would be too
 // short, because it ends as soon as any request to the shard succeeds. That includes the
 // transaction's own request to release its latches.
 func backOff(ctx context.Context, attempt int, cause error) {
@@ -35,12 +35,12 @@ func backOff(ctx context.Context, attempt int, cause error) {
 // That is only a hint, because this member itself may be partitioned. So awaitOwners asks the
 // owner.
 func (a *coordinator) awaitOwners(ctx context.Context) error {
-	co := a.x.courier
-	connected := func(member uint64) bool { return member == co.cfg.Member || co.cfg.Connected(member) }
+	sc := a.x.shardClient
+	connected := func(member uint64) bool { return member == sc.cfg.Member || sc.cfg.Connected(member) }
 	// Skip the first shard. It is latched first, so the transaction holds no latch while it waits
 	// for that shard.
 	for _, p := range a.parts[1:] {
-		if crossshard.HasQuorum(co.cfg.Placement.Map().Lookup(p.extent.Start), connected) {
+		if crossshard.HasQuorum(sc.cfg.Placement.Map().Lookup(p.extent.Start), connected) {
 			continue
 		}
 		// Test whether the owner is serving by sending it a keepalive for the transaction's

@@ -99,7 +99,7 @@ func (l *latchedReader) Attachable(lease int64, key []byte) bool {
 func (l *latchedReader) evaluate(ctx context.Context) (*eval.Result, error) {
 	var bounds eval.Bounds
 	if eval.NeedsBounds(l.a.req) {
-		g, err := l.a.x.courier.current(ctx)
+		g, err := l.a.x.shardClient.current(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -249,7 +249,7 @@ func isReadOnly(req *pb.TxnRequest) bool {
 // all shards at one revision that was current after the request arrived.
 func (r *reader) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
 	for try := 0; ; try++ {
-		g, err := r.courier.current(ctx)
+		g, err := r.shardClient.current(ctx)
 		if err != nil {
 			return Response{}, err
 		}

@@ -36,23 +36,23 @@ const (
 	drainPollInterval = time.Millisecond
 	// drainLinger gives peers time to read the farewell frame before the connections close.
 	drainLinger = 50 * time.Millisecond
-	// leftMost is the longest time for which this member sends no requests to a peer that has
+	// maxPeerShutdown is the longest time for which this member sends no requests to a peer that has
 	// announced its shutdown. It applies if the connections to the peer stay open.
-	leftMost = 20 * time.Second
-	// leftAfter is how long this member still sends no requests to a peer that is shutting down,
+	maxPeerShutdown = 20 * time.Second
+	// peerShutdownLinger is how long this member still sends no requests to a peer that is shutting down,
 	// once a connection to that peer has closed. There is one connection per direction. Both close
 	// at about the same time, so a short time is enough.
-	leftAfter = 100 * time.Millisecond
+	peerShutdownLinger = 100 * time.Millisecond
 )
 
 // Farewell drains this member: it rejects new requests from other members, finishes those in
 // progress, and then notifies the other members. Call it after handing over all shards and before
 // closing the peer connections.
-func (r *Router) Farewell(ctx context.Context) error { return r.links.farewell(ctx) }
+func (r *Router) Farewell(ctx context.Context) error { return r.links.drain(ctx) }
 
-func (ls *links) farewell(ctx context.Context) error {
+func (ls *links) drain(ctx context.Context) error {
 	ls.mu.Lock()
-	ls.mu.farewell = true
+	ls.mu.draining = true
 	ls.mu.Unlock()
 	all := ls.all()
 	for _, l := range all {
@@ -122,7 +122,7 @@ func (l *link) accepted() {
 // These are the requests that were sent after this member accepted the peer's current connection.
 // An older request may have been executed, so it stays pending until the connections close.
 func (l *link) left() {
-	l.closedUntil.Store(monotime.After(leftMost))
+	l.closedUntil.Store(monotime.After(maxPeerShutdown))
 	var calls []*call
 	l.mu.Lock()
 	for id, c := range l.mu.calls {
@@ -145,7 +145,7 @@ func (l *link) left() {
 // after it restarts.
 func (l *link) gone() {
 	if until := l.closedUntil.Load(); until != 0 {
-		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(leftAfter)))
+		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(peerShutdownLinger)))
 	}
 }
 

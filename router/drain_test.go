@@ -75,7 +75,7 @@ func TestDrainFinishesAcceptedRequests(t *testing.T) {
 	go func() { left <- owner.router.Farewell(context.Background()) }()
 	eventually(t, func() bool { return refuses(owner.router.links.to(2)) })
 	refused := putAsync(gateway.router, "refused")
-	eventually(t, func() bool { return gateway.router.courier.waits.waiting.Load() == 1 })
+	eventually(t, func() bool { return gateway.router.shardClient.waits.waiting.Load() == 1 })
 	require.Empty(t, left)
 	close(hold)
 	require.NoError(t, <-taken)
@@ -215,7 +215,7 @@ func TestResolvedRevisionQueryFindsNewOwnerAfterDrain(t *testing.T) {
 	// Keep the link closed for the rest of the test, even on a slow machine.
 	gateway.router.links.to(2).closedUntil.Store(monotime.After(time.Hour))
 	eventually(t, func() bool {
-		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
+		all, err := resolveAll(context.Background(), gateway.router.shardClient, w.rev, []uint64{100})
 		return err == nil && len(all) == 1
 	})
 	require.True(t, gateway.router.links.hasLeft(2), "it was not the member that has left who answered")
