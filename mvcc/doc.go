@@ -60,7 +60,8 @@
 //
 // Keys are counted by in-memory counters, in buckets of about 500 keys (counters.go), so the count
 // in every limited range response needs no scan. The counters are saved with the data for the next
-// start (saved_counts.go).
+// start (saved_counts.go). With the build tag "invariants", the package checks the counters against
+// the data on every count.
 //
 // # What must never happen
 //
@@ -100,8 +101,6 @@
 //
 // Nothing in a directory is synced while it is being built. Once it is complete, all of it is
 // synced, and only then is it renamed to its final name (buildfs.go).
-//
-// With the build tag "invariants", the package checks its counters against the data on every count.
 //
 // # Why splits share blob files
 //

@@ -27,9 +27,9 @@ const (
 	// which sharing them is worthwhile. Below it, the store copies its values.
 	minSharedBytes = 8 << 20
 	// A store stops sharing blob files, and copies its values, if the fraction of garbage in its
-	// portion of the files exceeds mostSharedGarbage. It also stops if that fraction exceeds
+	// portion of the files exceeds maxSharedGarbage. It also stops if that fraction exceeds
 	// sharedGarbage both for this store and for all sharing stores together.
-	sharedGarbage, mostSharedGarbage = 0.2, 0.75
+	sharedGarbage, maxSharedGarbage = 0.2, 0.75
 	// sharingInterval is how often a store checks whether it should keep sharing blob files with
 	// other stores.
 	sharingInterval = time.Minute
@@ -57,7 +57,7 @@ type blobCharges struct {
 // A store that is mostly garbage is wasteful regardless of the total, because the garbage of a
 // small store would hardly show in the total.
 func (c blobCharges) wasteful(all blobCharges) bool {
-	return c.garbage() > mostSharedGarbage || c.garbage() > sharedGarbage && all.garbage() > sharedGarbage
+	return c.garbage() > maxSharedGarbage || c.garbage() > sharedGarbage && all.garbage() > sharedGarbage
 }
 
 func (c blobCharges) garbage() float64 { return 1 - float64(c.live)/float64(c.private+c.shared) }

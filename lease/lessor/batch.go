@@ -19,10 +19,10 @@ const (
 	minBatchInterval = time.Millisecond
 )
 
-// pace holds the state for spacing out Raft proposals of lease changes evenly over the time that
+// pacing holds the state for spacing out Raft proposals of lease changes evenly over the time that
 // one commit takes. Without it, a burst of changes would reach the limit of maxInFlight proposals
 // at once. Later changes would then have to wait until the first proposal commits.
-type pace struct {
+type pacing struct {
 	// sent is when the last batch was proposed. commit is how long the most recently finished batch
 	// took to commit.
 	sent   time.Time
@@ -78,12 +78,12 @@ func (s *Lessor) next() bool {
 		}
 	}
 	s.mu.Lock()
-	s.mu.pace.sent = sent
+	s.mu.pacing.sent = sent
 	s.mu.Unlock()
 	s.background.Go(func() {
 		err := wait()
 		s.mu.Lock()
-		s.mu.pace.commit = time.Since(sent)
+		s.mu.pacing.commit = time.Since(sent)
 		s.mu.Unlock()
 		s.finish(batch, changed, errs, err)
 		s.kick()
@@ -126,7 +126,7 @@ func (s *Lessor) maySendLocked() bool {
 	if s.mu.inFlight < unpacedBatches || s.mu.inFlight >= maxInFlight {
 		return s.mu.inFlight < unpacedBatches
 	}
-	p := &s.mu.pace
+	p := &s.mu.pacing
 	left := max(p.commit/maxInFlight, minBatchInterval) - time.Since(p.sent)
 	switch {
 	case left <= 0:

@@ -57,7 +57,7 @@ type Lessor struct {
 		// inFlight counts those batches.
 		busy     map[int64]bool
 		inFlight int
-		pace     pace
+		pacing   pacing
 	}
 }
 

@@ -342,7 +342,7 @@ func FuzzLedger(f *testing.F) {
 	f.Add(l.mu.buf)
 	f.Add([]byte(ledgerMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if _, claims, ok := decodeLedger(b); ok && len(claims) > mostClaims {
+		if _, claims, ok := decodeLedger(b); ok && len(claims) > maxClaims {
 			t.Fatal("too many claims")
 		}
 	})

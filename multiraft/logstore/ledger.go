@@ -53,9 +53,9 @@ const (
 	// Writes alternate between them.
 	ledgerSlot = 1 << 10
 	claimBytes = 1 + 8 + 8
-	// mostClaims limits the number of files whose synced length the ledger records. It exceeds the
+	// maxClaims limits the number of files whose synced length the ledger records. It exceeds the
 	// number of relevant files: the manifest, its successor, and one write-ahead log per memtable.
-	mostClaims = 16
+	maxClaims = 16
 )
 
 // openLedger opens or creates the file that records the synced lengths of a store's write-ahead
@@ -95,7 +95,7 @@ func openLedger(fs vfs.FS, dir string) (*ledger, error) {
 
 func decodeLedger(b []byte) (generation uint64, claims []claim, ok bool) {
 	const head = len(ledgerMagic) + 8 + 1
-	if len(b) < head || string(b[:len(ledgerMagic)]) != ledgerMagic || b[head-1] > mostClaims {
+	if len(b) < head || string(b[:len(ledgerMagic)]) != ledgerMagic || b[head-1] > maxClaims {
 		return 0, nil, false
 	}
 	end := head + int(b[head-1])*claimBytes
@@ -164,7 +164,7 @@ func (l *ledger) confirmed(manifest bool, number uint64, bytes int64) {
 	i := slices.IndexFunc(l.mu.claims, func(c claim) bool { return c.manifest == manifest && c.number == number })
 	first := i < 0
 	if first {
-		if len(l.mu.claims) == mostClaims {
+		if len(l.mu.claims) == maxClaims {
 			l.mu.claims = slices.Delete(l.mu.claims, 0, 1)
 		}
 		i = len(l.mu.claims)

@@ -36,9 +36,9 @@ const (
 	requestedFlushTimeout = 12 * time.Second
 )
 
-// pace holds the intervals of an archiver's periodic loops. Tests that cover weeks of virtual time
+// intervals holds the periods of an archiver's periodic loops. Tests that cover weeks of virtual time
 // use longer intervals.
-type pace struct {
+type intervals struct {
 	// These fields are the intervals between:
 	//   - look: checks for pending work
 	//   - leases: listings of all leases
@@ -127,12 +127,12 @@ type Snapshot struct {
 // is the chosen writer.
 type Archiver struct {
 	kvdpb.UnimplementedArchiversServer
-	cfg     Config
-	log     *zap.Logger
-	pace    pace
-	turn    turn
-	auth    authJournal
-	configs configJournal
+	cfg       Config
+	log       *zap.Logger
+	intervals intervals
+	turn      turn
+	auth      authJournal
+	configs   configJournal
 	// migrations is incremented when the cluster becomes the standby (the destination) of a
 	// migration. Each migration must end the backup's current timeline, and timelineEnded is set
 	// once that is done. Only the watchState goroutine uses timelineEnded.
@@ -154,7 +154,7 @@ type Archiver struct {
 // New returns an archiver that does nothing until Run is called.
 func New(cfg Config) *Archiver {
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
-	a := &Archiver{cfg: cfg, log: cfg.Logger, pace: pace{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute}}
+	a := &Archiver{cfg: cfg, log: cfg.Logger, intervals: intervals{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute}}
 	a.turn.cfg, a.auth.observing, a.leaseNews = &a.cfg, make(ctxMutex, 1), make(chan struct{}, 1)
 	a.settings = func() *kvdpb.ClusterSettings { return a.cfg.View().Settings }
 	if in := cfg.Included; in != nil {
@@ -187,7 +187,7 @@ func (a *Archiver) run(ctx context.Context) {
 	defer watching.Wait()
 	watching.Go(func() { a.watchState(ctx) })
 	watching.Go(func() { a.announceLeases(ctx) })
-	tick := time.NewTicker(a.pace.look)
+	tick := time.NewTicker(a.intervals.look)
 	defer tick.Stop()
 	var job *job
 	defer func() {
@@ -325,7 +325,7 @@ func (a *Archiver) end(ctx context.Context, j *job) {
 	select {
 	case <-j.done:
 	case <-ctx.Done():
-	case <-time.After(a.pace.look):
+	case <-time.After(a.intervals.look):
 	}
 }
 

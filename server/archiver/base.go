@@ -30,7 +30,7 @@ func (w *writer) makeBases(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		delay := w.a.pace.survey
+		delay := w.a.intervals.survey
 		if err == nil {
 			retry.Reset()
 			if bases := w.job.usable().Bases; len(bases) > 0 {

@@ -69,7 +69,7 @@ func (j *leaseJournal) run(ctx context.Context, a *Archiver) {
 		case <-ctx.Done():
 			return
 		case <-j.news:
-		case <-time.After(a.pace.leases - rest):
+		case <-time.After(a.intervals.leases - rest):
 		}
 	}
 }

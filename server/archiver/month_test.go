@@ -34,7 +34,7 @@ var monthPlan = struct{ days, createDay, deleteDay int }{monthDays, 11, 13}
 const (
 	monthDays = 30
 	day       = 24 * time.Hour
-	// settled is how long it takes, with the slowPace intervals, until a change is certain to be in
+	// settled is how long it takes, with the slowIntervals, until a change is certain to be in
 	// the backup.
 	settled = 5 * time.Minute
 )
@@ -186,7 +186,7 @@ func (m *month) oneDay(n int) {
 		time.Sleep(settled)
 		m.work(4)
 	}
-	time.Sleep(max(time.Until(end), 2*slowPace.survey))
+	time.Sleep(max(time.Until(end), 2*slowIntervals.survey))
 }
 
 func (m *month) work(changes int) {
@@ -258,7 +258,7 @@ func (m *month) outage(discardHistory bool) {
 
 // damage truncates a recent file that restores need, and later removes it.
 func (m *month) damage() {
-	time.Sleep(5 * slowPace.survey) // until merged files have replaced the small ones
+	time.Sleep(5 * slowIntervals.survey) // until merged files have replaced the small ones
 	c := catalogs(m.t, m.storage)[0]
 	newest := c.Bases[len(c.Bases)-1]
 	names := []string{newest.Name()}
@@ -271,12 +271,12 @@ func (m *month) damage() {
 	m.harmed = time.Now()
 	if m.rng.IntN(2) == 0 {
 		require.NoError(m.t, m.storage.Put(m.t.Context(), name, strings.NewReader("x"), 1))
-		time.Sleep(3 * slowPace.survey)
+		time.Sleep(3 * slowIntervals.survey)
 		require.Contains(m.t, m.report().Problem, "has shrunk")
 		m.check()
 	}
 	require.NoError(m.t, m.storage.Remove(m.t.Context(), name))
-	time.Sleep(3 * slowPace.survey)
+	time.Sleep(3 * slowIntervals.survey)
 	require.NotEmpty(m.t, m.report().Problem, name)
 	m.harmed = time.Now()
 }
@@ -285,7 +285,7 @@ func (m *month) check() {
 	r := m.report()
 	require.Less(m.t, r.BehindSeconds, int64(60))
 	require.Empty(m.t, r.Error)
-	if time.Since(m.harmed) > incidentLasts+2*slowPace.survey {
+	if time.Since(m.harmed) > incidentLasts+2*slowIntervals.survey {
 		require.Empty(m.t, r.Problem, "a false alarm")
 	}
 	lines := catalogs(m.t, m.storage)
@@ -424,7 +424,7 @@ func TestLossOfBackupFileWithAuthOrLeaseChangesIsReported(t *testing.T) {
 		require.ErrorContains(t, err, last.Name()+" is missing")
 		_, err = archive.Verify(t.Context(), archive.Place{Store: m.storage}, lines[0], m.dir)
 		require.ErrorContains(t, err, "is missing")
-		time.Sleep(3 * slowPace.survey)
+		time.Sleep(3 * slowIntervals.survey)
 		require.Contains(t, m.report().Problem, "files were removed")
 		m.requireRestores(catalogs(t, m.storage), archive.Point{}, m.now())
 	})

@@ -264,13 +264,13 @@ func (w *world) config(id uint64) Config {
 	}
 }
 
-// slowPace lengthens the archiver's intervals, so that simulating a month of virtual time stays
+// slowIntervals lengthens the archiver's intervals, so that simulating a month of virtual time stays
 // cheap.
-var slowPace = pace{look: 25 * time.Second, leases: time.Minute, heartbeat: 15 * time.Minute, survey: time.Hour}
+var slowIntervals = intervals{look: 25 * time.Second, leases: time.Minute, heartbeat: 15 * time.Minute, survey: time.Hour}
 
 func (w *world) start(id uint64) {
 	a := New(w.config(id))
-	a.each(func(a *Archiver) { a.pace = slowPace })
+	a.each(func(a *Archiver) { a.intervals = slowIntervals })
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	w.mu.Lock()

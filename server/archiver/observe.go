@@ -88,7 +88,7 @@ func (a *Archiver) watchState(ctx context.Context) {
 		if a.cfg.Changed != nil {
 			changed = a.cfg.Changed()
 		} else {
-			tick = time.After(a.pace.look)
+			tick = time.After(a.intervals.look)
 		}
 		a.observeStandby(ctx)
 		a.observeConfig()

@@ -35,7 +35,7 @@ const (
 // maintain checks the storage periodically, merges small files and removes expired ones.
 func (w *writer) maintain(ctx context.Context) error {
 	replaced := map[archive.Log]time.Time{}
-	for tidied := time.Now(); pause.For(ctx, w.a.pace.survey); {
+	for tidied := time.Now(); pause.For(ctx, w.a.intervals.survey); {
 		lines, err := w.survey(ctx)
 		if errors.Is(err, errForeign) {
 			return err

@@ -117,7 +117,7 @@ func (w *writer) run(ctx context.Context) error {
 }
 
 func (w *writer) log(ctx context.Context, portions <-chan portion) error {
-	tick := time.NewTicker(w.a.pace.look)
+	tick := time.NewTicker(w.a.intervals.look)
 	defer tick.Stop()
 	var requested []flushRequest
 	began := time.Now()
@@ -209,7 +209,7 @@ func (w *writer) due() bool {
 		return w.file.w.Size() >= fileBytes || time.Since(w.file.opened) >= fileAfter
 	}
 	idle := time.Since(w.stored)
-	return idle >= w.a.pace.heartbeat || idle >= fileAfter && (w.upto >= w.from || w.observed() || len(w.configsDue(w.a.until(w.upto), false)) > 0)
+	return idle >= w.a.intervals.heartbeat || idle >= fileAfter && (w.upto >= w.from || w.observed() || len(w.configsDue(w.a.until(w.upto), false)) > 0)
 }
 
 // flush writes all buffered changes to one log file, and returns once the file is stored.

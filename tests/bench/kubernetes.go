@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	leastNodes, mostNodes = 100, 100_000
+	minNodes, maxNodes = 100, 100_000
 	// searchRounds limits the rounds of the search for the highest node count.
 	searchRounds = 14
 )
@@ -37,7 +37,7 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 	searches := make([]*capacity, len(systems))
 	spared := make([]int, len(systems)) // failed runs ignored because other programs were busy
 	for i := range systems {
-		worlds[i], searches[i] = newWorld(), newCapacity(o.nodes, mostNodes)
+		worlds[i], searches[i] = newWorld(), newCapacity(o.nodes, maxNodes)
 	}
 	under := func(at int, s *system, nodes int, whole bool) (kubeSample, error) {
 		if err := s.populate(ctx, worlds[at], nodes); err != nil {

@@ -208,8 +208,8 @@ func parseOptions(args []string) (*options, error) {
 	if err := o.large.parse(*largeSize, *largeStepList); err != nil {
 		return nil, err
 	}
-	if o.nodes < leastNodes || o.nodes > mostNodes {
-		return nil, fmt.Errorf("-nodes: %d to %d are possible", leastNodes, mostNodes)
+	if o.nodes < minNodes || o.nodes > maxNodes {
+		return nil, fmt.Errorf("-nodes: %d to %d are possible", minNodes, maxNodes)
 	}
 	if err := o.checkConditions(); err != nil {
 		return nil, err

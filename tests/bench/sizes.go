@@ -23,16 +23,16 @@ const (
 	largeBytes   = 1 << 20
 	largeClients = 10
 	largeTimes   = 2
-	// mostValueBytes is the largest value that fits within the members' request size limit.
-	mostValueBytes = 1_500_000
+	// maxValueBytes is the largest value that fits within the members' request size limit.
+	maxValueBytes = 1_500_000
 )
 
 // valueSizes parses the value of the -sizes flag.
 func valueSizes(list string) (all []int, err error) {
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := humanize.ParseBytes(text)
-		if err != nil || n < 1 || n > mostValueBytes {
-			return nil, fmt.Errorf("-sizes: %q is not a size from 1 to %s", text, humanize.Bytes(mostValueBytes))
+		if err != nil || n < 1 || n > maxValueBytes {
+			return nil, fmt.Errorf("-sizes: %q is not a size from 1 to %s", text, humanize.Bytes(maxValueBytes))
 		}
 		all = append(all, int(n))
 	}

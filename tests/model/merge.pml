@@ -1,5 +1,5 @@
 /* A merge: the left shard copies the right one ahead, the right one freezes, the left one copies
- * the rest, the right one surrenders, the left one absorbs (shard/merge_state.go,
+ * the rest, the right one surrenders, the left one absorbs (shard/shardstate/merge.go,
  * shard/manager/merge.go).
  *
  * The right shard has two members that may own it; an owner that was deposed goes on reading by its
