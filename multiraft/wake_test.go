@@ -35,7 +35,6 @@ func TestReplicaOpensDespiteBusyApplyWorker(t *testing.T) {
 	const heartbeat = 8 * time.Second
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.Heartbeat, cfg.Election = heartbeat, 10*heartbeat })
 	n := c.nodes[0]
-	require.NotNil(t, inside.Waker(n.host.nh))
 	require.Nil(t, inside.MonitorTokens(n.host.nh), "the monitor is dismissed")
 	m := &slow{memory: &memory{disk: &disk{path: filepath.Join(t.TempDir(), "slow")}}, applying: make(chan struct{}), goOn: make(chan struct{})}
 	initial := map[uint64]uint64{n.id: n.id}

@@ -1,6 +1,8 @@
 package placement
 
 import (
+	"context"
+
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
@@ -65,3 +67,16 @@ var (
 	SplitProgress    = clusterstate.SplitProgress
 	StateFromProto   = clusterstate.StateFromProto
 )
+
+// NewRaft returns a [Raft] for the placement group's replica that runs on host.
+//
+// Deprecated: Use Bind(host, Shard).
+func NewRaft(host *multiraft.Host) Raft { return Bind(host, Shard) }
+
+// UpdateSelf is Publish without a zone.
+//
+// Deprecated: Use Publish.
+func (n *Node) UpdateSelf(ctx context.Context, name string, clientURLs []string) error {
+	_, err := n.Publish(ctx, name, clientURLs, "")
+	return err
+}

@@ -108,7 +108,7 @@ func (h *hosts) boot(m *hostMember) {
 	require.NoError(t, err)
 	node, err = NewNode(Config{
 		Member: self.Id, Replica: self.Replica, Incarnation: m.incarnation,
-		Raft: NewRaft(m.host), Init: boot.Init, Election: 200 * time.Millisecond, Logger: log,
+		Raft: Bind(m.host, Shard), Init: boot.Init, Election: 200 * time.Millisecond, Logger: log,
 		Open: func() (clusterstate.Storage, error) {
 			s, err := m.engine.Open(filepath.Join(h.dir, m.name, "placement"))
 			if err != nil {
@@ -213,7 +213,7 @@ func TestSequencerSurvivesHandoverCrashAndRestartOnRealRaft(t *testing.T) {
 
 	// A change made through any member is visible on all members after a Barrier.
 	for _, name := range names {
-		require.NoError(t, h.members[name].node.UpdateSelf(ctx, name, []string{"http://" + name}))
+		require.NoError(t, publish(ctx, h.members[name].node, name, []string{"http://" + name}))
 	}
 	d, err := h.members["b"].node.BeginSplit(ctx, 2, 1, keyspace.User([]byte("m")))
 	require.NoError(t, err)
@@ -246,14 +246,14 @@ func TestSequencerSurvivesHandoverCrashAndRestartOnRealRaft(t *testing.T) {
 	next = got + 1
 	// Compact the raft log while the crashed member is down, so that it needs a snapshot.
 	for i := range 30 {
-		require.NoError(t, h.members[left[0]].node.UpdateSelf(ctx, left[0], []string{fmt.Sprint("http://", i)}))
+		require.NoError(t, publish(ctx, h.members[left[0]].node, left[0], []string{fmt.Sprint("http://", i)}))
 	}
 	for i, name := range left {
-		require.NoError(t, h.members[name].node.UpdateSelf(ctx, name, []string{"http://last"}))
+		require.NoError(t, publish(ctx, h.members[name].node, name, []string{"http://last"}))
 		// Raft rejects the request if there is no new entry since the last snapshot.
 		err := h.members[name].host.RequestSnapshot(ctx, Shard, true, 0)
 		for j := 0; errors.Is(err, multiraft.ErrRejected); j++ {
-			require.NoError(t, h.members[name].node.UpdateSelf(ctx, name, []string{fmt.Sprint("http://again", i, j)}))
+			require.NoError(t, publish(ctx, h.members[name].node, name, []string{fmt.Sprint("http://again", i, j)}))
 			err = h.members[name].host.RequestSnapshot(ctx, Shard, true, 0)
 		}
 		require.NoError(t, err)

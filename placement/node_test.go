@@ -499,7 +499,7 @@ func TestFailoverSkipsAtMostOneSecondOfRevisions(t *testing.T) {
 func TestClusterStateCanBeUpdatedThroughAnyMember(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
-		require.NoError(t, c.node(2).UpdateSelf(ctx, "zwei", []string{"http://c2:2379"}))
+		require.NoError(t, publish(ctx, c.node(2), "zwei", []string{"http://c2:2379"}))
 		require.NoError(t, c.node(3).Barrier(ctx))
 		require.Equal(t, "zwei", c.node(3).View().Member(2).Name)
 
@@ -544,13 +544,13 @@ func TestClusterStateCanBeUpdatedThroughAnyMember(t *testing.T) {
 func TestClusterStateUpdateWaitsUntilPlacementGroupHasOwner(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-		err := c.node(2).UpdateSelf(short, "x", nil)
+		err := publish(short, c.node(2), "x", nil)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorIs(t, err, ownership.ErrNoSequencer)
 		cancel()
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			if err := c.node(2).UpdateSelf(ctx, "two", nil); err != nil {
+			if err := publish(ctx, c.node(2), "two", nil); err != nil {
 				t.Error(err)
 			}
 		})
@@ -619,7 +619,7 @@ func TestCallsWaitingForSequencerReturnOnCancelOrClose(t *testing.T) {
 			}
 		})
 		wg.Go(func() {
-			if err := n.UpdateSelf(ctx, "x", nil); !errors.Is(err, sequencer.ErrClosed) {
+			if err := publish(ctx, n, "x", nil); !errors.Is(err, sequencer.ErrClosed) {
 				t.Error(err)
 			}
 		})
@@ -779,4 +779,10 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 		}
 		require.GreaterOrEqual(t, o.first, told.first+int64(min(o.n, 1)), "seed %d: %+v began after %+v had ended", seed, o, told)
 	}
+}
+
+// publish records a member's name and client URLs, without a zone.
+func publish(ctx context.Context, n *Node, name string, clientURLs []string) error {
+	_, err := n.Publish(ctx, name, clientURLs, "")
+	return err
 }

@@ -18,10 +18,7 @@ type hostRaft struct {
 	group uint64
 }
 
-// NewRaft returns a [Raft] for the placement group's replica that runs on host.
-func NewRaft(host *multiraft.Host) Raft { return Bind(host, Shard) }
-
-// Bind is like NewRaft, for a host on which the placement group has another group ID.
+// Bind returns a [Raft] for the placement group's replica that runs on host with the given group ID.
 func Bind(host *multiraft.Host, group uint64) Raft { return hostRaft{host, group} }
 
 func (r hostRaft) Propose(ctx context.Context, cmd []byte) Proposed {

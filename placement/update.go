@@ -201,12 +201,6 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	return g.First, err
 }
 
-// UpdateSelf is Publish without a zone.
-func (n *Node) UpdateSelf(ctx context.Context, name string, clientURLs []string) error {
-	_, err := n.Publish(ctx, name, clientURLs, "")
-	return err
-}
-
 // Publish records this member's name, client URLs and zone in the cluster state. Below
 // compatibility level 4 it omits the zone, because replicas that run an older build stop when they
 // see an unknown field. whole is true if nothing was omitted.

@@ -96,16 +96,6 @@ func (e *Engine) applyList(shard uint64) unsafe.Pointer {
 	return e.applies[shard%uint64(len(e.applies))]
 }
 
-// Waker returns Engine.Wake for a node host, or nil if this version of Dragonboat is not supported.
-// It stays exported for compatibility.
-func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
-	e, err := engineOf(nh)
-	if err != nil {
-		return nil
-	}
-	return e.Wake
-}
-
 // noShard is a dummy Raft group ID that keeps Dragonboat's workers from scanning all their groups.
 // A worker does such a scan whenever it wakes up with an empty list of ready groups. That happens
 // constantly under load, and each scan takes 20 ms for 2,000 groups. kvd therefore adds noShard to

@@ -24,7 +24,7 @@ func dismissMonitor(nh *dragonboat.NodeHost) error {
 }
 
 // MonitorTokens returns the channel that wakes Dragonboat's monitor goroutine, or nil if there is
-// none. It stays exported for compatibility.
+// none. Tests use it to check that Open has disabled the monitor.
 func MonitorTokens(nh *dragonboat.NodeHost) chan<- struct{} {
 	tokens, err := monitorTokens(nh)
 	if err != nil {
