@@ -143,11 +143,12 @@ func newVersionCommand() *cobra.Command {
 	return cmd
 }
 
-// rename replaces "etcdctl" with "kvctl" in the help texts of all subcommands.
+// rename replaces "etcdctl" with "kvctl" in the help texts of all subcommands. Links to
+// etcdctl's manual stay as they are.
 func rename(parent *cobra.Command) {
 	for _, cmd := range parent.Commands() {
 		for _, text := range []*string{&cmd.Short, &cmd.Long, &cmd.Example} {
-			*text = strings.ReplaceAll(*text, "etcdctl", name)
+			*text = strings.NewReplacer("/etcdctl/", "/etcdctl/", "etcdctl", name).Replace(*text)
 		}
 		rename(cmd)
 	}

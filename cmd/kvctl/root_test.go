@@ -59,7 +59,13 @@ func TestUsageIsPrintedOnlyForUsageErrors(t *testing.T) {
 func TestHelpSaysKvctlInsteadOfEtcdctl(t *testing.T) {
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {
-		require.NotContains(t, cmd.Short+cmd.Long+cmd.Example, "etcdctl", cmd.CommandPath())
+		for word := range strings.FieldsSeq(cmd.Short + " " + cmd.Long + " " + cmd.Example) {
+			wrong := "etcdctl"
+			if strings.HasPrefix(word, "https://github.com/etcd-io/") {
+				wrong = "kvctl" // etcd's repository has no such directory
+			}
+			require.NotContains(t, word, wrong, cmd.CommandPath())
+		}
 		for _, child := range cmd.Commands() {
 			walk(child)
 		}
