@@ -229,12 +229,14 @@ type ShardInfo struct {
 	// epoch increases each time a replica claims ownership.
 	Epoch    uint64          `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Replicas []*ShardReplica `protobuf:"bytes,10,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// size_bytes is the disk space of the owner's copy; keys is the number of live keys. Both are -1
-	// if the owner did not respond.
+	// size_bytes is the disk space of the owner's copy; keys is the number of live keys. If the owner
+	// did not respond, they come from another replica, and are -1 if no replica responded. keys is
+	// also -1 while the shard is still counting its keys.
 	SizeBytes int64 `protobuf:"zigzag64,11,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	Keys      int64 `protobuf:"zigzag64,12,opt,name=keys,proto3" json:"keys,omitempty"`
-	// phase is the shard's current activity: "serving", "claiming", "waiting", "splitting" or
-	// "unknown".
+	// phase is the shard's current activity. The owner serves requests in "serving", "splitting" and
+	// "merging", and is taking over in "claiming" and "waiting". "following", "unfed" and "broken"
+	// describe a replica that does not own the shard. "unknown" means that no replica responded.
 	Phase string `protobuf:"bytes,13,opt,name=phase,proto3" json:"phase,omitempty"`
 	// applied_index is the raft index that the owner has applied.
 	AppliedIndex uint64 `protobuf:"varint,14,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`

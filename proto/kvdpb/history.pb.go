@@ -772,8 +772,8 @@ type HistoryVersionsRequest struct {
 	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// before is the previous response's next field, or 0 for the first page.
 	Before int64 `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"`
-	// limit is the maximum number of versions per page (default 100). A page with large values may
-	// have fewer.
+	// limit is the maximum number of versions per page (default 100, maximum 1000). A page with
+	// large values may have fewer.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// values includes the values in the response.
 	Values        bool `protobuf:"varint,4,opt,name=values,proto3" json:"values,omitempty"`

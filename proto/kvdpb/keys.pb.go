@@ -186,7 +186,8 @@ type TreeNode struct {
 	Name []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// key means that prefix + name is itself a key. The fields from create_revision on describe it.
 	Key bool `protobuf:"varint,2,opt,name=key,proto3" json:"key,omitempty"`
-	// children means that there are longer keys that begin with prefix + name.
+	// children means that there are longer keys that begin with prefix + name. If at_least is set,
+	// it means that there may be such keys.
 	Children bool `protobuf:"varint,3,opt,name=children,proto3" json:"children,omitempty"`
 	// keys is the number of keys that begin with prefix + name. at_least means that it is a lower
 	// bound.

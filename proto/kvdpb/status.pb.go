@@ -29,7 +29,7 @@ const (
 	Problem_NO_MAJORITY Problem_Kind = 1
 	// NO_LEADER: the members have quorum, but have not elected a leader yet.
 	Problem_NO_LEADER Problem_Kind = 2
-	// SHARDS_LOST: more than half of the replicas of some shards are down.
+	// SHARDS_LOST: some shards have lost quorum: at least half of their voting replicas are down.
 	Problem_SHARDS_LOST Problem_Kind = 3
 	// SHARDS_ELECTING: some shards have no owner that serves them.
 	Problem_SHARDS_ELECTING Problem_Kind = 4

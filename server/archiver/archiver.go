@@ -36,7 +36,7 @@ const (
 	requestedFlushTimeout = 12 * time.Second
 )
 
-// intervals holds the periods of an archiver's periodic loops. Tests that cover weeks of virtual time
+// intervals holds how often an archiver's loops run. Tests that cover weeks of virtual time
 // use longer intervals.
 type intervals struct {
 	// These fields are the intervals between:

@@ -34,7 +34,7 @@ var monthPlan = struct{ days, createDay, deleteDay int }{monthDays, 11, 13}
 const (
 	monthDays = 30
 	day       = 24 * time.Hour
-	// settled is how long it takes, with the slowIntervals, until a change is certain to be in
+	// settled is how long it takes, with slowIntervals, until a change is certain to be in
 	// the backup.
 	settled = 5 * time.Minute
 )
