@@ -18,7 +18,8 @@ type hostRaft struct {
 	group uint64
 }
 
-// Bind returns a [Raft] for the placement group's replica that runs on host with the given group ID.
+// Bind returns a [Raft] for the placement group's replica that runs on host with the given group
+// ID.
 func Bind(host *multiraft.Host, group uint64) Raft { return hostRaft{host, group} }
 
 func (r hostRaft) Propose(ctx context.Context, cmd []byte) Proposed {

@@ -20,12 +20,12 @@
 //
 // # Request path
 //
-// [Router.Do] (kv.go) finds the key span that a request touches. The shardClient (flight.go) looks up
+// [Router.Do] (kv.go) finds the key span that a request touches. shardClient (flight.go) looks up
 // the shard for that span (routes.go) and calls its owner, either locally or over the link to the
 // owner's member (link.go), whose router passes the request on (served.go). After a failed attempt,
 // shardClient.nextTry decides whether to retry.
 //
-// Three components build on the shardClient: reader (range.go) handles ranges and all other reads at a
+// Three components build on shardClient: reader (range.go) handles ranges and all other reads at a
 // single revision, staleReader (serializable.go) handles serializable ranges, and transactions
 // (txn.go) handles cross-shard transactions. If one member owns all shards of a transaction, that
 // member commits it (txn_parallel.go). Otherwise the gateway coordinates it (txn_coordinator.go).

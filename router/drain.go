@@ -36,12 +36,12 @@ const (
 	drainPollInterval = time.Millisecond
 	// drainLinger gives peers time to read the farewell frame before the connections close.
 	drainLinger = 50 * time.Millisecond
-	// maxPeerShutdown is the longest time for which this member sends no requests to a peer that has
-	// announced its shutdown. It applies if the connections to the peer stay open.
+	// maxPeerShutdown is the longest time for which this member sends no requests to a peer that
+	// has announced its shutdown. It applies if the connections to the peer stay open.
 	maxPeerShutdown = 20 * time.Second
-	// peerShutdownLinger is how long this member still sends no requests to a peer that is shutting down,
-	// once a connection to that peer has closed. There is one connection per direction. Both close
-	// at about the same time, so a short time is enough.
+	// peerShutdownLinger is how long this member still sends no requests to a peer that is shutting
+	// down, once a connection to that peer has closed. There is one connection per direction. Both
+	// close at about the same time, so a short time is enough.
 	peerShutdownLinger = 100 * time.Millisecond
 )
 

@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// shardClient delivers a single-shard request to the shard's owner, local or remote, and retries until
-// the owner responds. Cross-shard ranges and transactions are built on top of it.
+// shardClient delivers a single-shard request to the shard's owner, local or remote, and retries
+// until the owner responds. Cross-shard ranges and transactions are built on top of it.
 type shardClient struct {
 	cfg *Config
 	// ctx is canceled when the router closes.

@@ -11,8 +11,8 @@ type Router struct {
 	cfg   Config
 	tasks *tasks
 	links *links
-	// shardClient delivers single-shard requests. The components below build on it, and none of them
-	// refers back to the Router.
+	// shardClient delivers single-shard requests. The components below build on it, and none of
+	// them refers back to the Router.
 	shardClient *shardClient
 	reads       *reader
 	stale       *staleReader

@@ -264,8 +264,8 @@ func (w *world) config(id uint64) Config {
 	}
 }
 
-// slowIntervals lengthens the archiver's intervals, so that simulating a month of virtual time stays
-// cheap.
+// slowIntervals lengthens the archiver's intervals, so that simulating a month of virtual time
+// stays cheap.
 var slowIntervals = intervals{look: 25 * time.Second, leases: time.Minute, heartbeat: 15 * time.Minute, survey: time.Hour}
 
 func (w *world) start(id uint64) {
