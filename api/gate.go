@@ -27,7 +27,7 @@ const recoveryHint = "; see \"When a majority is lost\" in docs/recovery.md"
 var (
 	// After quorum is lost, errNoMajority rejects new requests, and errMajorityLost ends the
 	// requests that are in progress.
-	errNoMajority   = advised(rpctypes.ErrGRPCNoLeader, "quorum is lost: this member reaches no majority of the cluster"+recoveryHint)
+	errNoMajority   = advised(rpctypes.ErrGRPCNoLeader, "quorum is lost: this member cannot reach a majority of the members"+recoveryHint)
 	errMajorityLost = advised(rpctypes.ErrGRPCTimeout,
 		"quorum was lost: this member has lost the majority of the cluster, so the outcome of the request is unknown"+recoveryHint)
 )
@@ -205,7 +205,7 @@ func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 			continue
 		}
 		if g.setLost(true) {
-			log.Warn("quorum is lost: this member reaches no majority of the cluster, and serves only requests that need no quorum" +
+			log.Warn("quorum is lost: this member cannot reach a majority of the members, and serves only requests that need no quorum" +
 				recoveryHint)
 		}
 		g.end()
