@@ -204,10 +204,11 @@ func HasServed(m *kvdpb.Member) bool { return len(m.GetClientUrls()) > 0 }
 
 // errAlreadyBootstrapped returns the error for a member that has served before but lost its data.
 // It must not start under its old ID, because it may have voted and acknowledged writes.
+// The member may also have just been removed: peers report a removal only once it is complete.
 func errAlreadyBootstrapped(member uint64) error {
 	return fmt.Errorf("member %x has already been bootstrapped and its data directory is gone: "+
 		"if its disk is not mounted, mount it; otherwise remove the member from the cluster and add it again: "+
-		"run kvctl member remove %[1]x, then start the member with --join", member)
+		"run kvctl member remove %[1]x unless you already have, then start the member with --join", member)
 }
 
 func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*kvdpb.Member) *kvdpb.Member {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
@@ -135,14 +136,24 @@ func (s *secured) replaceMember(t *testing.T) {
 		}
 		return err
 	})
-	require.NoError(t, os.RemoveAll(lost.DataDir))
-	require.NoError(t, lost.Start())
-	select {
-	case <-lost.Process().Exited():
-	case <-testcluster.Context(t).Done():
-		t.Fatal("the removed member keeps running")
-	}
-	require.Contains(t, lost.Log(), "to add it as a new member, start it with --join")
+	// The removal of a stopped member completes in the background. The advice must be right both
+	// before and after that.
+	testcluster.Eventually(t, func(context.Context) error {
+		require.NoError(t, os.RemoveAll(lost.DataDir))
+		before := len(lost.Log())
+		require.NoError(t, lost.Start())
+		select {
+		case <-lost.Process().Exited():
+		case <-testcluster.Context(t).Done():
+			t.Fatal("the removed member keeps running")
+		}
+		log := lost.Log()[before:]
+		if strings.Contains(log, "to add it as a new member, start it with --join") {
+			return nil
+		}
+		require.Contains(t, log, "unless you already have, then start the member with --join")
+		return errors.New("the removal is not complete")
+	})
 	s.join(t, lost)
 	s.audited(t, `"Membership/Join","target":"`+lost.PeerURL+`","result":"OK","user":"","certificate":"server".*"remote-addr":"127`)
 	s.audited(t, `"Cluster/MemberPromote".*"member":"`+lost.Name+`"`)
