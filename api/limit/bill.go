@@ -30,7 +30,7 @@ type Payer struct {
 // if per-user limits exist.
 func (l *Limiter) Payer(user func() string) Payer {
 	p := Payer{table: l.table.Load()}
-	if p.table != nil && len(p.table.users) > 0 {
+	if p.table != nil && (len(*p.table) > 1 || (*p.table)[""] == nil) {
 		p.user = user()
 	}
 	return p
@@ -42,13 +42,11 @@ func (p Payer) Charge(b Bill, key []byte, amount Amount) Bill {
 	if p.table == nil {
 		return b
 	}
-	for l := range p.table.everybody.of(key) {
+	for l := p.table.longest("", key); l != nil; l = l.outer {
 		b = b.add(l, amount)
 	}
-	if own, ok := p.table.users[p.user]; ok {
-		for l := range own.of(key) {
-			b = b.add(l, amount)
-		}
+	for l := p.table.longest(p.user, key); l != nil && p.user != ""; l = l.outer {
+		b = b.add(l, amount)
 	}
 	return b
 }

@@ -56,6 +56,9 @@ type limit struct {
 	// lanes has one token bucket each for requests, writes and bytes. An entry is nil if that rate
 	// is unlimited.
 	lanes [measures]*lane
+	// outer is the same user's limit with the longest prefix that encloses this limit's prefix, or
+	// nil.
+	outer *limit
 	// told is true if the last demand that was reported to the sequencer was not zero.
 	told bool
 }

@@ -25,7 +25,7 @@ func (l *Limiter) Traffic(name string, bytes int) Bill {
 	if t == nil {
 		return nil
 	}
-	for one := range t.everybody.of(nil) {
+	for one := t.longest("", nil); one != nil; one = one.outer {
 		if one.spec.Name == name && one.lanes[kvdpb.LimitUse_BYTES] != nil {
 			return Bill{{one, Amount{kvdpb.LimitUse_BYTES: float64(bytes)}}}
 		}
