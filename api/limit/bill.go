@@ -2,7 +2,8 @@ package limit
 
 import (
 	"fmt"
-	"iter"
+	"math"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -14,10 +15,16 @@ import (
 // applies.
 type Bill []item
 
+// item is the number of tokens that a request takes from one token bucket (lane) of a limit.
 type item struct {
-	limit  *limit
-	amount Amount
+	spec   *kvdpb.Limit
+	lane   *lane
+	amount float64
 }
+
+// applies reports whether the request must pass the item's token bucket. A byte limit applies even
+// if the amount is zero, because the size of the response is not known yet.
+func (i item) applies() bool { return i.amount > 0 || i.lane.unit == kvdpb.LimitUse_BYTES }
 
 // Payer holds the user who sent a request, and the rate limits that were in force when the request
 // arrived.
@@ -52,73 +59,44 @@ func (p Payer) Charge(b Bill, key []byte, amount Amount) Bill {
 }
 
 func (b Bill) add(l *limit, amount Amount) Bill {
-	for i := range b {
-		if b[i].limit == l {
-			for m := range amount {
-				b[i].amount[m] += amount[m]
-			}
-			return b
+	for m, at := range l.lanes {
+		if at != nil {
+			b = b.Plus(Bill{{l.spec, at, amount[m]}})
 		}
 	}
-	return append(b, item{l, amount})
+	return b
 }
 
 // Plus adds the costs of another bill to b, and returns the result.
 func (b Bill) Plus(other Bill) Bill {
-	for _, one := range other {
-		b = b.add(one.limit, one.amount)
-	}
-	return b
+	return b.merge(other, func(x, y float64) float64 { return x + y })
 }
 
 // Or combines the costs of two alternatives, such as the two branches of a transaction. Only one
 // alternative runs, so the result has the higher cost for each limit instead of the sum.
-func (b Bill) Or(other Bill) Bill {
+func (b Bill) Or(other Bill) Bill { return b.merge(other, math.Max) }
+
+// merge adds the items of another bill to b. It combines the amounts for a token bucket that both
+// bills list.
+func (b Bill) merge(other Bill, combine func(x, y float64) float64) Bill {
 	for _, one := range other {
-		b = b.add(one.limit, Amount{})
-		for i := range b {
-			if b[i].limit == one.limit {
-				for m := range one.amount {
-					b[i].amount[m] = max(b[i].amount[m], one.amount[m])
-				}
-			}
+		if i := slices.IndexFunc(b, func(own item) bool { return own.lane == one.lane }); i >= 0 {
+			b[i].amount = combine(b[i].amount, one.amount)
+		} else if b == nil {
+			b = append(make(Bill, 0, measures), one) // one allocation for all rates of a limit
+		} else {
+			b = append(b, one)
 		}
 	}
 	return b
 }
 
-// lanes yields each token bucket (lane) that the request must take tokens from, with the amount.
-// Byte limits are included even if the amount is zero, because the size of the response is not
-// known yet.
-func (b Bill) lanes() iter.Seq2[*lane, float64] {
-	return func(yield func(*lane, float64) bool) {
-		for i := range b {
-			for m, at := range b[i].limit.lanes {
-				if amount := b[i].amount[m]; at != nil && (amount > 0 || m == int(kvdpb.LimitUse_BYTES)) && !yield(at, amount) {
-					return
-				}
-			}
-		}
-	}
-}
-
 // Read counts a response of the given size against the byte limits in the bill.
 func (b Bill) Read(bytes int) {
-	for i := range b {
-		if at := b[i].limit.lanes[kvdpb.LimitUse_BYTES]; at != nil {
-			at.owe(float64(bytes))
+	for _, one := range b {
+		if one.lane.unit == kvdpb.LimitUse_BYTES {
+			one.lane.owe(float64(bytes))
 		}
-	}
-}
-
-// refund gives back the tokens that the request took from its first n token buckets (lanes).
-func (b Bill) refund(n int) {
-	for at, amount := range b.lanes() {
-		if n == 0 {
-			return
-		}
-		at.refund(amount)
-		n--
 	}
 }
 
@@ -126,17 +104,6 @@ func (b Bill) refund(n int) {
 type Exceeded struct {
 	Limit   *kvdpb.Limit
 	Measure kvdpb.LimitUse_Measure
-}
-
-func (b Bill) exceeded(at *lane) error {
-	for i := range b {
-		for m, one := range b[i].limit.lanes {
-			if one == at {
-				return &Exceeded{b[i].limit.spec, kvdpb.LimitUse_Measure(m)}
-			}
-		}
-	}
-	return nil // unreachable: the lane always belongs to the bill
 }
 
 // Error returns the message for the client.

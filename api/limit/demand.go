@@ -62,11 +62,11 @@ func roundToZero(rate, last, allowed float64) float64 {
 }
 
 // use returns the usage counters and rates as a protobuf message.
-func (n *lane) use(m kvdpb.LimitUse_Measure) *kvdpb.LimitUse {
+func (n *lane) use() *kvdpb.LimitUse {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return &kvdpb.LimitUse{
-		Measure: m, Used: n.used, Waited: n.waited, Refused: n.refused,
+		Measure: n.unit, Used: n.used, Waited: n.waited, Refused: n.refused,
 		UsedPerSecond: n.measurement.usedRate, RefusedPerSecond: n.measurement.refusedRate,
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
@@ -20,6 +22,7 @@ const (
 // lane enforces one rate of a limit (requests, writes or bytes) on this member. It is a token
 // bucket with a FIFO queue.
 type lane struct {
+	unit kvdpb.LimitUse_Measure
 	// turn is a semaphore that forms the FIFO queue. The request at the head of the queue holds it.
 	// The other requests block on the channel, and Go wakes them in order of arrival.
 	turn   chan struct{}
@@ -42,8 +45,8 @@ type lane struct {
 // newLane returns the token bucket and queue for one rate of a limit. The parameter allowed is the
 // rate for the whole cluster. The parameter share is the part of it that this member may use, until
 // the sequencer assigns a new share.
-func newLane(allowed, share float64, now time.Time) *lane {
-	return &lane{turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
+func newLane(unit kvdpb.LimitUse_Measure, allowed, share float64, now time.Time) *lane {
+	return &lane{unit: unit, turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
 }
 
 // allow changes the cluster-wide rate. This member's share of it is scaled proportionally until the

@@ -86,7 +86,7 @@ func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 				next[i].lanes[m] = old.lanes[m]
 				next[i].lanes[m].allow(number, now)
 			default:
-				next[i].lanes[m] = newLane(number, number/float64(max(members, 1)), now)
+				next[i].lanes[m] = newLane(kvdpb.LimitUse_Measure(m), number, number/float64(max(members, 1)), now)
 			}
 		}
 	}
@@ -128,24 +128,23 @@ func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Dura
 	if !l.busy.Load() && !l.busy.Swap(true) {
 		notify.Wake(l.begun)
 	}
-	now, taken := time.Now(), 0
-	until := now.Add(timeout)
-	for at, amount := range b.lanes() {
-		if at.places.Load() > 0 || at.take(amount, now) > 0 {
-			queued = until.Add(-timeout)
-			waits, end := context.WithDeadlineCause(ctx, until, errTimeout)
-			served := at.wait(waits, amount, int64(1+size/placeBytes), &l.places)
-			end()
-			if !served {
-				b.refund(taken)
-				if err := ctx.Err(); err != nil {
-					return queued, err
-				}
-				return queued, b.exceeded(at)
-			}
-			now = time.Now()
+	now := time.Now()
+	began := now
+	for i, one := range b {
+		if !one.applies() || (one.lane.places.Load() == 0 && one.lane.take(one.amount, now) == 0) {
+			continue
 		}
-		taken++
+		queued = began
+		waits, end := context.WithDeadlineCause(ctx, began.Add(timeout), errTimeout)
+		served := one.lane.wait(waits, one.amount, int64(1+size/placeBytes), &l.places)
+		end()
+		if !served {
+			for _, taken := range b[:i] {
+				taken.lane.refund(taken.amount)
+			}
+			return queued, cmp.Or[error](ctx.Err(), &Exceeded{one.spec, one.lane.unit})
+		}
+		now = time.Now()
 	}
 	return queued, nil
 }
@@ -206,9 +205,9 @@ func (l *Limiter) States() []*kvdpb.LimitState {
 	states := make([]*kvdpb.LimitState, len(l.mu.limits))
 	for i, one := range l.mu.limits {
 		states[i] = &kvdpb.LimitState{Limit: one.spec}
-		for m, at := range one.lanes {
+		for _, at := range one.lanes {
 			if at != nil {
-				states[i].Uses = append(states[i].Uses, at.use(kvdpb.LimitUse_Measure(m)))
+				states[i].Uses = append(states[i].Uses, at.use())
 			}
 		}
 	}

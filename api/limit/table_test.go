@@ -39,7 +39,7 @@ func TestLimitLookupMatchesLinearSearch(t *testing.T) {
 				}
 			}
 			for _, one := range l.Payer(func() string { return user }).Charge(nil, key, Amount{1}) {
-				got = append(got, one.limit.spec.Name)
+				got = append(got, one.spec.Name)
 			}
 			slices.Sort(got)
 			require.Equal(t, want, got, "%q by %q", key, user)

@@ -1,6 +1,7 @@
 package limit
 
 import (
+	"slices"
 	"time"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -27,7 +28,7 @@ func (l *Limiter) Traffic(name string, bytes int) Bill {
 	}
 	for one := t.longest("", nil); one != nil; one = one.outer {
 		if one.spec.Name == name && one.lanes[kvdpb.LimitUse_BYTES] != nil {
-			return Bill{{one, Amount{kvdpb.LimitUse_BYTES: float64(bytes)}}}
+			return Bill{{one.spec, one.lanes[kvdpb.LimitUse_BYTES], float64(bytes)}}
 		}
 	}
 	return nil
@@ -36,12 +37,7 @@ func (l *Limiter) Traffic(name string, bytes int) Bill {
 // Overdrawn reports whether clients have read far more bytes than one of the bill's rate limits
 // allows.
 func (b Bill) Overdrawn() bool {
-	for i := range b {
-		if at := b[i].limit.lanes[kvdpb.LimitUse_BYTES]; at != nil && at.overdrawn(time.Now()) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(b, func(one item) bool { return one.lane.unit == kvdpb.LimitUse_BYTES && one.lane.overdrawn(time.Now()) })
 }
 
 func (n *lane) overdrawn(now time.Time) bool {
