@@ -35,7 +35,7 @@ type measurement struct {
 func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bucket.refill(now)
+	n.refill(now)
 	p := &n.measurement
 	used, refused := float64(n.used-p.used)/past.Seconds(), float64(n.refused-p.refused)/past.Seconds()
 	p.used, p.refused = n.used, n.refused
@@ -43,7 +43,7 @@ func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests b
 	if n.queued > 0 || refused > 0 {
 		need = growth*used + n.queued
 	}
-	need += max(0, -n.bucket.balance)
+	need += max(0, -n.balance)
 	// Let the demand that is reported to the sequencer fall by at most half per measurement.
 	// Otherwise a briefly idle member would lose its whole share of the cluster-wide rate limit.
 	p.need = roundToZero(min(max(need, p.need/2), n.allowed), need, n.allowed)

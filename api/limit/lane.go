@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -17,10 +18,20 @@ const (
 	maxPlaces     = 8192
 	maxLanePlaces = 1024
 	placeBytes    = 16 << 10
+
+	// burst sets the capacity of a token bucket: it holds the tokens that accrue in this time.
+	burst = 250 * time.Millisecond
+	// minWait is the shortest sleep of a queued request, so that requests for few tokens do not
+	// wake up too often.
+	minWait = time.Millisecond
+	// maxWait is the longest sleep of a queued request, so that the request soon notices a change
+	// of the rate.
+	maxWait = 100 * time.Millisecond
 )
 
 // lane enforces one rate of a limit (requests, writes or bytes) on this member. It is a token
-// bucket with a FIFO queue.
+// bucket with a FIFO queue. As long as one token is left, a request may take more tokens than the
+// bucket has, so the balance can be negative.
 type lane struct {
 	unit kvdpb.LimitUse_Measure
 	// turn is a semaphore that forms the FIFO queue. The request at the head of the queue holds it.
@@ -29,9 +40,12 @@ type lane struct {
 	places atomic.Int64
 
 	mu sync.Mutex
-	// allowed is the rate for the whole cluster. The bucket's rate is this member's share.
-	allowed float64
-	bucket  bucket
+	// allowed is the rate for the whole cluster, and share is this member's part of it. Both are in
+	// tokens per second.
+	allowed, share float64
+	// balance is the number of tokens in the bucket at the time refilled.
+	balance  float64
+	refilled time.Time
 	// queued is the total number of tokens that the waiting requests need.
 	queued                float64
 	used, waited, refused uint64
@@ -46,7 +60,20 @@ type lane struct {
 // rate for the whole cluster. The parameter share is the part of it that this member may use, until
 // the sequencer assigns a new share.
 func newLane(unit kvdpb.LimitUse_Measure, allowed, share float64, now time.Time) *lane {
-	return &lane{unit: unit, turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
+	n := &lane{unit: unit, turn: make(chan struct{}, 1), allowed: allowed, share: share, refilled: now}
+	n.balance = n.capacity()
+	return n
+}
+
+// capacity returns the maximum balance. The caller must hold mu.
+func (n *lane) capacity() float64 { return max(1, n.share*burst.Seconds()) }
+
+// refill adds the tokens that have accrued until now. The caller must hold mu.
+func (n *lane) refill(now time.Time) {
+	if past := now.Sub(n.refilled); past > 0 {
+		n.balance = min(n.balance+past.Seconds()*n.share, n.capacity())
+		n.refilled = now
+	}
 }
 
 // allow changes the cluster-wide rate. This member's share of it is scaled proportionally until the
@@ -55,30 +82,36 @@ func (n *lane) allow(allowed float64, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if allowed != n.allowed {
-		n.bucket.setRate(n.bucket.rate*allowed/n.allowed, now)
-		n.allowed = allowed
+		n.refill(now)
+		n.allowed, n.share = allowed, n.share*allowed/n.allowed
 	}
 }
 
 func (n *lane) setShare(share float64, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bucket.setRate(share, now)
+	n.refill(now)
+	n.share = share
 }
 
-// take removes amount tokens and returns 0, or returns how long to wait before trying again.
+// take removes amount tokens and returns 0 if the bucket has at least one token. Otherwise it
+// returns how long to wait before trying again.
 func (n *lane) take(amount float64, now time.Time) (again time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if again = n.bucket.take(amount, now); again == 0 {
-		n.count(amount)
+	n.refill(now)
+	if n.balance >= 1 {
+		n.spend(amount)
+		return 0
 	}
-	return again
+	missing := (1 - n.balance) / n.share // infinite without a share
+	return max(minWait, time.Duration(min(missing, maxWait.Seconds())*float64(time.Second)))
 }
 
-// count adds tokens that were taken to the usage counter. The caller must hold mu.
-func (n *lane) count(amount float64) {
+// spend removes tokens, and adds them to the usage counter. The caller must hold mu.
+func (n *lane) spend(amount float64) {
 	again := min(amount, n.returned)
+	n.balance -= amount
 	n.returned -= again
 	n.used += uint64(amount - again)
 }
@@ -88,15 +121,14 @@ func (n *lane) count(amount float64) {
 func (n *lane) owe(amount float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bucket.balance -= amount
-	n.count(amount)
+	n.spend(amount)
 }
 
 // refund puts back tokens that were taken but not used.
 func (n *lane) refund(amount float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bucket.balance += amount
+	n.balance += amount
 	n.returned += amount
 }
 
@@ -128,11 +160,7 @@ func (n *lane) wait(ctx context.Context, amount float64, places int64, everywher
 		if again == 0 {
 			return true
 		}
-		timer := time.NewTimer(again)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if !pause.For(ctx, again) {
 			return false
 		}
 	}

@@ -43,6 +43,6 @@ func (b Bill) Overdrawn() bool {
 func (n *lane) overdrawn(now time.Time) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bucket.refill(now)
-	return -n.bucket.balance > max(overdraftBytes, n.allowed*overdraftTime.Seconds())
+	n.refill(now)
+	return -n.balance > max(overdraftBytes, n.allowed*overdraftTime.Seconds())
 }
