@@ -14,7 +14,6 @@ import (
 	"github.com/kvd-io/kvd/api/busy"
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/ctxerror"
 	"github.com/kvd-io/kvd/internal/feature"
@@ -125,20 +124,10 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		defer r.End()
 	}
 	var res router.Response
-	var err error
-	off := s.admit.AuthOff()
-	if off {
+	err := s.admit.RunKV(ctx, m, func(ctx context.Context) (err error) {
 		res, err = s.do(ctx, r, m, raw)
-	}
-	// Run the request with a permission check if authentication is enabled. Do so too if the
-	// shard's owner rejected the first attempt, because the owner can learn that authentication was
-	// enabled before this member does.
-	if !off || (err != nil && auth.IsOld(err)) {
-		err = s.admit.RunKV(ctx, m, func(ctx context.Context) (err error) {
-			res, err = s.do(ctx, r, m, raw)
-			return err
-		})
-	}
+		return err
+	})
 	if by.limited = r.Throttled; err != nil {
 		return err
 	}
@@ -286,33 +275,10 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if err := s.gate.check(stream.Context(), availability(req, feature.WithQuorum)); err != nil {
 		return err
 	}
-	var bill limit.Bill
-	sent := false
-	send := func(m *pb.RangeResponse) error {
-		sent = true
-		admission.ChargeResponse(bill, m)
+	return s.admit.StreamKV(stream.Context(), req, s.router.RangeStream, func(m *pb.RangeResponse) error {
 		if m.Header != nil {
 			s.fill(m.Header, m.Header.Revision)
 		}
 		return stream.SendMsg(&pb.RangeStreamResponse{RangeResponse: m})
-	}
-	do := func(ctx context.Context) (err error) {
-		if bill, err = s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
-			return err
-		}
-		err = s.router.RangeStream(ctx, req, send)
-		return admission.StreamError(err, sent)
-	}
-	off := s.admit.AuthOff()
-	var err error
-	if off {
-		err = do(stream.Context())
-	}
-	// Run the request with a permission check if authentication is enabled. Do so too if the
-	// shard's owner rejected the first attempt, because the owner can learn that authentication was
-	// enabled before this member does.
-	if !off || (err != nil && auth.IsOld(err)) {
-		err = s.admit.RunKV(stream.Context(), req, do)
-	}
-	return err
+	})
 }

@@ -71,8 +71,12 @@ func (c *Control) RunConfirmed(ctx context.Context, check auth.Check, do func(co
 
 // RunKV calls do if the caller may make a request of the KV service.
 func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.Context) error) error {
-	if c.Auth == nil {
-		return do(ctx)
+	if c.AuthOff() {
+		// The shard's owner can learn that authentication was enabled before this member does. It
+		// then rejects the request, which must run again with a permission check.
+		if err := do(ctx); c.Auth == nil || !auth.IsOld(err) {
+			return err
+		}
 	}
 	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
 		ctx = noquorum.Allow(ctx)
@@ -92,16 +96,31 @@ func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.
 // the errors that auth.IsOld recognizes as retryable, so that RunKV does not restart the stream.
 var errStreamOutdated = status.Error(codes.Unavailable, "kvd: users or roles changed while the keys were being streamed: repeat the request")
 
-// StreamError keeps RunKV from retrying a stream that has already sent keys to the client (sent is
-// true). RunKV retries a request whose error says that users or roles have changed, and the client
-// would then get those keys twice. StreamError replaces such an error with errStreamOutdated, and
-// returns any other error unchanged.
-func StreamError(err error, sent bool) error {
-	if sent && auth.IsOld(err) {
-		return errStreamOutdated
-	}
-	return err
+// StreamKV streams the keys of a range from the function read to the function send, subject to the
+// caller's permissions and the rate limits. RunKV retries a request whose error says that users or
+// roles have changed. If the stream has already sent keys, the client would get them twice, so
+// StreamKV returns errStreamOutdated instead.
+func (c *Control) StreamKV(ctx context.Context, req *pb.RangeRequest, read RangeReader, send func(*pb.RangeResponse) error) error {
+	return c.RunKV(ctx, req, func(ctx context.Context) error {
+		bill, err := c.Limit(ctx, req, 0, limit.Patience)
+		if err != nil {
+			return err
+		}
+		sent := false
+		err = read(ctx, req, func(m *pb.RangeResponse) error {
+			sent = true
+			ChargeResponse(bill, m)
+			return send(m)
+		})
+		if sent && auth.IsOld(err) {
+			return errStreamOutdated
+		}
+		return err
+	})
 }
+
+// RangeReader reads the keys of a range, and passes them to send in chunks.
+type RangeReader func(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error
 
 // CheckAlarms returns an error if an alarm or a lack of disk space forbids a KV request of the
 // given size. As in etcd, reads continue during any alarm, and deletions need no space.

@@ -77,20 +77,10 @@ func (s *server) Range(req *kvdpb.HistoryRangeRequest, stream grpc.ServerStreami
 	if read.Revision < 0 || read.Limit < 0 {
 		return status.Error(codes.InvalidArgument, "kvd: revision and limit must not be negative")
 	}
-	return s.admit.RunKV(stream.Context(), read, func(ctx context.Context) error {
-		bill, err := s.admit.Limit(ctx, read, 0, limit.Patience)
-		if err != nil {
-			return err
-		}
-		sent := false
-		err = s.store.PastRange(ctx, read, func(m *pb.RangeResponse) error {
-			sent = true
-			admission.ChargeResponse(bill, m)
-			return stream.Send(&kvdpb.HistoryRangeResponse{
-				Revision: m.GetHeader().GetRevision(), Kvs: historyKeys(m.Kvs), More: m.More, Count: m.Count,
-			})
+	return s.admit.StreamKV(stream.Context(), read, s.store.PastRange, func(m *pb.RangeResponse) error {
+		return stream.Send(&kvdpb.HistoryRangeResponse{
+			Revision: m.GetHeader().GetRevision(), Kvs: historyKeys(m.Kvs), More: m.More, Count: m.Count,
 		})
-		return admission.StreamError(err, sent)
 	})
 }
 
