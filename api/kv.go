@@ -42,22 +42,17 @@ type kvServer struct {
 // so kvServer.serve performs the interceptors' checks itself.
 func kvDesc() *grpc.ServiceDesc {
 	desc := pb.KV_ServiceDesc
-	desc.HandlerType = (*kvService)(nil)
+	desc.HandlerType = (*any)(nil)
 	desc.Methods = []grpc.MethodDesc{
-		{MethodName: "Range", Handler: kvMethod(statRange, (*kvServer).checkRange)},
-		{MethodName: "Put", Handler: kvMethod(statPut, (*kvServer).checkPut)},
-		{MethodName: "DeleteRange", Handler: kvMethod(statDelete, (*kvServer).checkDelete)},
-		{MethodName: "Txn", Handler: kvMethod(statTxn, (*kvServer).checkTxn)},
+		{MethodName: "Range", Handler: kvMethod[pb.RangeRequest](statRange)},
+		{MethodName: "Put", Handler: kvMethod[pb.PutRequest](statPut)},
+		{MethodName: "DeleteRange", Handler: kvMethod[pb.DeleteRangeRequest](statDelete)},
+		{MethodName: "Txn", Handler: kvMethod[pb.TxnRequest](statTxn)},
 		{MethodName: "Compact", Handler: compactMethod},
 	}
 	desc.Streams = []grpc.StreamDesc{{StreamName: "RangeStream", Handler: rangeStreamMethod, ServerStreams: true}}
 	return &desc
 }
-
-// kvService is the handler type that gRPC requires.
-type kvService interface{ serveKV() }
-
-func (s *kvServer) serveKV() {}
 
 // kvCall holds a request and the state of its call in one allocation.
 type kvCall[T any] struct {
@@ -73,7 +68,7 @@ type methodHandler = func(srv any, ctx context.Context, dec func(any) error, int
 func kvMethod[T any, M interface {
 	*T
 	proto.Message
-}](stat callStat, check func(*kvServer, M, int) error) methodHandler {
+}](stat callStat) methodHandler {
 	return func(srv any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		s, began := srv.(*kvServer), time.Now()
 		stats := s.stats.kv[stat]
@@ -83,7 +78,7 @@ func kvMethod[T any, M interface {
 		c.req.Message = m
 		err := dec(&c.req)
 		if err == nil {
-			err = check(s, m, len(c.req.Raw))
+			err = s.validate(m, len(c.req.Raw))
 		}
 		if err == nil {
 			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.own))
@@ -183,37 +178,24 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 	return res, err
 }
 
-func (s *kvServer) checkRange(m *pb.RangeRequest, _ int) error { return check.Range(m) }
-
-func (s *kvServer) checkPut(m *pb.PutRequest, size int) error {
-	if err := check.Put(m); err != nil {
-		return err
+// validate rejects a malformed request, and a write that is too large. size is the request's size
+// in bytes.
+func (s *kvServer) validate(m proto.Message, size int) (err error) {
+	tooLarge := size > s.maxRequestBytes
+	switch m := m.(type) {
+	case *pb.RangeRequest:
+		return check.Range(m)
+	case *pb.PutRequest:
+		err = check.Put(m)
+	case *pb.DeleteRangeRequest:
+		err = check.DeleteRange(m)
+	case *pb.TxnRequest:
+		err, tooLarge = check.Txn(m, s.maxTxnOps), tooLarge && !check.ReadOnly(m)
 	}
-	return s.checkSize(size)
-}
-
-func (s *kvServer) checkDelete(m *pb.DeleteRangeRequest, size int) error {
-	if err := check.DeleteRange(m); err != nil {
-		return err
-	}
-	return s.checkSize(size)
-}
-
-func (s *kvServer) checkTxn(m *pb.TxnRequest, size int) error {
-	if err := check.Txn(m, s.maxTxnOps); err != nil {
-		return err
-	}
-	if size > s.maxRequestBytes && !check.ReadOnly(m) {
+	if err == nil && tooLarge {
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
-	return nil
-}
-
-func (s *kvServer) checkSize(size int) error {
-	if size > s.maxRequestBytes {
-		return rpctypes.ErrGRPCRequestTooLarge
-	}
-	return nil
+	return err
 }
 
 func compactMethod(srv any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {

@@ -133,7 +133,7 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 		charged.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
 			c := &unaryCall{Request: admission.Request{Control: r.memory.admit, Short: true}, memory: r.memory, holds: holds, ctx: ctx, dec: dec}
 			defer c.End()
-			if _, kv := impl.(kvService); kv {
+			if _, kv := impl.(*kvServer); kv {
 				ctx = admission.With(ctx, &c.Request)
 			}
 			resp, err := method.Handler(srv, ctx, c.receive, next)

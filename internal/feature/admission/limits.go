@@ -124,14 +124,7 @@ func chargeTxn(p limit.Payer, r *pb.TxnRequest) limit.Bill {
 
 func chargeOps(p limit.Payer, ops []*pb.RequestOp) (bill limit.Bill) {
 	for _, op := range ops {
-		switch o := op.Request.(type) {
-		case *pb.RequestOp_RequestRange:
-			bill = bill.Plus(charge(p, o.RequestRange))
-		case *pb.RequestOp_RequestPut:
-			bill = bill.Plus(charge(p, o.RequestPut))
-		case *pb.RequestOp_RequestTxn:
-			bill = bill.Plus(charge(p, o.RequestTxn))
-		}
+		bill = bill.Plus(charge(p, requestOf(op)))
 	}
 	return bill
 }
@@ -152,19 +145,15 @@ func contains[Op any](r *pb.TxnRequest, get func(*pb.RequestOp) *Op) bool {
 // FirstKey returns the first key that a request names, or nil.
 func FirstKey(req proto.Message) []byte {
 	switch m := req.(type) {
-	case *pb.RangeRequest:
-		return m.Key
-	case *pb.PutRequest:
-		return m.Key
-	case *pb.DeleteRangeRequest:
-		return m.Key
+	case interface{ GetKey() []byte }:
+		return m.GetKey()
 	case *pb.TxnRequest:
 		if len(m.Compare) > 0 {
 			return m.Compare[0].Key
 		}
 		for _, ops := range [][]*pb.RequestOp{m.Success, m.Failure} {
 			for _, op := range ops {
-				if key := keyOf(op); key != nil {
+				if key := FirstKey(requestOf(op)); key != nil {
 					return key
 				}
 			}
@@ -173,16 +162,17 @@ func FirstKey(req proto.Message) []byte {
 	return nil
 }
 
-func keyOf(op *pb.RequestOp) []byte {
+// requestOf returns the request in an operation of a transaction, or nil.
+func requestOf(op *pb.RequestOp) proto.Message {
 	switch o := op.Request.(type) {
 	case *pb.RequestOp_RequestRange:
-		return FirstKey(o.RequestRange)
+		return o.RequestRange
 	case *pb.RequestOp_RequestPut:
-		return FirstKey(o.RequestPut)
+		return o.RequestPut
 	case *pb.RequestOp_RequestDeleteRange:
-		return FirstKey(o.RequestDeleteRange)
+		return o.RequestDeleteRange
 	case *pb.RequestOp_RequestTxn:
-		return FirstKey(o.RequestTxn)
+		return o.RequestTxn
 	}
 	return nil
 }
