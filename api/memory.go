@@ -187,13 +187,11 @@ func (c *unaryCall) decode(req any) error {
 		defer m.receivers.Add(-1)
 	} else {
 		m.receivers.Add(-1)
-		err := c.ReserveBody(c.ctx, m.maxMessage, func(ctx context.Context, wait func(context.Context) error) error {
-			if conn == nil || admission.ClientMemory.Exempt(ctx, nil) { // an HTTP request is charged for its body
-				return wait(ctx)
-			}
-			return conn.backlog.during(ctx, &m.Sessions, wait)
-		})
-		if err != nil {
+		var holder admission.Holder
+		if conn != nil && !admission.ClientMemory.Exempt(c.ctx, nil) { // an HTTP request is charged for its body
+			holder = func(ctx context.Context) (context.Context, func()) { return conn.backlog.join(ctx, &m.Sessions) }
+		}
+		if err := c.ReserveBody(c.ctx, m.maxMessage, holder); err != nil {
 			return err
 		}
 		c.Body.Sending(abortOf(c.ctx))

@@ -55,7 +55,9 @@ func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing
 				account.Add(callBytes)
 				go func() {
 					defer account.Add(-callBytes)
-					if b.during(ctx, account, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }) == room.ErrExhausted {
+					ctx, leave := b.join(ctx, account)
+					defer leave()
+					if <-ctx.Done(); context.Cause(ctx) == room.ErrExhausted {
 						rejected.Add(1)
 					}
 				}()
@@ -79,8 +81,8 @@ func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing
 func TestLeaseTimeToLiveSucceedsWhenResponseMemoryIsFull(t *testing.T) {
 	f, _, conn := smallTenant(t, nil)
 	for {
-		a, _ := f.server.room.Reserve(listBytes, nil)
-		if a == nil {
+		a, ok := f.server.room.Reserve(listBytes, nil)
+		if !ok {
 			break
 		}
 		defer a.Release()

@@ -3,7 +3,6 @@ package api
 import (
 	"container/list"
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -41,28 +40,24 @@ func (b *backlog) received(bytes int) {
 	}
 }
 
-// during calls the function wait, and meanwhile charges the connection's buffered bytes to account.
-// If those bytes do not fit, the wait is canceled with room.ErrExhausted.
-func (b *backlog) during(ctx context.Context, account *room.Account, wait func(context.Context) error) error {
+// join registers a waiting call until the function leave is called, and meanwhile charges the
+// connection's buffered bytes to account. If those bytes do not fit, the returned context is
+// canceled with the cause room.ErrExhausted.
+func (b *backlog) join(ctx context.Context, account *room.Account) (_ context.Context, leave func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	b.mu.Lock()
+	defer b.mu.Unlock()
 	b.account = account
 	place := b.waiting.PushBack(cancel)
 	b.active.Store(true)
 	b.settleLocked()
-	b.mu.Unlock()
-
-	err := wait(ctx)
-
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.waiting.Remove(place)
-	b.settleLocked()
-	if cause := context.Cause(ctx); err != nil && errors.Is(cause, room.ErrExhausted) {
-		return cause
+	return ctx, func() {
+		cancel(nil)
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.waiting.Remove(place)
+		b.settleLocked()
 	}
-	return err
 }
 
 // settleLocked charges the connection's buffered bytes to the tenant's memory budget. If they do

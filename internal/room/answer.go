@@ -2,6 +2,7 @@ package room
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 )
@@ -113,7 +114,7 @@ func (a *Answer) rankLocked() uint64 {
 // error. A write may be retried only after this kind of failure, because it happens before the
 // write has any effect.
 func (a *Answer) Lacked(cause error) bool {
-	if !isFull(cause) {
+	if !errors.Is(cause, errFull) { // also matches a gRPC status with the same code and message
 		return false
 	}
 	a.share.room.mu.Lock()
@@ -121,17 +122,13 @@ func (a *Answer) Lacked(cause error) bool {
 	return a.wanted != 0
 }
 
-// Again releases the memory of an attempt that failed with the error cause. If the attempt failed
-// for lack of memory, Again waits until a larger amount is reserved, and returns the Answer for the
-// next attempt. Otherwise it returns cause.
-func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
+// Again releases the memory of an attempt that failed for lack of memory (see Lacked). It waits
+// until a larger amount is reserved, and returns the Answer for the next attempt. If ctx ends
+// first, Again returns the cause of ctx.
+func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	s, r := a.share, a.share.room
 	r.mu.Lock()
 	a.releaseLocked()
-	if !isFull(cause) || a.wanted == 0 {
-		r.mu.Unlock()
-		return nil, cause
-	}
 	a.arriveLocked()
 	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival}
 	next.counted.Store(true)
@@ -153,7 +150,7 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 		}
 	}
 	w.answer.releaseLocked()
-	return nil, ctx.Err()
+	return nil, context.Cause(ctx)
 }
 
 // Complete reserves the final amount of memory for a finished response. size is the length of the

@@ -49,21 +49,21 @@ func TestWaitingConnectionsGetMemoryRoundRobin(t *testing.T) {
 		order := make(chan *Flow, 11)
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, head := s.Reserve(mega+1, nil)
+		head, _ := s.Reserve(mega+1, nil)
 		go func() {
-			a, _ := head(t.Context())
+			a, _ := head.Again(t.Context())
 			a.Release()
 		}()
 		synctest.Wait()
 		for range 100 { // canceled requests cost a flow no turns
-			_, wait := s.Reserve(8*mega, &quiet)
-			_, err := wait(canceled)
+			failed, _ := s.Reserve(8*mega, &quiet)
+			_, err := failed.Again(canceled)
 			require.Error(t, err)
 		}
 		for _, flow := range append(slices.Repeat([]*Flow{&busy}, 10), &quiet) {
-			_, wait := s.Reserve(8*mega, flow)
+			failed, _ := s.Reserve(8*mega, flow)
 			go func() {
-				a, _ := wait(t.Context())
+				a, _ := failed.Again(t.Context())
 				order <- flow
 				a.Release()
 			}()
@@ -116,10 +116,10 @@ func TestMemoryReservationsWaitWhileAResponseExceedsTheBudget(t *testing.T) {
 		a := s.Answer()
 		a.Resize(32 << 20)
 		require.True(t, s.Overdrawn())
-		_, wait := s.Reserve(8<<20, nil)
+		failed, _ := s.Reserve(8<<20, nil)
 		soon, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := wait(soon)
+		_, err := failed.Again(soon)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		a.Release()
 		require.False(t, s.Overdrawn())

@@ -2,7 +2,6 @@ package room
 
 import (
 	"container/list"
-	"context"
 	"errors"
 	"math"
 	"runtime/debug"
@@ -114,9 +113,6 @@ func heapLimit() int64 {
 // Refused reports whether a response was discarded for lack of memory.
 func Refused(err error) bool { return status.Code(err) == codes.ResourceExhausted }
 
-// isFull reports whether err is errFull, or a gRPC status error with the same code and message.
-func isFull(err error) bool { return errors.Is(err, errFull) }
-
 // Share registers a cluster as a user of the Room's memory, and returns the Share that tracks its
 // use.
 func (r *Room) Share() *Share {
@@ -146,16 +142,17 @@ func (s *Share) Answer() *Answer { return s.Copies(1) }
 // memory.
 func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
 
-// Reserve reserves a fixed number of bytes. If they are not free, it returns a nil Answer and a
-// function that waits for them. flow identifies the request's connection, and may be nil.
-func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, wait func(context.Context) (*Answer, error)) {
+// Reserve reserves a fixed number of bytes. If they are not free, it returns false and an empty
+// Answer, whose method Again waits for them. flow identifies the request's connection, and may be
+// nil.
+func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, ok bool) {
 	a, want := &Answer{share: s, copies: 1, flow: flow}, min(bytes, s.room.bytes)
 	if a.Take(Size{Kept: want}) == nil {
-		return a, nil
+		return a, true
 	}
 	a.Release()
 	a.wanted = want
-	return nil, func(ctx context.Context) (*Answer, error) { return a.Again(ctx, errFull) }
+	return a, false
 }
 
 // Overdrawn reports whether the cluster's responses exceed the memory budget by a large amount. If

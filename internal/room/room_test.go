@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -26,7 +27,11 @@ func build(ctx context.Context, s *Share, megas int64) (a *Answer, err error) {
 			_, err = a.Complete(0, false)
 			return a, err
 		}
-		if a, err = a.Again(ctx, err); err != nil {
+		if !a.Lacked(err) {
+			a.Release()
+			return nil, err
+		}
+		if a, err = a.Again(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -103,8 +108,9 @@ func TestRequestIsRetriedOnlyIfItFailedForLackOfMemory(t *testing.T) {
 	stall(t, s, 9)
 	a, timeout := s.Answer(), errors.New("the outcome is unknown")
 	require.ErrorIs(t, a.Take(Size{Kept: 2 * mega}), errFull)
-	_, err := a.Again(t.Context(), timeout)
-	require.ErrorIs(t, err, timeout)
+	require.True(t, a.Lacked(errFull))
+	require.False(t, a.Lacked(timeout))
+	a.Release()
 	require.ErrorIs(t, a.Take(Size{Kept: mega}), errRequestEnded)
 }
 
@@ -117,7 +123,8 @@ func TestWaitingRequestsGetMemoryInArrivalOrder(t *testing.T) {
 		for i, ctx := range []context.Context{t.Context(), ctx, t.Context()} {
 			go func() {
 				a := s.Answer()
-				a, err := a.Again(ctx, a.Take(Size{Kept: 7 * mega}))
+				assert.ErrorIs(t, a.Take(Size{Kept: 7 * mega}), errFull)
+				a, err := a.Again(ctx)
 				order <- i
 				if err == nil {
 					a.Release()
@@ -146,7 +153,8 @@ func TestRequestKeepsItsQueuePositionWhenItNeedsMoreMemory(t *testing.T) {
 		order := make(chan string, 2)
 		queue := func(name string, a *Answer, more int64) {
 			go func() {
-				a, _ := a.Again(t.Context(), a.Take(Size{Kept: more}))
+				assert.ErrorIs(t, a.Take(Size{Kept: more}), errFull)
+				a, _ := a.Again(t.Context())
 				order <- name
 				a.Release()
 			}()
@@ -167,9 +175,9 @@ func TestRetriedRequestReservesSizeOfLastLargeResponse(t *testing.T) {
 	stall(t, s, 12).Release()
 	blocker, _ := s.Reserve(64*mega, nil)
 	a := s.Answer()
-	err := a.Take(Size{Kept: 3 * mega})
+	require.ErrorIs(t, a.Take(Size{Kept: 3 * mega}), errFull)
 	blocker.Release()
-	a, err = a.Again(t.Context(), err)
+	a, err := a.Again(t.Context())
 	require.NoError(t, err)
 	require.EqualValues(t, 12*mega, s.Stats().Bytes)
 	a.Release()

@@ -159,7 +159,7 @@ func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 		// Wait without the usual timeout. A response that fits into the memory budget is never
 		// rejected, however long the responses ahead of it take.
 		defer r.Tenant.countWait(ResponseMemory, time.Now())()
-		r.Response, err = failed.Again(ctx, cause)
+		r.Response, err = failed.Again(ctx)
 		return r.Tenant.clientError(ctx, ResponseMemory, err)
 	}
 	failed.Release()

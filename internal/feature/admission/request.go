@@ -64,9 +64,10 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	return nil
 }
 
-// Holder is a hook around a request's wait for memory. It must call the given function wait. While
-// that call blocks, it charges the tenant for the buffers that the request occupies.
-type Holder func(ctx context.Context, wait func(context.Context) error) error
+// Holder is called before a request waits for memory. It charges the tenant for the buffers that the
+// request occupies, until the function end is called. It may cancel the wait through the context
+// that it returns.
+type Holder func(ctx context.Context) (_ context.Context, end func())
 
 // ReserveBody waits until the given bytes can be reserved for the request message (stage
 // RequestMemory), and stores the reservation in r.Body. holder may be nil.
@@ -97,19 +98,18 @@ func (r *Request) AwaitUnread(ctx context.Context) error {
 }
 
 func (r *Request) reserve(ctx context.Context, s Stage, from *room.Share, flow *room.Flow, bytes int64, holder Holder) (*room.Answer, error) {
-	a, queue := from.Reserve(bytes, flow)
-	if a != nil {
+	a, ok := from.Reserve(bytes, flow)
+	if ok {
 		return a, nil
 	}
-	wait := func(ctx context.Context) (err error) {
-		a, err = queue(ctx)
-		return err
-	}
-	err := r.Tenant.wait(ctx, s, func(ctx context.Context) error {
+	err := r.Tenant.wait(ctx, s, func(ctx context.Context) (err error) {
 		if holder != nil {
-			return holder(ctx, wait)
+			var end func()
+			ctx, end = holder(ctx)
+			defer end()
 		}
-		return wait(ctx)
+		a, err = a.Again(ctx)
+		return err
 	})
 	return a, err
 }
