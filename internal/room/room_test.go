@@ -233,8 +233,7 @@ func TestStalledResponsesAreAborted(t *testing.T) {
 
 func TestDiscardedDataDoesNotCountTowardResponseSizeLimit(t *testing.T) {
 	ctx := With(t.Context(), &Limit{Bytes: 100, Err: context.Canceled})
-	var s Size
-	s.Add(10, 40)
+	s := Size{Sent: 50}
 	scratch, discard := Temporary(ctx)
 	require.NoError(t, Of(scratch).Take(s))
 	discard()

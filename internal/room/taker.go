@@ -26,20 +26,6 @@ const (
 	Shared = 1 << 10
 )
 
-// Add increases the size by one key and one value of the given lengths.
-func (s *Size) Add(key, value int) {
-	n := int64(key + value)
-	s.Sent += n
-	s.Kept += n + perValue
-	if value < Shared {
-		s.Kept += n
-	}
-}
-
-// Less returns the negation of s, not a comparison: the fields Sent and Kept change sign. Passing
-// the result to Taker.Take releases the memory that s had reserved.
-func (s Size) Less() Size { return Size{Sent: -s.Sent, Kept: -s.Kept} }
-
 // Taker reserves memory for the data that is read to build a response. A negative size releases the
 // memory of discarded data. If Take returns an error, the caller must stop reading. Take is safe
 // for concurrent use.
@@ -112,6 +98,7 @@ func Temporary(ctx context.Context) (_ context.Context, discard func()) {
 	return With(ctx, t), t.discard
 }
 
+// temporary is a Taker that remembers how much it has taken from its parent.
 type temporary struct {
 	parent     Taker
 	sent, kept atomic.Int64
@@ -124,8 +111,8 @@ func (t *temporary) Take(s Size) error {
 }
 
 func (t *temporary) discard() {
-	if s := (Size{Sent: t.sent.Swap(0), Kept: t.kept.Swap(0)}); s != (Size{}) {
+	if s := (Size{Sent: -t.sent.Swap(0), Kept: -t.kept.Swap(0)}); s != (Size{}) {
 		// Ignore the error: a negative size only releases memory.
-		_ = t.parent.Take(s.Less())
+		_ = t.parent.Take(s)
 	}
 }
