@@ -125,10 +125,7 @@ func (s *chargedStream) send(m any, size int) error {
 	s.unwritten = 0
 	written := make(chan struct{})
 	tracked := &codec.Tracked{Message: m, Sent: sync.OnceFunc(func() { close(written) })}
-	var chunks *room.Answer
-	if s.holds == feature.HoldsChunks {
-		chunks = s.held.Response
-	}
+	chunks := s.held.Response // nil unless the stream sends keys
 	switch {
 	case chunks != nil:
 		chunks.Sending(s.abort)

@@ -18,9 +18,7 @@ type Answer struct {
 	// counted is set once the response has tried to reserve memory. Most responses are too small to
 	// need a reservation, and this flag lets them skip the Room's lock.
 	counted atomic.Bool
-	// progressed is the time at which a part of the response was last written to the client, as a
-	// time.Duration since the package variable epoch.
-	progressed atomic.Int64
+	progress
 
 	// Room.mu guards the remaining fields. The field taken is the total memory that the response
 	// needs. It is split into exempt, which the response may use without waiting, and held, which
@@ -225,9 +223,6 @@ func (a *Answer) Idle() {
 	defer r.mu.Unlock()
 	delete(r.mu.sending, a)
 }
-
-// Progress records that a part of the response was written.
-func (a *Answer) Progress() { a.progressed.Store(int64(time.Since(epoch))) }
 
 // Release frees the memory of a response. It may be called more than once, and a may be nil.
 func (a *Answer) Release() {

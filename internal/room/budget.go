@@ -3,6 +3,7 @@ package room
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -65,12 +66,18 @@ type Budget struct {
 	// was used up.
 	EventWaits atomic.Uint64
 
-	senders senders
+	// mu guards senders, which maps each event stream to the function that disconnects its client,
+	// and checked, the time at which EvictStalled last looked at them.
+	mu      sync.Mutex
+	senders map[*Sender]func()
+	checked time.Time
 }
 
 // Open returns the memory budget for a new tenant. The caller must close the budget.
 func (p *Pools) Open() *Budget {
-	return &Budget{Requests: p.requests.Share(), Sessions: Account{pool: &p.sessions}, Events: Account{pool: &p.events}}
+	return &Budget{
+		Requests: p.requests.Share(), Sessions: Account{pool: &p.sessions}, Events: Account{pool: &p.events}, senders: map[*Sender]func(){},
+	}
 }
 
 // Close removes the tenant from those among which request memory is divided. It frees no memory:

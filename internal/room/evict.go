@@ -17,23 +17,18 @@ const (
 // evict frees memory for waiting requests, by aborting responses that their clients read too
 // slowly.
 func (r *Room) evict() {
-	var aborts []func()
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	for a := r.victimLocked(); a != nil; a = r.victimLocked() {
 		a.share.aborted++
-		aborts = append(aborts, a.abort)
-		a.releaseLocked()
+		if a.releaseLocked(); a.abort != nil {
+			// Abort in a goroutine, because closing a TLS connection can take seconds if the client
+			// does not read.
+			go a.abort()
+		}
 	}
 	r.mu.watching = false
 	r.grantLocked()
-	r.mu.Unlock()
-	for _, abort := range aborts {
-		if abort != nil {
-			// Abort in a goroutine, because closing a TLS connection can take seconds if the client
-			// does not read.
-			go abort()
-		}
-	}
 }
 
 // victimLocked returns the largest response that should be aborted, or nil.
@@ -55,8 +50,7 @@ func (r *Room) victimLocked() (victim *Answer) {
 		starved = starved || s.used+s.first().want <= fair
 	}
 	for a := range r.mu.sending {
-		sending := time.Since(a.completed)
-		stalled := time.Since(epoch) - time.Duration(a.progressed.Load())
+		sending, stalled := time.Since(a.completed), a.stalled()
 		unfair := starved && a.share.used > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
 		if a.held > 0 && (unfair || stalled >= stallTimeout) && (victim == nil || a.held > victim.held) {
 			victim = a
