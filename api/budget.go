@@ -49,7 +49,7 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 		return handler(ctx, req)
 	}
 	if policy.Cost == feature.Metered {
-		if err := b.admit.AwaitTraffic(ctx, 0, messageSize(req)); err != nil {
+		if err := b.admit.AwaitTraffic(ctx, messageSize(req)); err != nil {
 			return nil, err
 		}
 	}

@@ -140,11 +140,20 @@ var errTimeout = errors.New("waited for long enough")
 // that the request occupies, and everywhere counts the slots in use on the whole member.
 func (n *lane) wait(ctx context.Context, amount float64, places int64, everywhere *atomic.Int64) (served bool) {
 	here, all := n.places.Add(places), everywhere.Add(places)
-	n.join(amount)
+	n.mu.Lock()
+	n.queued += amount
+	n.mu.Unlock()
 	defer func() {
 		n.places.Add(-places)
 		everywhere.Add(-places)
-		n.leave(amount, served, !served && (ctx.Err() == nil || errors.Is(context.Cause(ctx), errTimeout)))
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.queued -= amount
+		if served {
+			n.waited++
+		} else if ctx.Err() == nil || errors.Is(context.Cause(ctx), errTimeout) { // not canceled by the client
+			n.refused++
+		}
 	}()
 	if here > maxLanePlaces || all > maxPlaces {
 		return false
@@ -163,23 +172,5 @@ func (n *lane) wait(ctx context.Context, amount float64, places int64, everywher
 		if !pause.For(ctx, again) {
 			return false
 		}
-	}
-}
-
-func (n *lane) join(amount float64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.queued += amount
-}
-
-func (n *lane) leave(amount float64, served, refused bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.queued -= amount
-	if served {
-		n.waited++
-	}
-	if refused {
-		n.refused++
 	}
 }

@@ -40,38 +40,36 @@ func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Dur
 			return bill, nil
 		}
 	}
-	if err := c.wait(ctx, RateLimit, bill, size, timeout); err != nil {
-		return nil, err
+	if err := c.admit(ctx, RateLimit, bill, size, timeout); err != nil {
+		return nil, c.Tenant.clientError(ctx, RateLimit, err)
 	}
 	return bill, nil
 }
 
-// AwaitTraffic waits until the tenant's traffic limit admits a request, and counts the given bytes
-// against the limit. size is the memory that the request occupies while it waits.
-func (c *Control) AwaitTraffic(ctx context.Context, bytes, size int) error {
-	return c.wait(ctx, Traffic, c.Traffic(bytes), size, limit.Patience)
+// AwaitTraffic waits until the tenant's traffic limit admits a request. size is the memory that the
+// request occupies while it waits.
+func (c *Control) AwaitTraffic(ctx context.Context, size int) error {
+	return c.Tenant.clientError(ctx, Traffic, c.admit(ctx, Traffic, c.Traffic(0), size, limit.Patience))
 }
 
-// Pace waits until the tenant's traffic limit admits a stream message of the given size. Unlike
-// AwaitTraffic, it keeps waiting instead of rejecting the message.
+// Pace waits until the tenant's traffic limit admits a stream message, and counts the given bytes
+// against the limit. Unlike AwaitTraffic, it keeps waiting instead of rejecting the message.
 func (c *Control) Pace(ctx context.Context, bytes int) error {
 	for {
-		queued, err := c.Limiter.Admit(ctx, c.Traffic(bytes), 0, time.Hour)
-		if !queued.IsZero() {
-			c.Tenant.countWait(Traffic, queued)()
-		}
+		err := c.admit(ctx, Traffic, c.Traffic(bytes), 0, time.Hour)
 		if err == nil || !pause.For(ctx, limit.Patience) { // otherwise the queue was full
 			return c.Tenant.clientError(ctx, Traffic, err)
 		}
 	}
 }
 
-func (c *Control) wait(ctx context.Context, s Stage, bill limit.Bill, size int, timeout time.Duration) error {
+// admit waits until the rate limits admit a bill, and counts the wait for the stage s.
+func (c *Control) admit(ctx context.Context, s Stage, bill limit.Bill, size int, timeout time.Duration) error {
 	queued, err := c.Limiter.Admit(ctx, bill, size, timeout)
 	if !queued.IsZero() {
 		c.Tenant.countWait(s, queued)()
 	}
-	return c.Tenant.clientError(ctx, s, err)
+	return err
 }
 
 // freesSpace reports whether a request deletes keys and adds none.
