@@ -9,8 +9,8 @@ import (
 // for memory.
 const eventStallTimeout = 5 * time.Second
 
-// epoch is the reference time for timestamps. They are stored as durations since epoch, so that they
-// use the monotonic clock.
+// epoch is the reference time for timestamps. They are stored as durations since epoch, so that
+// they use the monotonic clock.
 var epoch = time.Now()
 
 // progress is the time at which data was last written to a client.

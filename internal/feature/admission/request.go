@@ -64,9 +64,9 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	return nil
 }
 
-// Holder is called before a request waits for memory. It charges the tenant for the buffers that the
-// request occupies, until the function end is called. It may cancel the wait through the context
-// that it returns.
+// Holder is called before a request waits for memory. It charges the tenant for the buffers that
+// the request occupies, until the function end is called. It may cancel the wait through the
+// context that it returns.
 type Holder func(ctx context.Context) (_ context.Context, end func())
 
 // ReserveBody waits until the given bytes can be reserved for the request message (stage
