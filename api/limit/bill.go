@@ -49,11 +49,10 @@ func (p Payer) Charge(b Bill, key []byte, amount Amount) Bill {
 	if p.table == nil {
 		return b
 	}
-	for l := p.table.longest("", key); l != nil; l = l.outer {
-		b = b.add(l, amount)
-	}
-	for l := p.table.longest(p.user, key); l != nil && p.user != ""; l = l.outer {
-		b = b.add(l, amount)
+	for _, user := range slices.Compact([]string{"", p.user}) { // all users, then the payer
+		for l := p.table.longest(user, key); l != nil; l = l.outer {
+			b = b.add(l, amount)
+		}
 	}
 	return b
 }
