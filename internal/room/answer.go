@@ -68,7 +68,7 @@ func (a *Answer) reserveLocked() error {
 	}
 	a.wanted = max(a.wanted, min(2*need, r.bytes))
 	if !a.Urgent { // the limit is what remains free when all queued shares are busy
-		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(len(r.mu.queued)+4)))
+		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(len(r.mu.queued)+1)))
 	}
 	return errFull
 }

@@ -183,6 +183,18 @@ func TestRetriedRequestReservesSizeOfLastLargeResponse(t *testing.T) {
 	a.Release()
 }
 
+func TestTwoBusyTenantsReserveEnoughForTheirUsualResponses(t *testing.T) {
+	r := New(96 << 20)
+	s, other := r.Share(), r.Share()
+	s.lastLarge = 24 << 20
+	r.mu.queued[other] = struct{}{}
+	r.mu.queued[s] = struct{}{}
+	r.mu.used = r.bytes
+	a := s.Answer()
+	require.ErrorIs(t, a.Take(Size{Kept: 2 << 20}), errFull)
+	require.Equal(t, s.lastLarge, a.wanted, "with less, the next attempt would be discarded too")
+}
+
 func TestTenantWithUnreadResponsesLeavesMemoryForOtherTenants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(128 * mega)
