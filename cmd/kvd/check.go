@@ -52,7 +52,7 @@ func asksForCheck(args []string) bool {
 }
 
 // runCheck prints a summary of a configuration and its problems. It changes nothing.
-func runCheck(p *process) int {
+func runCheck(p *invocation) int {
 	args := p.args
 	if len(args) > 0 && args[0] == checkCommand {
 		if args = args[1:]; len(args) > 0 && !strings.HasPrefix(args[0], "-") {

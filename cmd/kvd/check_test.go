@@ -22,7 +22,7 @@ func checked(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	var out, errs strings.Builder
 	before, err := os.ReadDir(".")
 	require.NoError(t, err)
-	code = run(&process{args: args, environ: []string{"ETCD_MAX_TXN_OPS=7"}, stdout: &out, stderr: &errs,
+	code = run(&invocation{args: args, environ: []string{"ETCD_MAX_TXN_OPS=7"}, stdout: &out, stderr: &errs,
 		start: func(context.Context, *config.Config) (member, error) {
 			t.Error("a check starts nothing")
 			return nil, os.ErrInvalid

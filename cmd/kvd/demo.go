@@ -55,7 +55,7 @@ type demo struct {
 }
 
 // runDemo runs "kvd demo" and returns the exit code.
-func runDemo(p *process) int {
+func runDemo(p *invocation) int {
 	flags := flag.NewFlagSet("kvd demo", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	dir := flags.String("data-dir", "", "")

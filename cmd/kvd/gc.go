@@ -6,6 +6,7 @@ import (
 	"runtime/metrics"
 
 	"github.com/kvd-io/kvd/internal/pebblemem"
+	"github.com/kvd-io/kvd/internal/process"
 )
 
 const (
@@ -64,6 +65,11 @@ func (t *gcTuner) adjust() {
 		store = pebblemem.BufferBytes()
 	}
 	percent := percentWithStore(live, store, t.growth)
+	if live > 0 && process.HasSpareProcs() {
+		// Tenants are competing for the CPUs. Large requests cause many collections per second, and
+		// each one delays the small requests, so collect less often.
+		percent = max(percent, int(largeGrowth*100/live))
+	}
 	if d := percent - t.percent; d*d*100 < t.percent*t.percent {
 		return
 	}

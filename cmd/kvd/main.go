@@ -46,8 +46,8 @@ type member interface {
 	Stopped() <-chan error
 }
 
-// process holds the dependencies of run, so that tests can replace them.
-type process struct {
+// invocation holds the dependencies of run, so that tests can replace them.
+type invocation struct {
 	args, environ  []string
 	stdout, stderr io.Writer
 	signals        <-chan os.Signal
@@ -60,14 +60,14 @@ func main() {
 	panicsAbort()
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
-	os.Exit(run(&process{
+	os.Exit(run(&invocation{
 		args: os.Args[1:], environ: os.Environ(), stdout: os.Stdout, stderr: os.Stderr,
 		signals: signals, start: startMember, stopTimeout: stopTimeout,
 	}))
 }
 
 // run runs the program and returns the exit code.
-func run(p *process) int {
+func run(p *invocation) int {
 	if len(p.args) > 0 && p.args[0] == "demo" {
 		return runDemo(p)
 	}
@@ -132,7 +132,7 @@ func logGRPC(logger *zap.Logger, level zap.AtomicLevel) {
 }
 
 // serve runs a member until a signal comes or it crashes.
-func serve(p *process, cfg *config.Config) int {
+func serve(p *invocation, cfg *config.Config) int {
 	logger := cfg.Logger
 	logger.Info("starting kvd",
 		zap.String("etcd-version", version.Etcd()), zap.String("kvd-version", version.Version),
@@ -191,7 +191,7 @@ func serve(p *process, cfg *config.Config) int {
 
 // retire calls the member's Retire method, so that a member that will not be restarted can leave
 // its cluster. A second signal cancels the call.
-func retire(p *process, running member) {
+func retire(p *invocation, running member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	done := make(chan struct{})
@@ -259,7 +259,7 @@ type outcome struct {
 // endWith runs the shutdown function work and returns the exit code. It stops waiting for that
 // function if a second signal arrives or the stop timeout expires. The parameter asked is true if
 // the first signal has already been received.
-func endWith(p *process, logger *zap.Logger, asked bool, work func()) int {
+func endWith(p *invocation, logger *zap.Logger, asked bool, work func()) int {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

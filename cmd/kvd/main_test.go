@@ -47,7 +47,7 @@ func (m *fakeMember) Stopped() <-chan error { return m.stopped }
 
 // harness runs the process with a log file and a fake member.
 type harness struct {
-	process
+	invocation
 	signals        chan os.Signal
 	stdout, stderr strings.Builder
 	log            string
@@ -55,7 +55,7 @@ type harness struct {
 
 func newHarness(t *testing.T, args ...string) *harness {
 	h := &harness{signals: make(chan os.Signal, 4), log: filepath.Join(t.TempDir(), "log")}
-	h.process = process{
+	h.invocation = invocation{
 		args: append([]string{"--data-dir", t.TempDir(), "--log-outputs", h.log}, args...), environ: []string{"GOGC=100", "GOMEMLIMIT=off"},
 		stdout: &h.stdout, stderr: &h.stderr, signals: h.signals, stopTimeout: time.Minute,
 		start: func(context.Context, *config.Config) (member, error) { return nil, errors.New("not this time") },
@@ -65,7 +65,7 @@ func newHarness(t *testing.T, args ...string) *harness {
 
 // run runs the process and returns its exit code and log.
 func (h *harness) run(t *testing.T) (int, string) {
-	code := run(&h.process)
+	code := run(&h.invocation)
 	written, err := os.ReadFile(h.log)
 	if !os.IsNotExist(err) {
 		require.NoError(t, err)
@@ -166,14 +166,14 @@ func TestSecondSignalForcesExit(t *testing.T) {
 func TestFirstSignalDuringShutdownDoesNotForceExit(t *testing.T) {
 	h := newHarness(t)
 	h.signals <- syscall.SIGTERM
-	require.Equal(t, exitStopped, endWith(&h.process, zap.NewNop(), false, func() {
+	require.Equal(t, exitStopped, endWith(&h.invocation, zap.NewNop(), false, func() {
 		for len(h.signals) > 0 {
 			runtime.Gosched()
 		}
 	}))
 	h.signals <- syscall.SIGTERM
 	h.signals <- syscall.SIGTERM
-	require.Equal(t, 128+int(syscall.SIGTERM), endWith(&h.process, zap.NewNop(), false, func() { select {} }))
+	require.Equal(t, 128+int(syscall.SIGTERM), endWith(&h.invocation, zap.NewNop(), false, func() { select {} }))
 }
 
 func TestProcessExitsIfShutdownTimesOut(t *testing.T) {

@@ -86,7 +86,7 @@ func (b *boolFlag) Set(s string) error { b.text = s; return nil }
 func (b *boolFlag) IsBoolFlag() bool   { return true }
 
 // runProxy runs "kvd proxy" and returns the exit code.
-func runProxy(p *process) int {
+func runProxy(p *invocation) int {
 	usage := fmt.Sprintf(proxyUsage, "--"+strings.Join(shared, ", --"))
 	flags := flag.NewFlagSet("kvd proxy", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
@@ -152,7 +152,7 @@ func runProxy(p *process) int {
 }
 
 // serveProxy runs a proxy until a signal arrives or a listener fails.
-func serveProxy(p *process, cfg *config.Config, settings proxy.Config) int {
+func serveProxy(p *invocation, cfg *config.Config, settings proxy.Config) int {
 	logger := settings.Logger
 	if err := cfg.SetupTLS(logger); err != nil {
 		return failedToStart(p.stderr, logger, err)

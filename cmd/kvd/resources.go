@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -26,6 +27,9 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 	if lookup(environ, "GOGC") == "" {
 		tuneGC(heapGrowth)
 		cfg.Logger.Info("configured the garbage collector", zap.Int("gogc", gcPercent))
+	}
+	if lookup(environ, "GOMAXPROCS") == "" {
+		process.AllowSpareProcs()
 	}
 	total := usableMemory("/")
 	if total > 0 {

@@ -2,7 +2,6 @@ package condition
 
 import (
 	"context"
-	"runtime"
 	"time"
 
 	"go.uber.org/zap"
@@ -40,7 +39,7 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 	}
 	r.Work = c.cfg.Work()
 	r.Work.AtMicros = time.Since(c.began).Microseconds()
-	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(runtime.GOMAXPROCS(0)), process.Memory()
+	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(process.CPUs()), process.Memory()
 	for _, p := range c.cfg.Peers() {
 		if p.RTT > 0 && p.Connected {
 			r.RoundTrips = append(r.RoundTrips, &kvdpb.RoundTrip{MemberId: p.Member, Micros: p.RTT.Microseconds()})

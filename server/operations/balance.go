@@ -3,7 +3,6 @@ package operations
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"sync"
 	"time"
 
@@ -261,7 +260,7 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes 
 func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
 	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation}
 	if !b.o.cfg.Tenant {
-		report.CpuMicros, report.Cpus = process.CPUTime().Microseconds(), uint32(runtime.GOMAXPROCS(0))
+		report.CpuMicros, report.Cpus = process.CPUTime().Microseconds(), uint32(process.CPUs())
 	}
 	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
 		if !r.Serving() {
