@@ -11,7 +11,7 @@
 //	peerframe.CallRequest  kind[1] id method_length method protobuf
 //	peerframe.CallReply    kind[1] id status_code[1] protobuf_or_error_text
 //
-// Numbers without a size are varints.
+// Numbers without a size are varints. A notification is a CallRequest with the ID 0.
 //
 // # Guarantees
 //

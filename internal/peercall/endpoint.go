@@ -30,6 +30,8 @@ type Endpoint struct {
 	slots chan struct{}
 	// services are the services that other members can call.
 	services []service
+	// notified maps methods to the handlers of their notifications.
+	notified map[string]func()
 
 	mu struct {
 		sync.Mutex
@@ -60,7 +62,7 @@ type callReply struct {
 
 // New returns an Endpoint that sends its frames with send.
 func New(send func(to uint64, frame []byte) error) *Endpoint {
-	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls)}
+	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), notified: map[string]func(){}}
 	// Call IDs start at a random number, so that a late reply to a call from before this member's
 	// restart matches no new call.
 	c.mu.last = rand.Uint64()
@@ -127,10 +129,7 @@ func (conn callConn) Invoke(ctx context.Context, method string, args, reply any,
 		delete(c.mu.waiting, id)
 		c.mu.Unlock()
 	}()
-	frame := binary.AppendUvarint([]byte{peerframe.CallRequest}, id)
-	frame = binary.AppendUvarint(frame, uint64(len(method)))
-	frame = append(append(frame, method...), payload...)
-	if err := c.send(conn.to, frame); err != nil {
+	if err := c.send(conn.to, requestFrame(id, method, payload)); err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}
 	select {
@@ -145,6 +144,22 @@ func (conn callConn) Invoke(ctx context.Context, method string, args, reply any,
 		return status.Error(codes.Unavailable, "the member is shutting down")
 	}
 }
+
+func requestFrame(id uint64, method string, payload []byte) []byte {
+	frame := binary.AppendUvarint([]byte{peerframe.CallRequest}, id)
+	frame = binary.AppendUvarint(frame, uint64(len(method)))
+	return append(append(frame, method...), payload...)
+}
+
+// Notify sends a notification, which is a call without a payload or a reply. It does not block, and
+// the notification may be lost. A member that has no handler for the method ignores it.
+func (c *Endpoint) Notify(to uint64, method string) {
+	_ = c.send(to, requestFrame(0, method, nil)) // no call has the ID 0, so any reply is dropped
+}
+
+// OnNotify sets the handler for a method's notifications. The handler must not block. Call OnNotify
+// before the first frame arrives.
+func (c *Endpoint) OnNotify(method string, handle func()) { c.notified[method] = handle }
 
 // Prefer returns a connection that calls the given methods through the Endpoint, and all other
 // methods through fallback. It also uses fallback if the member reports a method as unimplemented,
@@ -203,6 +218,10 @@ func (c *Endpoint) Handle(from uint64, frame []byte) error {
 		return errCallFrame
 	}
 	method, payload := string(rest[n:n+int(size)]), append([]byte(nil), rest[n+int(size):]...)
+	if handle := c.notified[method]; handle != nil {
+		handle()
+		return nil
+	}
 	select {
 	case c.slots <- struct{}{}:
 	default:

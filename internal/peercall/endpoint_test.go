@@ -170,3 +170,16 @@ func FuzzCallFrames(f *testing.F) {
 		_ = c.Handle(1, frame)
 	})
 }
+
+func TestNotificationRunsItsHandlerAndIsIgnoredWithoutOne(t *testing.T) {
+	one, two, impl, _ := pair(t)
+	close(impl.hold)
+	handled := 0
+	two.OnNotify("/known", func() { handled++ })
+	one.Notify(2, "/unknown")
+	one.Notify(2, "/known")
+	require.Equal(t, 1, handled)
+	res, err := pb.NewKVClient(one.To(2)).Compact(t.Context(), &pb.CompactionRequest{Revision: 7})
+	require.NoError(t, err, "the reply to an unknown notification is not mistaken for that of a call")
+	require.EqualValues(t, 7, res.Header.Revision)
+}
