@@ -18,7 +18,7 @@
 // # Invariants
 //
 //  1. A request waits only for an operator's limit, or for memory or turns that other requests
-//     hold. Turns are not rate limited, so requests wait for a turn only while others are running.
+//     hold, or while a neighbor is protected (see below).
 //  2. A request waits for request memory, then for response memory, then for a turn. It gives up
 //     its turn before it waits for anything else. It never waits for a kind of memory of which it
 //     already holds some. So requests cannot deadlock.
@@ -27,19 +27,24 @@
 //     attempt is discarded before it has any effect, and repeated in a turn.
 //  4. Small requests, large reads, large writes and stream messages have separate queues. So a
 //     tenant's writes never wait for a turn behind its reads. Keep-alives take no turns.
-//  5. Tenants get turns round-robin. A turn stops counting toward the host-wide limit after a short
-//     time, so requests that hang, or clients that do not read, cannot block other tenants.
+//  5. The next turn goes to the tenant that holds the least. A turn stops counting toward the
+//     host-wide limit after a short time, so requests that hang, or clients that do not read,
+//     cannot block other tenants.
 //
 // # Protecting neighbors
 //
-// The Go scheduler and the kernel know nothing about tenants, so the only way to favor a small
-// request is to leave a CPU free for it. Each queue therefore has two limits. The wide limit is
-// enough to saturate the host. The narrow limit leaves CPUs and disk bandwidth free, and applies
-// only while another tenant is protected.
+// The Go scheduler and the kernel know nothing about tenants, so small requests are fast only if
+// large ones leave room for them. Each queue therefore has two limits. The wide limit is enough to
+// saturate the host. The narrow limit applies only while another tenant is protected. During that
+// time, large reads also yield their CPUs often, large writes are paced ([writePace]), and the
+// process runs more threads than it has CPUs ([process.WantSpareProcs]).
 //
 // A tenant is protected, meaning that the other tenants (its neighbors) are throttled in its favor,
 // while it has a small request in flight. This requires that one of its small requests was recently
 // slow, and that it is not a busy tenant itself. Protection also continues through short gaps
 // between frequent requests. So a busy tenant loses throughput in proportion to how much its
 // neighbors use the host, and loses none if they are not delayed.
+//
+// A request also depends on the hosts of the tenant's sequencer and replicas. So a host on which a
+// tenant stays protected tells the tenant's other hosts to protect it too ([Tenant.Announce]).
 package admission

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/room"
 )
 
@@ -24,6 +26,8 @@ const (
 	// largeRead is how much a request may read, in bytes of memory, before it counts as large and
 	// needs a concurrency slot (Turn).
 	largeRead = 256 << 10
+	// yieldInterval is the shortest time for which a large read runs between yields.
+	yieldInterval = 150 * time.Microsecond
 )
 
 // errNoTurn aborts a request that turns out to be large while no concurrency slot (Turn) is free.
@@ -48,7 +52,7 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 	r.Response.Release()
 	r.Response = nil
 	if r.Tenant != nil {
-		r.flight.begin(r.Tenant, size < LargeMessage)
+		r.flight.begin(r.Tenant, m, size)
 		defer func() { r.flight.end(mayWrite(m), err == nil) }()
 	}
 	for {
@@ -74,7 +78,7 @@ func (r *Request) awaitTurn(ctx context.Context, m proto.Message, size int) erro
 	switch {
 	case r.Tenant == nil:
 	case !r.flight.small.Load():
-		stage, cost := largeStage(m, size)
+		stage, cost := r.largeStage(m, size)
 		return r.Await(ctx, stage, cost)
 	case r.flight.crowded && !Concurrency.Exempt(ctx, m):
 		defer func(began time.Time) { r.Throttled += time.Since(began) }(time.Now())
@@ -83,10 +87,12 @@ func (r *Request) awaitTurn(ctx context.Context, m proto.Message, size int) erro
 	return nil
 }
 
-// largeStage returns the queue (LargeRead or LargeWrite) in which a large request waits, and how
-// much the request counts toward that queue's limit.
-func largeStage(m proto.Message, size int) (Stage, int64) {
+// largeStage returns the queue in which a large request waits, and how much the request counts
+// toward that queue's limit.
+func (r *Request) largeStage(m proto.Message, size int) (Stage, int64) {
 	switch {
+	case !mayWrite(m) && r.Copies > 1:
+		return JSONRead, 1
 	case !mayWrite(m):
 		return LargeRead, 1
 	case size < LargeMessage: // it is large because of what it reads
@@ -147,7 +153,7 @@ func (r *Request) newResponse(m proto.Message) *room.Answer {
 
 func (r *Request) newReading(m proto.Message, size int) *reading {
 	read := &reading{flight: &r.flight, memory: r.Response, hasTurn: r.Turn != nil && r.Turn.stage != Concurrency}
-	read.stage, read.cost = largeStage(m, size)
+	read.stage, read.cost = r.largeStage(m, size)
 	return read
 }
 
@@ -182,6 +188,9 @@ type reading struct {
 	// large. cost is how much the request counts toward that queue's limit.
 	stage Stage
 	cost  int64
+
+	// yieldAt is the earliest time (Host.now) for the next yield.
+	yieldAt atomic.Int64
 
 	mu sync.Mutex
 	// work is the number of bytes that the request has read. paced is the part of those bytes that
@@ -223,9 +232,28 @@ func (g *reading) count(work, paced int64) error {
 		return errNoTurn
 	}
 	if large {
-		runtime.Gosched() // otherwise small requests wait for this goroutine's whole time slice
+		g.yield()
 	}
 	return nil
+}
+
+// yield lets small requests run, which would otherwise wait for this goroutine's whole time slice.
+// While a tenant is protected, it also yields to other threads.
+func (g *reading) yield() {
+	h := g.flight.tenant.host
+	began := h.now()
+	switch {
+	case began < time.Duration(g.yieldAt.Load()):
+		return
+	case h.protecting.Load():
+		process.Yield()
+	default:
+		runtime.Gosched()
+	}
+	// A yield can give a whole time slice to another process. Run for longer after such a yield, so
+	// that the read does not starve on a busy machine.
+	now := h.now()
+	g.yieldAt.Store(int64(now + max(yieldInterval, (now-began)/4)))
 }
 
 // end marks the attempt as finished. It returns the concurrency slot (Turn) that was acquired

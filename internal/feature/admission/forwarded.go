@@ -22,7 +22,7 @@ func (t *Tenant) Owner() room.Admitter {
 	}
 	return func(m proto.Message, size int) room.Admitted {
 		f := &forwarded{write: mayWrite(m)}
-		f.flight.begin(t, size < LargeMessage)
+		f.flight.begin(t, m, size)
 		f.reading = reading{flight: &f.flight, stage: ForwardedRead, cost: 1}
 		if f.write {
 			f.stage = ForwardedWrite

@@ -4,6 +4,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -16,6 +19,9 @@ const (
 	// protectFor is how long a tenant's small requests are protected after one of them was slow.
 	// Protection means that other tenants get lower concurrency limits.
 	protectFor = 10 * time.Second
+	// announceInterval is how often a protected tenant with a steady flow of requests asks its
+	// other hosts for protection. Each announcement is valid for twice that time.
+	announceInterval = 100 * time.Millisecond
 	// maxGap applies while busy tenants are throttled in favor of another tenant. The throttling
 	// continues between that tenant's requests if they are at most maxGap apart.
 	maxGap = 25 * time.Millisecond
@@ -42,6 +48,8 @@ type neighbor struct {
 	// After those requests have ended, the throttling continues until the time bridgedUntil.
 	guarded      int
 	bridgedUntil time.Duration
+	// announceAt is the time of the next call of Tenant.Announce, if the requests stay frequent.
+	announceAt time.Duration
 }
 
 // flight tracks one KV request of a tenant while the request is in progress.
@@ -51,6 +59,9 @@ type flight struct {
 	// crowded is set if the tenant already had many requests in progress when this request began.
 	// The request then needs a concurrency slot even if it is small.
 	crowded bool
+	// timed is set if the request should be quick, so that its latency shows a delay by other
+	// tenants. Only such requests are protected.
+	timed bool
 	// frequent is set if the request began less than maxGap after the tenant's previous small
 	// request ended.
 	frequent bool
@@ -59,22 +70,52 @@ type flight struct {
 	small, guarded atomic.Bool
 }
 
-func (f *flight) begin(t *Tenant, small bool) {
+func (f *flight) begin(t *Tenant, m proto.Message, size int) {
 	h := t.host
 	f.tenant, f.began = t, h.now()
 	f.crowded = t.inFlight.Add(1) > h.queues[Concurrency].narrow
-	f.small.Store(small)
-	if !small || f.crowded || int64(f.began) >= t.slowUntil.Load() {
+	f.small.Store(size < LargeMessage)
+	f.timed = size < LargeMessage && !f.crowded && !mayScan(m)
+	if !f.timed || int64(f.began) >= t.slowUntil.Load() {
 		return
 	}
 	f.frequent = f.began-time.Duration(t.lastEnd.Load()) < maxGap
 	f.guarded.Store(true)
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	if t.guarded++; !slices.Contains(h.protected, t) {
+	if t.guarded == 0 && !f.frequent {
+		t.announceAt = f.began + announceInterval
+	}
+	announce := f.began >= t.announceAt && t.Announce != nil && !t.busyLocked()
+	if announce {
+		t.announceAt = f.began + announceInterval
+	}
+	t.guarded++
+	t.protectLocked()
+	h.mu.Unlock()
+	if announce {
+		t.Announce()
+	}
+}
+
+// ProtectBriefly protects the tenant on this host, because another host has called Announce. This
+// host may run the tenant's sequencer or replicas, and cannot see the delay that it causes.
+func (t *Tenant) ProtectBriefly() {
+	t.host.mu.Lock()
+	defer t.host.mu.Unlock()
+	t.bridgedUntil = t.host.now() + 2*announceInterval
+	t.protectLocked()
+}
+
+func (t *Tenant) protectLocked() {
+	if h := t.host; !slices.Contains(h.protected, t) {
 		h.protected = append(h.protected, t)
 		h.protecting.Store(true)
 	}
+}
+
+// busyLocked reports whether the tenant sends so much that it gets no protection.
+func (t *Tenant) busyLocked() bool {
+	return t.queued > maxQueued || t.inFlight.Load() > t.host.queues[Concurrency].narrow
 }
 
 // large marks the request as large. Other tenants are then no longer throttled in its favor.
@@ -95,7 +136,7 @@ func (f *flight) end(write, succeeded bool) {
 	if write {
 		fastest = &t.fastest[1]
 	}
-	if succeeded && !f.crowded {
+	if succeeded && f.timed {
 		// Update the estimate of the lowest latency. The load and the store are not atomic
 		// together, so concurrent requests may lose an update. That does no harm to an estimate.
 		took, usual := int64(now-f.began), fastest.Load()
@@ -128,7 +169,7 @@ func (h *Host) protectedLocked(now time.Duration) (protected bool, only *Tenant)
 	h.protecting.Store(len(h.protected) > 0)
 	for _, t := range h.protected {
 		switch {
-		case t.queued > maxQueued || t.inFlight.Load() > h.queues[Concurrency].narrow:
+		case t.busyLocked():
 		case protected:
 			return true, nil
 		default:
@@ -136,4 +177,19 @@ func (h *Host) protectedLocked(now time.Duration) (protected bool, only *Tenant)
 		}
 	}
 	return protected, only
+}
+
+// mayScan reports whether a request can read many keys and still have a small response. A member
+// that forwards such a request never learns whether it was large.
+func mayScan(m proto.Message) bool {
+	switch r := m.(type) {
+	case *pb.RangeRequest:
+		filtered := r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision != 0
+		return len(r.RangeEnd) > 0 && (filtered || r.Limit > 0 || r.CountOnly)
+	case *pb.TxnRequest:
+		scans := func(op *pb.RequestOp) bool { return mayScan(requestOf(op)) }
+		return slices.ContainsFunc(r.Compare, func(c *pb.Compare) bool { return len(c.RangeEnd) > 0 }) ||
+			slices.ContainsFunc(r.Success, scans) || slices.ContainsFunc(r.Failure, scans)
+	}
+	return false
 }

@@ -48,6 +48,9 @@ const (
 	Concurrency
 	LargeWrite
 	LargeRead
+	// JSONRead replaces LargeRead for the JSON gateway. Its turn includes encoding the response,
+	// which takes long and cannot yield the CPU.
+	JSONRead
 	// ForwardedRead and ForwardedWrite limit concurrency on a shard's owner, for forwarded requests
 	// that read a lot of data. They have separate queues from LargeRead and LargeWrite, because the
 	// forwarding member may hold a LargeRead or LargeWrite slot while it waits for the owner. With
@@ -102,6 +105,7 @@ var stages = [stageCount]struct {
 	Concurrency:     {reason: "concurrency", advice: busyAdvice, exemptsDeletions: true},
 	LargeWrite:      {reason: "large-write", advice: busyAdvice},
 	LargeRead:       {reason: "large-read", advice: busyAdvice},
+	JSONRead:        {reason: "large-read", advice: busyAdvice},
 	ForwardedRead:   {reason: "large-read", advice: busyAdvice},
 	ForwardedWrite:  {reason: "large-write", advice: busyAdvice},
 	StreamMessage:   {reason: "stream", exemptsAdministrators: true},

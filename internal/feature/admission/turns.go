@@ -3,17 +3,18 @@ package admission
 import (
 	"container/list"
 	"context"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/process"
 )
 
 const (
 	// Large writes and stream messages are limited by their bytes in flight, not by their number.
-	// narrowBytes is the limit per CPU while busy tenants are throttled. wideWriteBytes is the
-	// minimum of the normal limit for writes.
+	// narrowBytes is the limit for writes per CPU while busy tenants are throttled. wideWriteBytes
+	// is the minimum of the normal limit for writes.
 	narrowBytes    = 1 << 20
 	wideWriteBytes = 8 << 20
 	// requestsPerCPU is how many small requests a tenant may have in flight per CPU before further
@@ -65,26 +66,32 @@ type queue struct {
 	// first. cost is the sum of their costs.
 	running list.List
 	cost    int64
-	// rotation lists the tenants that have waiting requests, in round-robin order. The first tenant
-	// that is within its limit is served next.
+	// rotation lists the tenants that have waiting requests, in round-robin order.
 	rotation []*Tenant
 }
 
-// NewHost returns a Host whose limits suit the given number of CPUs. Zero means GOMAXPROCS.
+// NewHost returns a Host whose limits suit the given number of CPUs. Zero means all CPUs.
 func NewHost(cpus int) *Host {
 	if cpus == 0 {
-		cpus = runtime.GOMAXPROCS(0)
+		cpus = process.CPUs()
 	}
 	h, all := &Host{origin: time.Now()}, int64(cpus)
 	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
 	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
 	// CPUs free.
 	most := max(all-max(all/4, 1), 1)
-	for _, s := range []Stage{LargeRead, ForwardedRead, ForwardedWrite, Scan} {
-		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
+	reads := most
+	if process.CanSpareProcs() {
+		// Large reads yield their CPUs to small requests, so a small host need not keep one free.
+		// One more read makes up for those that wait for a peer.
+		reads = all - all/4 + 1
 	}
+	for _, s := range []Stage{LargeRead, ForwardedRead, ForwardedWrite, Scan} {
+		h.queues[s] = queue{narrow: reads, wide: 2 * all, expiry: turnExpiry, perTenant: true}
+	}
+	h.queues[JSONRead] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes), expiry: turnExpiry, perTenant: true}
-	h.queues[StreamMessage] = queue{narrow: most * narrowBytes, expiry: streamExpiry}
+	h.queues[StreamMessage] = queue{narrow: 2 * all * narrowBytes, expiry: streamExpiry}
 	h.queues[StreamRead] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry}
 	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
 	for _, s := range []Stage{Snapshot, AdminSnapshot} {
@@ -101,6 +108,9 @@ type Tenant struct {
 	// Control is the admission control of the tenant's API server. The server sets this field
 	// before it serves requests.
 	Control *Control
+	// Announce, if not nil, makes the tenant's other hosts call ProtectBriefly. It must not block.
+	// Set it before the first request.
+	Announce func()
 
 	host   *Host
 	counts [stageCount]counters
@@ -112,6 +122,7 @@ type Tenant struct {
 	// cost is, for each stage, the total cost of the concurrency slots that the tenant currently
 	// holds.
 	cost [stageCount]int64
+	pace writePace
 }
 
 // Tenant returns the admission state for a new tenant on this host.
@@ -200,6 +211,9 @@ func (turn *Turn) Release() {
 	case turn.released:
 		return
 	case turn.granted:
+		if turn.stage == LargeWrite {
+			t.measureLocked(t.host.now(), turn.cost)
+		}
 		t.cost[turn.stage] -= turn.cost
 		turn.expireLocked()
 	default:
@@ -233,18 +247,20 @@ func (h *Host) grantLocked(s Stage) {
 		q.running.Front().Value.(*Turn).expireLocked()
 	}
 	protected, only := h.protectedLocked(now)
-	fits := func(t *Tenant) bool {
-		limit := q.wide
-		if protected && t != only {
-			limit = q.narrow
-		}
-		return limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
-	}
-	for i := slices.IndexFunc(q.rotation, fits); i >= 0; i = slices.IndexFunc(q.rotation, fits) {
+	throttled := func(t *Tenant) bool { return protected && t != only }
+	for i := q.next(s, now, throttled); i >= 0; i = q.next(s, now, throttled) {
 		t := q.rotation[i]
 		q.rotation = append(slices.Delete(q.rotation, i, i+1), t)
 		turn := t.waiting[s].Front().Value.(*Turn)
 		turn.dequeueLocked()
+		if throttled(t) && s != Concurrency {
+			process.WantSpareProcs()
+		}
+		if s == LargeWrite {
+			if t.measureLocked(now, 0); throttled(t) {
+				t.pace.delay(now, turn.cost)
+			}
+		}
 		turn.granted, turn.expires, turn.place = true, now+q.expiry, q.running.PushBack(turn)
 		q.cost += turn.cost
 		t.cost[s] += turn.cost
@@ -254,6 +270,27 @@ func (h *Host) grantLocked(s Stage) {
 		h.polling = true
 		time.AfterFunc(pollInterval, h.poll)
 	}
+}
+
+// next returns the position in q.rotation of the tenant to serve next, or -1 if all have reached
+// their limits. The tenant that holds the least goes first. With plain round-robin, a tenant with
+// slow requests would hold most of the slots.
+func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) int {
+	best := -1
+	for i, t := range q.rotation {
+		limit := q.wide
+		if throttled(t) {
+			if s == LargeWrite && now < t.pace.next {
+				continue
+			}
+			limit = q.narrow
+		}
+		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
+		if fits && (best < 0 || t.cost[s] < q.rotation[best].cost[s]) {
+			best = i
+		}
+	}
+	return best
 }
 
 func (h *Host) poll() {

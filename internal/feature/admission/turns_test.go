@@ -274,7 +274,7 @@ func TestStalledStreamsDelayOtherStreamsOnlyBriefly(t *testing.T) {
 		send := func(messages int) time.Duration {
 			began := time.Now()
 			for range messages {
-				_, err := c.Tenant.Await(m.ctx, StreamMessage, 4<<20)
+				_, err := c.Tenant.Await(m.ctx, StreamMessage, 8<<20)
 				require.NoError(t, err)
 			}
 			return time.Since(began)
@@ -314,6 +314,93 @@ func TestForwardedWritesDoNotWaitBehindForwardedReads(t *testing.T) {
 		}
 		require.ErrorIs(t, admit(listAll, 10).Take(scan), errNoTurn)
 		require.NoError(t, admit(put, 10).Take(scan))
+	})
+}
+
+func TestTenantWithSlowRequestsDoesNotTakeMostTurns(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		lists := func(each time.Duration) *atomic.Int64 {
+			return m.startBusy(func(m *machine, c *Control) error {
+				_, err := execute(m.ctx, c, listAll, 10, room.Size{Kept: 300 << 10}, func() { pause.For(m.ctx, each) })
+				return err
+			})
+		}
+		began, fast := time.Now(), lists(20*time.Millisecond)
+		lists(80 * time.Millisecond)
+		pause.For(m.ctx, 3*time.Second)
+		require.InDelta(t, 1, share(fast, began), 0.1, "half of the two turns per CPU")
+	})
+}
+
+func TestSlowScansOnOtherMembersDoNotThrottleNeighbors(t *testing.T) {
+	filtered := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), MinModRevision: 9}
+	for name, req := range map[string]proto.Message{
+		"filter":  filtered,
+		"count":   &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), CountOnly: true},
+		"compare": &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a"), RangeEnd: []byte("z")}}},
+		"nested":  &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: filtered}}}},
+	} {
+		onMachine(t, func(t *testing.T, m *machine) {
+			c := m.tenant()
+			_, err := execute(m.ctx, c, req, 10, room.Size{}, func() { pause.For(m.ctx, time.Second) })
+			require.NoError(t, err)
+			m.hang(1, c, req, 10, room.Size{})
+			require.False(t, m.protecting.Load(), name)
+		})
+	}
+}
+
+func TestTenantIsProtectedOnTheOtherHostsThatDelayIt(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		began, done := time.Now(), m.startBusy(loads["lists"])
+		// The neighbor's client uses an idle host, but its requests need a CPU of the busy one.
+		neighbor := m.tenant()
+		neighbor.Tenant = NewHost(cpus).Tenant()
+		neighbor.Tenant.Announce = m.Tenant().ProtectBriefly
+		for range 15 {
+			pause.For(m.ctx, 200*time.Millisecond)
+			m.small(neighbor)
+		}
+		require.Greater(t, share(done, began), 0.95, "rare requests throttle no other host")
+
+		slow := 0
+		for range 1000 {
+			if pause.For(m.ctx, 3*time.Millisecond); m.small(neighbor) > time.Millisecond {
+				slow++
+			}
+		}
+		require.Less(t, slow, 10)
+		pause.For(m.ctx, 2*announceInterval+pollInterval+time.Microsecond)
+		require.EqualValues(t, 2*cpus, m.running.Load(), "the protection ends with the neighbor's requests")
+	})
+}
+
+func TestThrottledWriterKeepsMoreThanHalfOfItsThroughput(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		done := m.startBusy(loads["large puts"])
+		pause.For(m.ctx, 2*time.Second)
+		alone := done.Swap(0)
+		m.protect()
+		done.Store(0)
+		pause.For(m.ctx, 2*time.Second)
+		require.InDelta(t, 0.55, float64(done.Load())/float64(alone), 0.04)
+	})
+}
+
+func TestOccasionalLargeWritesDoNotSetThePaceOfABurst(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		c, send := m.tenant(), loads["large puts"]
+		for range 100 {
+			require.NoError(t, send(m, c))
+		}
+		m.protect()
+		began := time.Now()
+		var burst sync.WaitGroup
+		for range 30 {
+			burst.Go(func() { assert.NoError(t, send(m, c)) })
+		}
+		burst.Wait()
+		require.Equal(t, 200*time.Millisecond, time.Since(began), "three at a time")
 	})
 }
 

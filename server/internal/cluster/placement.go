@@ -79,6 +79,7 @@ func (c *Cluster) openPlacement() error {
 // openNode creates the placement node and the services that only need that node.
 func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	c.Calls = peercall.New(c.send)
+	c.shareProtection()
 	cfg := placement.Config{
 		Member: c.Identity.Member, Replica: replica, Incarnation: c.Identity.Incarnation,
 		Raft: c.Groups.Placement(), ReadMode: placement.ReadLease, Election: c.Config.ElectionTimeout,

@@ -1,0 +1,46 @@
+package admission
+
+import "time"
+
+const (
+	// throttledShare is the part of its normal write throughput that a throttled tenant gets.
+	throttledShare = 0.55
+	// The normal throughput is measured over at least minSample, and older data fades out after
+	// maxSample.
+	minSample, maxSample = 500 * time.Millisecond, 8 * time.Second
+	// maxPause limits the pause that one write can cause, in case the measurement is outdated.
+	maxPause = 200 * time.Millisecond
+)
+
+// writePace spaces out the large writes of a throttled tenant. A concurrency limit is not enough
+// for them, because replication and flushes keep using the CPUs and the disk after a write has
+// returned. The pace is relative to the throughput that the tenant has reached without throttling,
+// so it suits any hardware. Until that throughput is known, there are no pauses.
+type writePace struct {
+	// The tenant has written the given bytes in the time spent. last is the time of the last
+	// update.
+	bytes       int64
+	spent, last time.Duration
+	// next is the earliest time for the tenant's next write while it is throttled.
+	next time.Duration
+}
+
+// measureLocked must be called before the tenant's large writes in flight change. finished is the
+// size of the write that ends now, if any. Only periods of heavy, unthrottled writing count.
+func (t *Tenant) measureLocked(now time.Duration, finished int64) {
+	p, h := &t.pace, t.host
+	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() {
+		p.bytes, p.spent = p.bytes+finished, p.spent+now-p.last
+	}
+	if p.last = now; p.spent > maxSample {
+		p.bytes, p.spent = p.bytes/2, p.spent/2
+	}
+}
+
+// delay schedules the write that follows a throttled write of the given size.
+func (p *writePace) delay(now time.Duration, size int64) {
+	if p.spent >= minSample && p.bytes > 0 {
+		pause := min(time.Duration(float64(p.spent)*float64(size)/float64(p.bytes)/throttledShare), maxPause)
+		p.next = max(p.next, now-pause-pollInterval) + pause // a late write does not delay later ones
+	}
+}
