@@ -13,10 +13,12 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
@@ -71,8 +73,7 @@ func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []str
 type heavyResult struct {
 	alone, nextToLight, nextToQuiet loadResult
 	// pair holds the results of two tenants that run the same load at the same time. otherAlone is
-	// the result of the second tenant when it runs alone. Each tenant needs its own baseline,
-	// because different members may own the two tenants' shards.
+	// the result of the second tenant when it runs alone.
 	pair                    [2]loadResult
 	otherAlone              loadResult
 	quietAlone, quietLoaded time.Duration
@@ -116,8 +117,35 @@ func (r *tenantRun) fillTenants(ctx context.Context) error {
 		if err := r.createOne(ctx, i); err != nil || i == quietTenant {
 			return err
 		}
-		return r.with(i, func(cli *clientv3.Client) error { return fill(ctx, cli) })
+		return r.with(i, func(cli *clientv3.Client) error {
+			if err := setOwner(ctx, cli, r.Members[r.owner].Name); err != nil {
+				return err
+			}
+			return fill(ctx, cli)
+		})
 	})
+}
+
+// setOwner transfers a tenant's shards to the named member. Both busy tenants need the same owner.
+// The members share this machine's CPUs, so the kernel would favor a tenant whose work is spread
+// over more members, whatever admission control does.
+func setOwner(ctx context.Context, cli *clientv3.Client, name string) error {
+	members, err := cli.MemberList(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(members.Members, func(m *pb.Member) bool { return m.Name == name })
+	if i < 0 {
+		return fmt.Errorf("the tenant has no member %s", name)
+	}
+	admin := kvdpb.NewShardAdminClient(cli.ActiveConnection())
+	list, err := admin.List(ctx, &kvdpb.ShardListRequest{})
+	for _, s := range list.GetShards() {
+		if _, err := admin.Transfer(ctx, &kvdpb.ShardTransferRequest{Id: s.Id, MemberId: members.Members[i].ID}); err != nil {
+			return err
+		}
+	}
+	return err
 }
 
 // measureLoad measures one kind of load on a tenant, both alone and next to neighbors with

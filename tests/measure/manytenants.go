@@ -44,6 +44,7 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 	loads := flag.String("loads", allLoads, "the kinds of requests for -heavy")
 	flag.DurationVar(&r.phase, "phase", 5*time.Second, "how long to measure each of them")
 	flag.IntVar(&r.nice, "nice", 19, "the nice value of the process that sends them")
+	flag.IntVar(&r.owner, "owner", 1, "the `index` of the member that owns the busy tenants' shards; member 0 receives the requests")
 	sendTo := flag.String("send-to", "", "internal: send one load to the member at this loopback `address`")
 	sendAs := flag.Int("send-as", noisyTenant, "internal: the `number` of the tenant for -send-to")
 	return func(ctx context.Context) error {
@@ -53,6 +54,7 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 		case *sendTo != "":
 			return sendLoad(ctx, *loads, *sendTo, *sendAs, r.phase)
 		case *heavy:
+			r.owner = min(max(r.owner, 0), opts.Members-1)
 			return r.heavy(ctx, *opts, strings.Split(*loads, ","))
 		case *planes > 0 && *etcd != "":
 			header(fmt.Sprint(*planes, " control planes on as many etcd clusters"), "")
@@ -72,9 +74,9 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 type tenantRun struct {
 	testbed
 	*idleOptions
-	admin         kvdpb.TenantAdminClient
-	tenants, nice int
-	phase         time.Duration
+	admin                kvdpb.TenantAdminClient
+	tenants, nice, owner int
+	phase                time.Duration
 }
 
 // run runs steps on a new cluster.
