@@ -222,15 +222,16 @@ func (g *reading) count(work, paced int64) error {
 	if large {
 		g.flight.large()
 	}
-	needsTurn := large && g.paced >= largeRead && paced > 0 && !g.hasTurn
-	if needsTurn {
-		g.turn = g.flight.tenant.try(g.stage, g.cost)
-		g.hasTurn, needsTurn = g.turn != nil, g.turn == nil
+	if large && g.paced >= largeRead && paced > 0 && !g.hasTurn {
+		turn, granted := g.flight.tenant.enqueue(g.stage, g.cost)
+		if !granted {
+			turn.Release()
+			g.mu.Unlock()
+			return errNoTurn
+		}
+		g.turn, g.hasTurn = turn, true
 	}
 	g.mu.Unlock()
-	if needsTurn {
-		return errNoTurn
-	}
 	if large {
 		g.yield()
 	}

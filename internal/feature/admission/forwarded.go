@@ -21,10 +21,10 @@ func (t *Tenant) Owner() room.Admitter {
 		return nil
 	}
 	return func(m proto.Message, size int) room.Admitted {
-		f := &forwarded{write: mayWrite(m)}
+		f := &forwarded{}
 		f.flight.begin(t, m, size)
 		f.reading = reading{flight: &f.flight, stage: ForwardedRead, cost: 1}
-		if f.write {
+		if mayWrite(m) {
 			f.stage = ForwardedWrite
 		}
 		return f
@@ -36,7 +36,6 @@ func (t *Tenant) Owner() room.Admitter {
 type forwarded struct {
 	reading
 	flight flight
-	write  bool
 }
 
 func (f *forwarded) Done(err error) (again bool) {
@@ -44,21 +43,17 @@ func (f *forwarded) Done(err error) (again bool) {
 		return true
 	}
 	f.end().Release()
-	f.flight.end(f.write, err == nil)
+	f.flight.end(f.stage == ForwardedWrite, err == nil)
 	return false
 }
 
-func (f *forwarded) Await(ctx context.Context) error {
+func (f *forwarded) Await(ctx context.Context) (err error) {
+	// Once hasTurn is set, the reads that are still running leave f.turn alone.
 	f.mu.Lock()
-	turn := f.turn
 	f.hasTurn = true
 	f.mu.Unlock()
-	if turn != nil { // another part of the attempt was luckier
-		return nil
+	if f.turn == nil { // otherwise another part of the attempt has acquired a slot
+		f.turn, err = f.flight.tenant.Await(ctx, f.stage, f.cost)
 	}
-	turn, err := f.flight.tenant.Await(ctx, f.stage, 1)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.turn = turn
 	return err
 }

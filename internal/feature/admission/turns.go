@@ -143,8 +143,9 @@ type Turn struct {
 	granted, released bool
 }
 
-// Await waits for a concurrency slot (Turn) at stage s. The caller must release the slot. cost is
-// the size in bytes for LargeWrite and StreamMessage, and otherwise 1. t may be nil.
+// Await waits for a concurrency slot (Turn) at stage s. The caller must release the slot, unless
+// Await fails. cost is the size in bytes for LargeWrite and StreamMessage, and otherwise 1. t may
+// be nil.
 func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) {
 	if t == nil || (t.host.queues[s].wide == 0 && !t.host.protecting.Load()) || s.Exempt(ctx, nil) {
 		return nil, nil
@@ -153,7 +154,7 @@ func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) 
 	if granted {
 		return turn, nil
 	}
-	err := t.wait(ctx, s, func(ctx context.Context) error {
+	return turn, t.wait(ctx, s, func(ctx context.Context) error {
 		select {
 		case <-turn.ready:
 			return nil
@@ -162,10 +163,6 @@ func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) 
 			return ctx.Err()
 		}
 	})
-	if err != nil {
-		return nil, err
-	}
-	return turn, nil
 }
 
 // AwaitStreamRead calls Await for the stage StreamRead. It returns a plain release function, so
@@ -175,16 +172,8 @@ func (t *Tenant) AwaitStreamRead(ctx context.Context) (release func(), err error
 	return turn.Release, err
 }
 
-// try returns a concurrency slot (Turn) if one is free right now, and nil otherwise.
-func (t *Tenant) try(s Stage, cost int64) *Turn {
-	turn, granted := t.enqueue(s, cost)
-	if !granted {
-		turn.Release()
-		return nil
-	}
-	return turn
-}
-
+// enqueue asks for a concurrency slot (Turn) without waiting, and reports whether the slot was
+// granted at once. The caller must release the Turn in either case.
 func (t *Tenant) enqueue(s Stage, cost int64) (_ *Turn, granted bool) {
 	h, turn := t.host, &Turn{tenant: t, stage: s, cost: cost, ready: make(chan struct{})}
 	h.mu.Lock()
