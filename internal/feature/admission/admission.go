@@ -125,19 +125,12 @@ type RangeReader func(ctx context.Context, req *pb.RangeRequest, send func(*pb.R
 // CheckAlarms returns an error if an alarm or a lack of disk space forbids a KV request of the
 // given size. As in etcd, reads continue during any alarm, and deletions need no space.
 func (c *Control) CheckAlarms(ctx context.Context, req proto.Message, size int) error {
-	var grows bool
-	switch r := req.(type) {
-	case *pb.PutRequest:
-		grows = true
-	case *pb.DeleteRangeRequest:
-	case *pb.TxnRequest:
-		if grows = check.Puts(r); !grows && check.ReadOnly(r) {
-			return nil
-		}
-	default:
+	if !mayWrite(req) {
 		return nil
 	}
-	if err := c.Guard.Change(); err != nil || !grows {
+	_, put := req.(*pb.PutRequest)
+	txn, _ := req.(*pb.TxnRequest)
+	if err := c.Guard.Change(); err != nil || (!put && !check.Puts(txn)) {
 		return err
 	}
 	return c.Guard.Grow(ctx, size)

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -130,18 +131,16 @@ func chargeOps(p limit.Payer, ops []*pb.RequestOp) (bill limit.Bill) {
 // contains reports whether a transaction has an operation of a certain kind, in either branch and
 // at any depth. The getter selects the kind, for example (*pb.RequestOp).GetRequestRange.
 func contains[Op any](r *pb.TxnRequest, get func(*pb.RequestOp) *Op) bool {
-	for _, ops := range [2][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
-		for _, op := range ops {
-			if get(op) != nil || contains(op.GetRequestTxn(), get) {
-				return true
-			}
-		}
-	}
-	return false
+	return anyOp(r, func(op *pb.RequestOp) bool { return get(op) != nil || contains(op.GetRequestTxn(), get) })
+}
+
+// anyOp reports whether an operation in either branch of a transaction matches. r may be nil.
+func anyOp(r *pb.TxnRequest, matches func(*pb.RequestOp) bool) bool {
+	return slices.ContainsFunc(r.GetSuccess(), matches) || slices.ContainsFunc(r.GetFailure(), matches)
 }
 
 // FirstKey returns the first key that a request names, or nil.
-func FirstKey(req proto.Message) []byte {
+func FirstKey(req proto.Message) (key []byte) {
 	switch m := req.(type) {
 	case interface{ GetKey() []byte }:
 		return m.GetKey()
@@ -149,15 +148,12 @@ func FirstKey(req proto.Message) []byte {
 		if len(m.Compare) > 0 {
 			return m.Compare[0].Key
 		}
-		for _, ops := range [][]*pb.RequestOp{m.Success, m.Failure} {
-			for _, op := range ops {
-				if key := FirstKey(requestOf(op)); key != nil {
-					return key
-				}
-			}
-		}
+		anyOp(m, func(op *pb.RequestOp) bool {
+			key = FirstKey(requestOf(op))
+			return key != nil
+		})
 	}
-	return nil
+	return key
 }
 
 // requestOf returns the request in an operation of a transaction, or nil.

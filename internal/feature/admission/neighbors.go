@@ -187,9 +187,8 @@ func mayScan(m proto.Message) bool {
 		filtered := r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision != 0
 		return len(r.RangeEnd) > 0 && (filtered || r.Limit > 0 || r.CountOnly)
 	case *pb.TxnRequest:
-		scans := func(op *pb.RequestOp) bool { return mayScan(requestOf(op)) }
 		return slices.ContainsFunc(r.Compare, func(c *pb.Compare) bool { return len(c.RangeEnd) > 0 }) ||
-			slices.ContainsFunc(r.Success, scans) || slices.ContainsFunc(r.Failure, scans)
+			anyOp(r, func(op *pb.RequestOp) bool { return mayScan(requestOf(op)) })
 	}
 	return false
 }
