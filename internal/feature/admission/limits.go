@@ -41,10 +41,7 @@ func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Dur
 			return bill, nil
 		}
 	}
-	if err := c.admit(ctx, RateLimit, bill, size, timeout); err != nil {
-		return nil, c.Tenant.clientError(ctx, RateLimit, err)
-	}
-	return bill, nil
+	return bill, c.Tenant.clientError(ctx, RateLimit, c.admit(ctx, RateLimit, bill, size, timeout))
 }
 
 // AwaitTraffic waits until the tenant's traffic limit admits a request. size is the memory that the

@@ -165,15 +165,14 @@ func (t *Tenant) clientError(ctx context.Context, s Stage, err error) error {
 	if ctx.Err() != nil {
 		return status.FromContextError(ctx.Err()).Err()
 	}
+	advice := stages[s].advice
 	if exceeded, ok := errors.AsType[*limit.Exceeded](err); ok {
-		t.Rejected(s)
-		return feature.WithAdvice(rpctypes.ErrGRPCRequestTooManyRequests, exceeded.Error())
+		advice = exceeded.Error()
+	} else if !errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		t.Rejected(s)
-		return feature.WithAdvice(rpctypes.ErrGRPCRequestTooManyRequests, stages[s].advice)
-	}
-	return err
+	t.Rejected(s)
+	return feature.WithAdvice(rpctypes.ErrGRPCRequestTooManyRequests, advice)
 }
 
 // Report adds the tenant's waits and rejections to a report.
