@@ -23,10 +23,6 @@ type budget struct {
 	stopping  context.Context
 }
 
-func newBudget(stopping context.Context, cfg *Config, p policies) *budget {
-	return &budget{admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping}
-}
-
 func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	policy := b.policies.of(info.FullMethod)
 	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || admission.Traffic.Exempt(ctx, req) {
@@ -88,15 +84,6 @@ func (b *budget) untilStopped(ctx context.Context, wait func(context.Context) er
 	return err
 }
 
-// pace waits until the tenant's traffic limit allows more bytes, and then counts the given bytes
-// against the limit.
-func (b *budget) pace(ctx context.Context, bytes int) error {
-	if len(b.admit.Traffic(0)) == 0 {
-		return nil
-	}
-	return b.untilStopped(ctx, func(ctx context.Context) error { return b.admit.Pace(ctx, bytes) })
-}
-
 // pacedStream throttles a stream to the traffic limit. A watch that exceeds the limit falls behind,
 // as it would with a slow client.
 type pacedStream struct {
@@ -105,9 +92,7 @@ type pacedStream struct {
 }
 
 func (s *pacedStream) SendMsg(m any) error {
-	if w, ok := m.(*codec.Watch); ok && len(w.Events) == 0 { // a watch was created or canceled, or reports progress
-		s.budget.admit.Traffic(0).Read(len(w.Envelope))
-	} else if err := s.budget.pace(s.Context(), messageSize(m)); err != nil {
+	if err := s.pace(m); err != nil {
 		return err
 	}
 	return s.ServerStream.SendMsg(m)
@@ -117,11 +102,21 @@ func (s *pacedStream) RecvMsg(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
-	if _, ok := m.(*pb.WatchRequest); ok { // canceling a watch must not wait
-		s.budget.admit.Traffic(0).Read(messageSize(m))
+	return s.pace(m)
+}
+
+// pace counts a message against the tenant's traffic limit, after waiting until the limit allows
+// more bytes. Watch messages without events never wait. They create or cancel a watch, or report
+// progress.
+func (s *pacedStream) pace(m any) error {
+	b := s.budget
+	_, request := m.(*pb.WatchRequest)
+	response, _ := m.(*codec.Watch)
+	if bill := b.admit.Traffic(0); len(bill) == 0 || request || (response != nil && len(response.Events) == 0) {
+		bill.Read(messageSize(m))
 		return nil
 	}
-	return s.budget.pace(s.Context(), messageSize(m))
+	return b.untilStopped(s.Context(), func(ctx context.Context) error { return b.admit.Pace(ctx, messageSize(m)) })
 }
 
 func messageSize(m any) (bytes int) {

@@ -62,7 +62,8 @@ func TestEveryGRPCMethodHasValidPolicy(t *testing.T) {
 func limitedTenant(ctx context.Context, admitAuth func() error) *budget {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "tenant", Bytes: 100 << 10}}, 1)
-	return newBudget(ctx, &Config{Limiter: l, Tenancy: Tenancy{Limit: "tenant", AdmitAuth: admitAuth, Bulk: admission.NewHost(1).Tenant()}}, nil)
+	admit := &admission.Control{Limiter: l, TenantLimit: "tenant", Tenant: admission.NewHost(1).Tenant()}
+	return &budget{admit: admit, admitAuth: admitAuth, stopping: ctx}
 }
 
 type discardingStream struct {

@@ -96,7 +96,7 @@ func New(cfg Config) (*Server, error) {
 	s.gate = newGate(cfg.Cluster, policies, s.features.onQuorum...)
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
-		s.budget = newBudget(s.ctx, &cfg, policies)
+		s.budget = &budget{admit: s.admit, policies: policies, admitAuth: cfg.Tenancy.AdmitAuth, stopping: s.ctx}
 	}
 	memory := cfg.Tenancy.Room
 	if memory == nil {
