@@ -63,16 +63,13 @@ type kvCall[T any] struct {
 	own   admission.Request
 }
 
-type methodHandler = func(srv any, ctx context.Context, dec func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error)
-
 func kvMethod[T any, M interface {
 	*T
 	proto.Message
-}](stat callStat) methodHandler {
+}](stat callStat) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		s, began := srv.(*kvServer), time.Now()
-		stats := s.stats.kv[stat]
-		stats.started()
+		s.stats.kv[stat].started()
 		c := &kvCall[T]{}
 		m := M(&c.msg)
 		c.req.Message = m
@@ -83,19 +80,24 @@ func kvMethod[T any, M interface {
 		if err == nil {
 			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.own))
 		}
-		took := time.Since(began)
-		stats.handled(err, took)
-		took -= c.by.limited
-		s.meters.request(ctx, stat, took, err)
-		s.stats.slow.done(ctx, slowCall{
-			method: stats, began: began.Add(c.by.limited), took: took, req: m,
-			requestBytes: len(c.req.Raw), responseBytes: c.reply.Size(), err: err, by: c.by,
+		s.record(ctx, stat, slowCall{
+			began: began, took: time.Since(began), req: m, requestBytes: len(c.req.Raw), responseBytes: c.reply.Size(), err: err, by: c.by,
 		})
 		if err != nil {
 			return nil, err
 		}
 		return &c.reply, nil
 	}
+}
+
+// record adds a finished call to the statistics. Only the gRPC metrics include the time for which
+// the call was throttled.
+func (s *kvServer) record(ctx context.Context, stat callStat, c slowCall) {
+	c.method = s.stats.kv[stat]
+	c.method.handled(c.err, c.took)
+	c.began, c.took = c.began.Add(c.by.limited), c.took-c.by.limited
+	s.meters.request(ctx, stat, c.took, c.err)
+	s.stats.slow.done(ctx, c)
 }
 
 // serve admits and executes a KV request, and fills in reply. An admission.Request tracks the
@@ -199,15 +201,11 @@ func (s *kvServer) validate(m proto.Message, size int) (err error) {
 }
 
 func compactMethod(srv any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-	s, began := srv.(*kvServer), time.Now()
-	stats, req := s.stats.kv[statCompact], &pb.CompactionRequest{}
-	stats.started()
+	s, began, req := srv.(*kvServer), time.Now(), &pb.CompactionRequest{}
+	s.stats.kv[statCompact].started()
 	resp, err := s.compact(ctx, req, dec)
 	err = ctxerror.Hide(ctx, err)
-	took := time.Since(began)
-	stats.handled(err, took)
-	s.meters.request(ctx, statCompact, took, err)
-	s.stats.slow.done(ctx, slowCall{method: stats, began: began, took: took, req: req, err: err})
+	s.record(ctx, statCompact, slowCall{began: began, took: time.Since(began), req: req, err: err})
 	if err != nil {
 		return nil, err
 	}
