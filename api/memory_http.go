@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"math"
 	"net"
 	"net/http"
 	"strconv"
@@ -200,21 +199,11 @@ func (c *httpCall) chargeBody(bytes int64) error {
 func (c *httpCall) consumed(size int64) {
 	const prefix = 5 // of each gRPC message
 	if c.id != "" {  // the gateway reads one message at a time
-		c.body.Shrink(math.MaxInt64)
+		c.body.Set(0)
 		c.reserved.Release()
 	} else {
 		c.body.Shrink(bodyCopies * (size + prefix))
 	}
-}
-
-func (c *httpCall) read(from io.Reader, p []byte) (int, error) {
-	n, err := from.Read(p)
-	if n > 0 {
-		if err := c.chargeBody(int64(n)); err != nil {
-			return 0, err
-		}
-	}
-	return n, err
 }
 
 // write writes p to the client, and counts p against the tenant's memory budget in the meantime. It
@@ -267,14 +256,22 @@ type chargedBody struct {
 	call *httpCall
 }
 
-func (b chargedBody) Read(p []byte) (int, error) { return b.call.read(b.ReadCloser, p) }
+func (b chargedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if n > 0 {
+		if err := b.call.chargeBody(int64(n)); err != nil {
+			return 0, err
+		}
+	}
+	return n, err
+}
 
 type chargedSocket struct {
 	net.Conn
 	call *httpCall
 }
 
-func (s chargedSocket) Read(p []byte) (int, error)  { return s.call.read(s.Conn, p) }
+func (s chargedSocket) Read(p []byte) (int, error)  { return chargedBody{s.Conn, s.call}.Read(p) }
 func (s chargedSocket) Write(p []byte) (int, error) { return s.call.write(s.Conn, p) }
 
 // tenantGatewayOptions returns the dial options for a tenant's JSON gateway. They tag each gRPC

@@ -28,7 +28,7 @@ const (
 // for a slow client.
 func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
-	s := &chargedStream{ServerStream: ss, memory: m, holds: m.features.policies.of(info.FullMethod).Memory, abort: abortOf(ctx)}
+	s := &chargedStream{ServerStream: ss, holds: m.features.policies.of(info.FullMethod).Memory, abort: abortOf(ctx)}
 	s.held.Control = m.admit
 	defer s.held.End()
 	bytes := int64(streamBytes)
@@ -50,9 +50,8 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 // chargedStream is a gRPC stream whose messages count against a tenant's memory budget.
 type chargedStream struct {
 	grpc.ServerStream
-	memory *tenantMemory
-	holds  feature.Memory
-	abort  func()
+	holds feature.Memory
+	abort func()
 	// request is the memory reservation for the most recently received message.
 	request *room.Hold
 	// held tracks the memory and other resources that the stream has acquired. On a stream of keys,
@@ -135,8 +134,8 @@ func (s *chargedStream) send(m any, size int) error {
 		tracked.Progress = s.sender.Progress
 	}
 	if chunks == nil && s.holds != feature.HoldsEvents {
-		s.memory.Sessions.Add(int64(size))
-		defer s.memory.Sessions.Add(-int64(size))
+		s.held.Memory.Sessions.Add(int64(size))
+		defer s.held.Memory.Sessions.Add(-int64(size))
 	}
 	if err := s.ServerStream.SendMsg(tracked); err != nil {
 		return err
