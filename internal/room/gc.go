@@ -26,14 +26,11 @@ func (r *Room) tidyLocked(given int64) {
 
 func (r *Room) tidy() {
 	r.mu.Lock()
-	busy := r.mu.used > 0
-	if !busy {
-		r.mu.untidy = 0
-	}
-	r.mu.Unlock()
-	if busy {
+	defer r.mu.Unlock()
+	if r.mu.used > 0 {
 		time.AfterFunc(gcDelay, r.tidy)
 		return
 	}
-	runtime.GC()
+	r.mu.untidy = 0
+	go runtime.GC() // without the lock
 }

@@ -43,10 +43,9 @@ type Room struct {
 	mu          struct {
 		sync.Mutex
 		used, exempt int64
-		// shares is the number of clusters that use this memory budget, each through a Share.
-		// queued is the set of clusters that have requests waiting for memory.
-		shares int
-		queued map[*Share]struct{}
+		// shares is the set of clusters that use this memory budget. queued is the set of clusters
+		// that have requests waiting for memory.
+		shares, queued map[*Share]struct{}
 		// sending holds the responses that are complete and not yet written.
 		sending map[*Answer]struct{}
 		// watching is true while a call of evict is scheduled, which aborts the responses of
@@ -66,7 +65,6 @@ type Share struct {
 	// The remaining fields are guarded by s.room.mu.
 	used, exempt int64
 	aborted      uint64
-	closed       bool
 	// lastLarge is the size of the last large response. A request that has to wait for memory uses
 	// it as an estimate of its own size. Without the estimate, many requests would each get only
 	// part of the memory that they need, and none could finish.
@@ -98,7 +96,7 @@ func New(bytes int64) *Room {
 	r := &Room{bytes: bytes, errTooLarge: status.Errorf(codes.ResourceExhausted,
 		"etcdserver: response is too large: it takes more than the %d MiB of memory that this member has for responses; "+
 			"request fewer keys at a time (limit)", bytes>>20)}
-	r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Answer]struct{}{}
+	r.mu.shares, r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Share]struct{}{}, map[*Answer]struct{}{}
 	return r
 }
 
@@ -118,8 +116,9 @@ func Refused(err error) bool { return status.Code(err) == codes.ResourceExhauste
 func (r *Room) Share() *Share {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.shares++
-	return &Share{room: r}
+	s := &Share{room: r}
+	r.mu.shares[s] = struct{}{}
+	return s
 }
 
 // Close unregisters the cluster, so that it no longer counts when the response memory is divided
@@ -128,11 +127,8 @@ func (s *Share) Close() {
 	r := s.room
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !s.closed {
-		s.closed = true
-		r.mu.shares--
-		r.grantLocked()
-	}
+	delete(r.mu.shares, s)
+	r.grantLocked()
 }
 
 // Answer returns an empty memory reservation for a new response.
@@ -186,7 +182,7 @@ func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.room.errTooLa
 func (s *Share) fitsLocked(held, more int64) bool {
 	r := s.room
 	free := r.bytes - r.mu.used - more
-	return free >= 0 && (r.mu.shares <= 1 || s.used == held || s.used+more <= free)
+	return free >= 0 && (len(r.mu.shares) <= 1 || s.used == held || s.used+more <= free)
 }
 
 // exemptLeftLocked returns how many more bytes the cluster's responses may use without waiting for
