@@ -51,16 +51,9 @@ func (p Payer) Charge(b Bill, key []byte, amount Amount) Bill {
 	}
 	for _, user := range slices.Compact([]string{"", p.user}) { // all users, then the payer
 		for l := p.table.longest(user, key); l != nil; l = l.outer {
-			b = b.add(l, amount)
-		}
-	}
-	return b
-}
-
-func (b Bill) add(l *limit, amount Amount) Bill {
-	for m, at := range l.lanes {
-		if at != nil {
-			b = b.Plus(Bill{{l.spec, at, amount[m]}})
+			for _, at := range l.lanes {
+				b = b.Plus(Bill{{l.spec, at, amount[at.unit]}})
+			}
 		}
 	}
 	return b

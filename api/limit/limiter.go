@@ -53,9 +53,8 @@ type Limiter struct {
 // limit is the state of one rate limit on this member.
 type limit struct {
 	spec *kvdpb.Limit
-	// lanes has one token bucket each for requests, writes and bytes. An entry is nil if that rate
-	// is unlimited.
-	lanes [measures]*lane
+	// lanes has one token bucket for each limited rate, in the order requests, writes, bytes.
+	lanes []*lane
 	// outer is the same user's limit with the longest prefix that encloses this limit's prefix, or
 	// nil.
 	outer *limit
@@ -74,19 +73,17 @@ func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 	defer l.mu.Unlock()
 	now, next := time.Now(), make([]*limit, len(limits))
 	for i, spec := range limits {
-		next[i] = &limit{spec: spec}
-		old := l.find(spec.Name)
-		if old != nil {
-			next[i].told = old.told
-		}
+		old := cmp.Or(l.find(spec.Name), &limit{})
+		next[i] = &limit{spec: spec, told: old.told}
 		for m, number := range allowed(spec) {
-			switch {
+			unit := kvdpb.LimitUse_Measure(m)
+			switch kept := slices.IndexFunc(old.lanes, func(n *lane) bool { return n.unit == unit }); {
 			case number == 0:
-			case old != nil && old.lanes[m] != nil:
-				next[i].lanes[m] = old.lanes[m]
-				next[i].lanes[m].allow(number, now)
+			case kept >= 0:
+				old.lanes[kept].allow(number, now)
+				next[i].lanes = append(next[i].lanes, old.lanes[kept])
 			default:
-				next[i].lanes[m] = newLane(kvdpb.LimitUse_Measure(m), number, number/float64(max(members, 1)), now)
+				next[i].lanes = append(next[i].lanes, newLane(unit, number, number/float64(max(members, 1)), now))
 			}
 		}
 	}
@@ -165,12 +162,10 @@ func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool
 	l.mu.last, rests = now, true
 	for _, one := range l.mu.limits {
 		var need Amount
-		for m, at := range one.lanes {
-			if at != nil {
-				var still bool
-				need[m], still = at.measure(now, past)
-				rests = rests && still
-			}
+		for _, at := range one.lanes {
+			var still bool
+			need[at.unit], still = at.measure(now, past)
+			rests = rests && still
 		}
 		if one.told || need != (Amount{}) {
 			needs = append(needs, need.Message(one.spec.Name))
@@ -189,10 +184,8 @@ func (l *Limiter) SetShares(shares []*kvdpb.LimitAmount) {
 	now := time.Now()
 	for _, s := range shares {
 		if one := l.find(s.Name); one != nil {
-			for m, share := range AmountOf(s) {
-				if at := one.lanes[m]; at != nil {
-					at.setShare(share, now)
-				}
+			for _, at := range one.lanes {
+				at.setShare(AmountOf(s)[at.unit], now)
 			}
 		}
 	}
@@ -206,9 +199,7 @@ func (l *Limiter) States() []*kvdpb.LimitState {
 	for i, one := range l.mu.limits {
 		states[i] = &kvdpb.LimitState{Limit: one.spec}
 		for _, at := range one.lanes {
-			if at != nil {
-				states[i].Uses = append(states[i].Uses, at.use())
-			}
+			states[i].Uses = append(states[i].Uses, at.use())
 		}
 	}
 	return states

@@ -27,8 +27,10 @@ func (l *Limiter) Traffic(name string, bytes int) Bill {
 		return nil
 	}
 	for one := t.longest("", nil); one != nil; one = one.outer {
-		if one.spec.Name == name && one.lanes[kvdpb.LimitUse_BYTES] != nil {
-			return Bill{{one.spec, one.lanes[kvdpb.LimitUse_BYTES], float64(bytes)}}
+		for _, at := range one.lanes {
+			if one.spec.Name == name && at.unit == kvdpb.LimitUse_BYTES {
+				return Bill{{one.spec, at, float64(bytes)}}
+			}
 		}
 	}
 	return nil
