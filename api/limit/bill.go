@@ -46,9 +46,6 @@ func (l *Limiter) Payer(user func() string) Payer {
 // Charge adds amount to the bill for every limit that matches the key and the user. An empty key
 // matches only limits without a prefix.
 func (p Payer) Charge(b Bill, key []byte, amount Amount) Bill {
-	if p.table == nil {
-		return b
-	}
 	for _, user := range slices.Compact([]string{"", p.user}) { // all users, then the payer
 		for l := p.table.longest(user, key); l != nil; l = l.outer {
 			for _, at := range l.lanes {

@@ -23,11 +23,15 @@ func newTable(limits []*limit) *table {
 	return &t
 }
 
-// longest returns the user's limit with the longest prefix that matches the key, or nil.
-func (t table) longest(user string, key []byte) (l *limit) {
+// longest returns the user's limit with the longest prefix that matches the key, or nil. t may be
+// nil.
+func (t *table) longest(user string, key []byte) (l *limit) {
+	if t == nil {
+		return nil
+	}
 	// Find the last prefix that sorts at or before the key. The longest match is either that prefix
 	// or one that encloses it.
-	limits := t[user]
+	limits := (*t)[user]
 	if i := sort.Search(len(limits), func(i int) bool { return bytes.Compare(limits[i].spec.Prefix, key) > 0 }); i > 0 {
 		l = limits[i-1]
 	}

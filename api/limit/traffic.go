@@ -22,11 +22,7 @@ func (l *Limiter) Traffic(name string, bytes int) Bill {
 	if l == nil {
 		return nil
 	}
-	t := l.table.Load()
-	if t == nil {
-		return nil
-	}
-	for one := t.longest("", nil); one != nil; one = one.outer {
+	for one := l.table.Load().longest("", nil); one != nil; one = one.outer {
 		for _, at := range one.lanes {
 			if one.spec.Name == name && at.unit == kvdpb.LimitUse_BYTES {
 				return Bill{{one.spec, at, float64(bytes)}}
