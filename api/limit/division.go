@@ -34,17 +34,14 @@ func (d *Division) Share(now time.Time, member uint64, l *kvdpb.Limit, needs Amo
 		d.claims[l.Name] = claims
 	}
 	claims[member] = claim{needs, now}
-	mine, all := 0, [measures][]float64{}
-	for other, c := range claims {
-		if other == member {
-			mine = len(all[0])
-		}
-		for m := range all {
-			all[m] = append(all[m], c.needs[m])
-		}
-	}
 	for m, whole := range allowed(l) {
-		share[m] = Divide(whole, all[m])[mine]
+		all := []float64{needs[m]}
+		for other, c := range claims {
+			if other != member {
+				all = append(all, c.needs[m])
+			}
+		}
+		share[m] = Divide(whole, all)[0]
 	}
 	return share
 }
