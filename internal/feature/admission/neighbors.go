@@ -82,11 +82,9 @@ func (f *flight) begin(t *Tenant, m proto.Message, size int) {
 	f.frequent = f.began-time.Duration(t.lastEnd.Load()) < maxGap
 	f.guarded.Store(true)
 	h.mu.Lock()
-	if t.guarded == 0 && !f.frequent {
-		t.announceAt = f.began + announceInterval
-	}
-	announce := f.began >= t.announceAt && t.Announce != nil && !t.busyLocked()
-	if announce {
+	first := t.guarded == 0 && !f.frequent // of a series of requests
+	announce := !first && f.began >= t.announceAt && t.Announce != nil && !t.busyLocked()
+	if first || announce {
 		t.announceAt = f.began + announceInterval
 	}
 	t.guarded++
