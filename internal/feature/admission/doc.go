@@ -27,9 +27,9 @@
 //     attempt is discarded before it has any effect, and repeated in a turn.
 //  4. Small requests, large reads, large writes and stream messages have separate queues. So a
 //     tenant's writes never wait for a turn behind its reads. Keep-alives take no turns.
-//  5. The next turn goes to the tenant that holds the least. A turn stops counting toward the
-//     host-wide limit after a short time, so requests that hang, or clients that do not read,
-//     cannot block other tenants.
+//  5. Waiting tenants share the turns equally. A turn stops counting toward the host-wide limit
+//     after a short time, so requests that hang, or clients that do not read, cannot block other
+//     tenants.
 //
 // # Protecting neighbors
 //

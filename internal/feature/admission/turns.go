@@ -80,16 +80,14 @@ func NewHost(cpus int) *Host {
 	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
 	// CPUs free.
 	most := max(all-max(all/4, 1), 1)
-	reads := most
+	for _, s := range []Stage{LargeRead, JSONRead, ForwardedRead, ForwardedWrite, Scan} {
+		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
+	}
 	if process.CanSpareProcs() {
-		// Large reads yield their CPUs to small requests, so a small host need not keep one free.
-		// One more read makes up for those that wait for a peer.
-		reads = all - all/4 + 1
+		// These reads yield their CPUs to small requests, so a small host need not keep one free.
+		// LargeRead gets one more slot, because its requests may wait for a peer.
+		h.queues[ForwardedRead].narrow, h.queues[LargeRead].narrow = all-all/4, all-all/4+1
 	}
-	for _, s := range []Stage{LargeRead, ForwardedRead, ForwardedWrite, Scan} {
-		h.queues[s] = queue{narrow: reads, wide: 2 * all, expiry: turnExpiry, perTenant: true}
-	}
-	h.queues[JSONRead] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes), expiry: turnExpiry, perTenant: true}
 	h.queues[StreamMessage] = queue{narrow: 2 * all * narrowBytes, expiry: streamExpiry}
 	h.queues[StreamRead] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry}
@@ -242,7 +240,7 @@ func (h *Host) grantLocked(s Stage) {
 		q.rotation = append(slices.Delete(q.rotation, i, i+1), t)
 		turn := t.waiting[s].Front().Value.(*Turn)
 		turn.dequeueLocked()
-		if throttled(t) && s != Concurrency {
+		if throttled(t) && s != Concurrency && (t.queued > 0 || t.cost[s] > 0) { // not for one request
 			process.WantSpareProcs()
 		}
 		if s == LargeWrite {
@@ -263,7 +261,8 @@ func (h *Host) grantLocked(s Stage) {
 
 // next returns the position in q.rotation of the tenant to serve next, or -1 if all have reached
 // their limits. The tenant that holds the least goes first. With plain round-robin, a tenant with
-// slow requests would hold most of the slots.
+// slow requests would hold most of the slots. Queues without a limit per tenant do use round-robin,
+// because a tenant's stalled clients can hold any number of their slots.
 func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) int {
 	best := -1
 	for i, t := range q.rotation {
@@ -275,7 +274,7 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 			limit = q.narrow
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
-		if fits && (best < 0 || t.cost[s] < q.rotation[best].cost[s]) {
+		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {
 			best = i
 		}
 	}

@@ -285,6 +285,27 @@ func TestStalledStreamsDelayOtherStreamsOnlyBriefly(t *testing.T) {
 	})
 }
 
+func TestStalledStreamsDoNotPutTheirTenantBehindABusyOne(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		tenant := m.tenant().Tenant
+		for range 2 * cpus {
+			_, err := tenant.Await(m.ctx, StreamRead, 1) // never released
+			require.NoError(t, err)
+		}
+		m.startBusy(func(m *machine, c *Control) error {
+			turn, err := c.Tenant.Await(m.ctx, StreamRead, 1)
+			defer turn.Release()
+			m.compute()
+			return err
+		})
+		pause.For(m.ctx, time.Second)
+		ctx, cancel := context.WithTimeout(m.ctx, turnExpiry)
+		defer cancel()
+		_, err := tenant.Await(ctx, StreamRead, 1)
+		require.NoError(t, err)
+	})
+}
+
 func TestCanceledRequestsReleaseMemoryAndConcurrencySlots(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		c := m.tenant()
