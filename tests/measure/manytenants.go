@@ -45,6 +45,7 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 	flag.DurationVar(&r.phase, "phase", 5*time.Second, "how long to measure each of them")
 	flag.IntVar(&r.nice, "nice", 19, "the nice value of the process that sends them")
 	flag.IntVar(&r.owner, "owner", 1, "the `index` of the member that owns the busy tenants' shards; member 0 receives the requests")
+	flag.IntVar(&opts.Members, "members", opts.Members, "number of members")
 	sendTo := flag.String("send-to", "", "internal: send one load to the member at this loopback `address`")
 	sendAs := flag.Int("send-as", noisyTenant, "internal: the `number` of the tenant for -send-to")
 	return func(ctx context.Context) error {
