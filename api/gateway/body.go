@@ -19,6 +19,8 @@ var errJSONTooLarge = errors.New("JSON value is too large")
 type jsonBody struct {
 	io.ReadCloser
 	limit int64
+	// single is the body's length if that is known and the body holds only one value, or else 0.
+	single int64
 	// left is the number of bytes that may still be read. Only the goroutine that reads the body
 	// uses it.
 	left     int64
@@ -33,6 +35,9 @@ type jsonBodyKey struct{}
 // stored in the request's context. Call the returned function when the request has ended.
 func boundBody(r *http.Request, limit int64) (*http.Request, context.CancelFunc) {
 	b := &jsonBody{ReadCloser: r.Body, limit: limit}
+	if !streams[r.URL.Path] {
+		b.single = max(r.ContentLength, 0)
+	}
 	b.renew()
 	ctx, cancel := context.WithCancel(context.WithValue(r.Context(), jsonBodyKey{}, b))
 	b.cancel = cancel

@@ -37,10 +37,10 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	// Use etcd's settings: field names are those of the .proto files, and unknown fields are
 	// ignored. As usual in protobuf JSON, 64-bit numbers are strings and bytes are base64.
 	marshaler := boundedJSON{&runtime.HTTPBodyMarshaler{
-		Marshaler: &runtime.JSONPb{
+		Marshaler: largeJSON{&runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-		},
+		}},
 	}}
 	g.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler),

@@ -1,0 +1,47 @@
+package gateway
+
+import (
+	"bytes"
+	"io"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"google.golang.org/protobuf/proto"
+)
+
+// largeMessage is the size in bytes from which a message takes the faster paths of largeJSON.
+const largeMessage = 32 << 10
+
+// largeJSON is a marshaler with the same results as runtime.JSONPb, but it converts large messages
+// in a fraction of the time. Such a conversion occupies a CPU, and delays other clients' requests.
+type largeJSON struct{ *runtime.JSONPb }
+
+// Marshal implements runtime.Marshaler. It allocates the buffer for a large message in advance,
+// because a growing buffer is copied many times.
+func (j largeJSON) Marshal(v any) ([]byte, error) {
+	if m, ok := v.(proto.Message); ok {
+		if size := proto.Size(m); size >= largeMessage {
+			return j.MarshalAppend(make([]byte, 0, size+size/2), m) // base64 adds a third
+		}
+	}
+	return j.JSONPb.Marshal(v)
+}
+
+// NewDecoder implements runtime.Marshaler. The standard decoder scans a value twice to find its
+// end. That is unnecessary for a body that holds a single large message.
+func (j largeJSON) NewDecoder(r io.Reader) runtime.Decoder {
+	body, ok := r.(*jsonBody)
+	if !ok || body.single < largeMessage {
+		return j.JSONPb.NewDecoder(r)
+	}
+	return runtime.DecoderFunc(func(v any) error {
+		var text bytes.Buffer
+		if _, err := text.ReadFrom(r); err != nil {
+			return err
+		}
+		if m, ok := v.(proto.Message); ok && j.UnmarshalOptions.Unmarshal(text.Bytes(), m) == nil {
+			return nil
+		}
+		// The standard decoder ignores text after the value, and has its own error messages.
+		return j.JSONPb.NewDecoder(&text).Decode(v)
+	})
+}
