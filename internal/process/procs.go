@@ -37,8 +37,8 @@ func CPUs() int {
 // the user has not set GOMAXPROCS.
 func AllowSpareProcs() { spare.allowed.Store(true) }
 
-// CanSpareProcs reports whether WantSpareProcs has any effect. It has none under a cgroup CPU limit
-// that is below the number of CPUs. More threads would use up the quota early in each period, and
+// CanSpareProcs reports whether WantSpareProcs has any effect. It has none if Go has lowered
+// GOMAXPROCS for a cgroup CPU limit. More threads would use up the quota early in each period, and
 // the kernel would then pause the whole process.
 func CanSpareProcs() bool { return spare.allowed.Load() && CPUs() == runtime.NumCPU() }
 

@@ -67,8 +67,10 @@ func (a *Answer) reserveLocked() error {
 		return nil
 	}
 	a.wanted = max(a.wanted, min(2*need, r.bytes))
-	if !a.Urgent { // the limit is what remains free when all queued shares are busy
-		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(len(r.mu.queued)+1)))
+	if !a.Urgent {
+		// The estimate may be far too high. Limit it to what other busy shares leave free,
+		// including those that are not queued.
+		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
 	}
 	return errFull
 }

@@ -195,6 +195,16 @@ func TestTwoBusyTenantsReserveEnoughForTheirUsualResponses(t *testing.T) {
 	require.Equal(t, s.lastLarge, a.wanted, "with less, the next attempt would be discarded too")
 }
 
+func TestListDoesNotWaitForTheSizeOfAHugeEarlierResponse(t *testing.T) {
+	s := New(64 * mega).Share()
+	stall(t, s, 56).Release()
+	blocker, _ := s.Reserve(64*mega, nil)
+	defer blocker.Release()
+	a := s.Answer()
+	require.ErrorIs(t, a.Take(Size{Kept: 5 * mega}), errFull)
+	require.EqualValues(t, 16*mega, a.wanted, "two busy neighbors leave a quarter")
+}
+
 func TestTenantWithUnreadResponsesLeavesMemoryForOtherTenants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(128 * mega)

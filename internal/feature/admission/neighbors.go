@@ -60,7 +60,7 @@ type flight struct {
 	// The request then needs a concurrency slot even if it is small.
 	crowded bool
 	// timed is set if the request should be quick, so that its latency shows a delay by other
-	// tenants. Only such requests are protected.
+	// tenants.
 	timed bool
 	// frequent is set if the request began less than maxGap after the tenant's previous small
 	// request ended.
@@ -75,8 +75,8 @@ func (f *flight) begin(t *Tenant, m proto.Message, size int) {
 	f.tenant, f.began = t, h.now()
 	f.crowded = t.inFlight.Add(1) > h.queues[Concurrency].narrow
 	f.small.Store(size < LargeMessage)
-	f.timed = size < LargeMessage && !f.crowded && !mayScan(m)
-	if !f.timed || int64(f.began) >= t.slowUntil.Load() {
+	f.timed = !f.crowded && !mayScan(m)
+	if size >= LargeMessage || f.crowded || int64(f.began) >= t.slowUntil.Load() {
 		return
 	}
 	f.frequent = f.began-time.Duration(t.lastEnd.Load()) < maxGap
@@ -177,13 +177,13 @@ func (h *Host) protectedLocked(now time.Duration) (protected bool, only *Tenant)
 	return protected, only
 }
 
-// mayScan reports whether a request can read many keys and still have a small response. A member
-// that forwards such a request never learns whether it was large.
+// mayScan reports whether a request filters or compares a range of keys. Its response
+// can be small however much it reads, so a member that forwards it never learns that it was large.
 func mayScan(m proto.Message) bool {
 	switch r := m.(type) {
 	case *pb.RangeRequest:
 		filtered := r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision != 0
-		return len(r.RangeEnd) > 0 && (filtered || r.Limit > 0 || r.CountOnly)
+		return len(r.RangeEnd) > 0 && filtered
 	case *pb.TxnRequest:
 		return slices.ContainsFunc(r.Compare, func(c *pb.Compare) bool { return len(c.RangeEnd) > 0 }) ||
 			anyOp(r, func(op *pb.RequestOp) bool { return mayScan(requestOf(op)) })

@@ -6,10 +6,12 @@ const (
 	// throttledShare is the part of its normal write throughput that a throttled tenant gets.
 	throttledShare = 0.55
 	// The normal throughput is measured over at least minSample, and older data fades out after
-	// maxSample.
+	// maxSample. A period of minSample without progress is a stall, and is not measured.
 	minSample, maxSample = 500 * time.Millisecond, 8 * time.Second
-	// maxPause limits the pause that one write can cause, in case the measurement is outdated.
-	maxPause = 200 * time.Millisecond
+	// The measurement can be outdated. So pauses never make writes more than maxSlowdown times as
+	// slow as the narrow limit would at their current latency, and never exceed maxPause.
+	maxSlowdown = 4
+	maxPause    = 200 * time.Millisecond
 )
 
 // writePace spaces out the large writes of a throttled tenant. A concurrency limit is not enough
@@ -21,6 +23,8 @@ type writePace struct {
 	// update.
 	bytes       int64
 	spent, last time.Duration
+	// latency is how long the most recent write held its turn.
+	latency time.Duration
 	// next is the earliest time for the tenant's next write while it is throttled.
 	next time.Duration
 }
@@ -29,7 +33,7 @@ type writePace struct {
 // size of the write that ends now, if any. Only periods of heavy, unthrottled writing count.
 func (t *Tenant) measureLocked(now time.Duration, finished int64) {
 	p, h := &t.pace, t.host
-	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() {
+	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() && now-p.last < minSample {
 		p.bytes, p.spent = p.bytes+finished, p.spent+now-p.last
 	}
 	if p.last = now; p.spent > maxSample {
@@ -37,10 +41,12 @@ func (t *Tenant) measureLocked(now time.Duration, finished int64) {
 	}
 }
 
-// delay schedules the write that follows a throttled write of the given size.
-func (p *writePace) delay(now time.Duration, size int64) {
+// delay schedules the write that follows a throttled write of the given size. narrow is the limit
+// on the bytes in flight.
+func (p *writePace) delay(now time.Duration, size, narrow int64) {
 	if p.spent >= minSample && p.bytes > 0 {
-		pause := min(time.Duration(float64(p.spent)*float64(size)/float64(p.bytes)/throttledShare), maxPause)
+		pause := time.Duration(float64(p.spent) * float64(size) / float64(p.bytes) / throttledShare)
+		pause = min(pause, maxSlowdown*p.latency*time.Duration(size)/time.Duration(max(size, narrow)), maxPause)
 		p.next = max(p.next, now-pause-pollInterval) + pause // a late write does not delay later ones
 	}
 }

@@ -199,7 +199,9 @@ func (turn *Turn) Release() {
 		return
 	case turn.granted:
 		if turn.stage == LargeWrite {
-			t.measureLocked(t.host.now(), turn.cost)
+			now := t.host.now()
+			t.measureLocked(now, turn.cost)
+			t.pace.latency = now - (turn.expires - turnExpiry)
 		}
 		t.cost[turn.stage] -= turn.cost
 		turn.expireLocked()
@@ -245,7 +247,7 @@ func (h *Host) grantLocked(s Stage) {
 		}
 		if s == LargeWrite {
 			if t.measureLocked(now, 0); throttled(t) {
-				t.pace.delay(now, turn.cost)
+				t.pace.delay(now, turn.cost, q.narrow)
 			}
 		}
 		turn.granted, turn.expires, turn.place = true, now+q.expiry, q.running.PushBack(turn)

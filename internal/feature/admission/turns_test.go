@@ -357,7 +357,6 @@ func TestSlowScansOnOtherMembersDoNotThrottleNeighbors(t *testing.T) {
 	filtered := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), MinModRevision: 9}
 	for name, req := range map[string]proto.Message{
 		"filter":  filtered,
-		"count":   &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), CountOnly: true},
 		"compare": &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a"), RangeEnd: []byte("z")}}},
 		"nested":  &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: filtered}}}},
 	} {
@@ -405,6 +404,42 @@ func TestThrottledWriterKeepsMoreThanHalfOfItsThroughput(t *testing.T) {
 		done.Store(0)
 		pause.For(m.ctx, 2*time.Second)
 		require.InDelta(t, 0.55, float64(done.Load())/float64(alone), 0.04)
+	})
+}
+
+func TestPastSlownessDoesNotSetThePaceOfLaterWrites(t *testing.T) {
+	for _, slow := range []time.Duration{400 * time.Millisecond, 2 * time.Second} {
+		onMachine(t, func(t *testing.T, m *machine) {
+			c := m.tenant()
+			write := func(rounds int, latency time.Duration) time.Duration {
+				var clients sync.WaitGroup
+				began := time.Now()
+				for range 100 {
+					clients.Go(func() {
+						for range rounds {
+							_, err := execute(m.ctx, c, put, 50<<10, room.Size{}, func() { pause.For(m.ctx, latency) })
+							assert.NoError(t, err)
+						}
+					})
+				}
+				clients.Wait()
+				return time.Since(began)
+			}
+			write(3, slow)
+			m.protect()
+			require.Less(t, write(10, 2*time.Millisecond), 500*time.Millisecond, "after writes of %v", slow)
+		})
+	}
+}
+
+func TestTenantWithOnlyPaginatedListsIsProtected(t *testing.T) {
+	page := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), Limit: 10}
+	onMachine(t, func(t *testing.T, m *machine) {
+		c := m.tenant()
+		_, err := execute(m.ctx, c, page, 10, room.Size{}, func() { pause.For(m.ctx, time.Second) })
+		require.NoError(t, err)
+		m.hang(1, c, page, 10, room.Size{})
+		require.True(t, m.protecting.Load())
 	})
 }
 
