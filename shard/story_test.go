@@ -517,12 +517,13 @@ func (s *story) log() string {
 	entries := s.g.mu.entries[:s.g.mu.committed]
 	s.g.mu.Unlock()
 	var b strings.Builder
-	from := 1
+	from, to := 1, len(entries)
 	s.scan("from", &from)
+	s.scan("to", &to)
 	var replay shardstate.State
 	for i, e := range entries {
 		line := describeCommand(&replay, e.cmd)
-		if i+1 >= from {
+		if from <= i+1 && i+1 <= to {
 			fmt.Fprintf(&b, "%d %s\n", i+1, line)
 		}
 	}
