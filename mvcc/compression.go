@@ -92,7 +92,12 @@ func (p *valueCompression) put(value []byte) {
 	if p.skip -= len(value); p.skip > 0 {
 		return
 	}
-	if p.sample = append(p.sample, value[:min(len(value), samplePiece)]...); len(p.sample) < blockBytes {
+	piece := min(len(value), samplePiece)
+	if len(value) >= blockBytes {
+		// Such a value has a block to itself, so it gains nothing from resembling other values.
+		p.sample, piece = nil, blockBytes
+	}
+	if p.sample = append(p.sample, value[:piece]...); len(p.sample) < blockBytes {
 		return
 	}
 	c := block.MakeCompressor(block.FastestCompression)

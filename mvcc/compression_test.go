@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -39,6 +40,20 @@ func TestPoorlyCompressibleValuesAreNotCompressedAtHighWriteRate(t *testing.T) {
 	require.Same(t, block.NoCompression, p.profile())
 	p.commit(&r, now.Add(burstAllowance))
 	require.Same(t, valuesOnly, p.profile())
+}
+
+// A value that fills a block is compressed alone, so writing it repeatedly does not make it
+// compressible.
+func TestRepeatedIncompressibleValueIsNotCompressed(t *testing.T) {
+	var r writeRate
+	var p valueCompression
+	value := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails
+	for range 30 {
+		p.put(value)
+		p.commit(&r, time.Unix(1000, 0))
+	}
+	require.Same(t, block.NoCompression, p.profile())
 }
 
 // Values that were flushed without compression can be read back.
