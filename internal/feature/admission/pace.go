@@ -47,6 +47,6 @@ func (p *writePace) delay(now time.Duration, size, narrow int64) {
 	if p.spent >= minSample && p.bytes > 0 {
 		pause := time.Duration(float64(p.spent) * float64(size) / float64(p.bytes) / throttledShare)
 		pause = min(pause, maxSlowdown*p.latency*time.Duration(size)/time.Duration(max(size, narrow)), maxPause)
-		p.next = max(p.next, now-pause-pollInterval) + pause // a late write does not delay later ones
+		p.next = max(p.next, now-pollInterval) + pause // a late poll does not delay later writes
 	}
 }

@@ -493,3 +493,10 @@ func TestRejectionsAreCountedByReason(t *testing.T) {
 		require.Equal(t, map[string]uint64{"client-memory": 1, "rate-limit": 1, "response-memory": 1}, rejections)
 	})
 }
+
+func TestFirstThrottledWriteIsFollowedByAWholePause(t *testing.T) {
+	const size, now = 1 << 20, time.Hour
+	p := writePace{bytes: 20 * size, spent: time.Second, latency: 50 * time.Millisecond}
+	p.delay(now, size, size)
+	require.Greater(t, p.next-now, 80*time.Millisecond, "50 ms per write, at 0.55 times the normal rate")
+}
