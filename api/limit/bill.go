@@ -1,6 +1,7 @@
 package limit
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -114,8 +115,5 @@ func Subject(l *kvdpb.Limit) string {
 	if len(l.Prefix) > 0 {
 		words = append(words, fmt.Sprintf("for keys that begin with %q", l.Prefix))
 	}
-	if len(words) == 0 {
-		return "from all clients"
-	}
-	return strings.Join(words, " ")
+	return cmp.Or(strings.Join(words, " "), "from all clients")
 }

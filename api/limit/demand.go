@@ -61,7 +61,6 @@ func roundToZero(rate, last, allowed float64) float64 {
 	return rate
 }
 
-// use returns the usage counters and rates as a protobuf message.
 func (n *lane) use() *kvdpb.LimitUse {
 	n.mu.Lock()
 	defer n.mu.Unlock()

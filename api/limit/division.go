@@ -1,7 +1,6 @@
 package limit
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -65,18 +64,16 @@ func (d *Division) sweep(now time.Time) {
 // distributed equally, so that a member can use slightly more than its demand without asking the
 // sequencer first.
 func Divide(amount float64, needs []float64) (shares []float64) {
-	order := make([]int, len(needs))
-	for i := range order {
-		order[i] = i
+	// Serve the smallest demands first. Each demand gets at most an equal part of what is left.
+	// That part never shrinks, so its last value caps all demands.
+	var part float64
+	for served, need := range slices.Sorted(slices.Values(needs)) {
+		part = amount / float64(len(needs)-served)
+		amount -= min(max(need, 0), part)
 	}
-	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(needs[a], needs[b]) })
 	shares = make([]float64, len(needs))
-	for n, i := range order {
-		shares[i] = min(max(needs[i], 0), amount/float64(len(order)-n))
-		amount = max(amount-shares[i], 0)
-	}
-	for i := range shares {
-		shares[i] += amount / float64(len(shares))
+	for i, need := range needs {
+		shares[i] = min(max(need, 0), part) + amount/float64(len(needs))
 	}
 	return shares
 }

@@ -81,10 +81,8 @@ func (n *lane) refill(now time.Time) {
 func (n *lane) allow(allowed float64, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if allowed != n.allowed {
-		n.refill(now)
-		n.allowed, n.share = allowed, n.share*allowed/n.allowed
-	}
+	n.refill(now)
+	n.allowed, n.share = allowed, n.share*(allowed/n.allowed)
 }
 
 func (n *lane) setShare(share float64, now time.Time) {
@@ -164,13 +162,10 @@ func (n *lane) wait(ctx context.Context, amount float64, places int64, everywher
 	case <-ctx.Done():
 		return false
 	}
-	for {
-		again := n.take(amount, time.Now())
-		if again == 0 {
-			return true
-		}
+	for again := n.take(amount, time.Now()); again > 0; again = n.take(amount, time.Now()) {
 		if !pause.For(ctx, again) {
 			return false
 		}
 	}
+	return true
 }

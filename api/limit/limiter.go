@@ -37,9 +37,8 @@ type Limiter struct {
 	// places is the total size of the requests that are queued for any rate limit, in queue slots.
 	// It may not exceed maxPlaces.
 	places atomic.Int64
-	// busy is false while the limiter is idle. The first request after that sets busy and signals
-	// the channel begun, which tells the caller of Measure to resume measuring demand.
-	busy  atomic.Bool
+	// begun is signaled by every request that uses a limit, which tells the caller of Measure to
+	// resume measuring demand. While a signal is pending, a further one takes no lock.
 	begun chan struct{}
 
 	mu struct {
@@ -73,7 +72,7 @@ func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 	defer l.mu.Unlock()
 	now, next := time.Now(), make([]*limit, len(limits))
 	for i, spec := range limits {
-		old := cmp.Or(l.find(spec.Name), &limit{})
+		old := l.find(spec.Name)
 		next[i] = &limit{spec: spec, told: old.told}
 		for m, number := range allowed(spec) {
 			unit := kvdpb.LimitUse_Measure(m)
@@ -89,18 +88,15 @@ func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 	}
 	slices.SortFunc(next, func(a, b *limit) int { return cmp.Compare(a.spec.Name, b.spec.Name) })
 	l.mu.limits = next
-	if len(next) == 0 {
-		l.table.Store(nil)
-		return
-	}
 	l.table.Store(newTable(next))
 }
 
-// find returns the limit with a name, or nil. The caller holds mu.
+// find returns the limit with a name, or a limit without lanes if there is none. The caller holds
+// mu.
 func (l *Limiter) find(name string) *limit {
 	i, found := slices.BinarySearchFunc(l.mu.limits, name, func(one *limit, name string) int { return cmp.Compare(one.spec.Name, name) })
 	if !found {
-		return nil
+		return &limit{}
 	}
 	return l.mu.limits[i]
 }
@@ -122,9 +118,7 @@ func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Dura
 	if len(b) == 0 {
 		return queued, nil
 	}
-	if !l.busy.Load() && !l.busy.Swap(true) {
-		notify.Wake(l.begun)
-	}
+	notify.Wake(l.begun)
 	now := time.Now()
 	began := now
 	for i, one := range b {
@@ -155,9 +149,6 @@ func (l *Limiter) Begun() <-chan struct{} { return l.begun }
 func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Mark the limiter as idle. The next request then signals the channel l.begun again, which
-	// keeps the measuring going.
-	l.busy.Store(false)
 	past := min(max(now.Sub(l.mu.last), Every/2), 4*Every)
 	l.mu.last, rests = now, true
 	for _, one := range l.mu.limits {
@@ -183,10 +174,8 @@ func (l *Limiter) SetShares(shares []*kvdpb.LimitAmount) {
 	defer l.mu.Unlock()
 	now := time.Now()
 	for _, s := range shares {
-		if one := l.find(s.Name); one != nil {
-			for _, at := range one.lanes {
-				at.setShare(AmountOf(s)[at.unit], now)
-			}
+		for _, at := range l.find(s.Name).lanes {
+			at.setShare(AmountOf(s)[at.unit], now)
 		}
 	}
 }

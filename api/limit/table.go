@@ -13,8 +13,12 @@ import (
 // match, and then follows the links in the field limit.outer to the shorter ones.
 type table map[string][]*limit
 
-// newTable returns a table of the limits, and sets their field outer.
+// newTable returns a table of the limits, and sets their field outer. It returns nil if there are
+// no limits.
 func newTable(limits []*limit) *table {
+	if len(limits) == 0 {
+		return nil
+	}
 	t, byPrefix := table{}, func(a, b *limit) int { return bytes.Compare(a.spec.Prefix, b.spec.Prefix) }
 	for _, l := range slices.SortedFunc(slices.Values(limits), byPrefix) {
 		l.outer = t.longest(l.spec.User, l.spec.Prefix)
