@@ -280,7 +280,7 @@ type remoteContext struct {
 func (c *remoteContext) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
 
 func (c *remoteContext) Value(key any) any {
-	if key == room.Key && c.room != nil {
+	if key == (room.Key{}) && c.room != nil {
 		return c.room
 	}
 	return nil

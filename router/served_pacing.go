@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"math"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
@@ -24,11 +23,8 @@ func (s *served) admit(replica Replica, size int) {
 	default:
 		return
 	}
-	if s.ctx.room == nil {
-		s.limit.Bytes, s.ctx.room = math.MaxInt64, &s.limit
-	}
 	s.replica, s.admitted = replica, s.l.cfg.Bulk(m, size)
-	s.limit.Next = s.admitted
+	s.limit.Next, s.ctx.room = s.admitted, &s.limit
 }
 
 // runsAgain tells admission control that an attempt of the request has ended with err. If admission

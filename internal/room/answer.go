@@ -129,7 +129,6 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	s, r := a.share, a.share.room
 	r.mu.Lock()
 	a.releaseLocked()
-	a.arriveLocked()
 	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival}
 	next.counted.Store(true)
 	w := &waiter{answer: next, want: a.wanted, rank: a.rankLocked(), ready: make(chan struct{})}
@@ -156,12 +155,11 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 // Complete reserves the final amount of memory for a finished response. size is the length of the
 // encoded response. Complete reports whether the response holds a reservation. If the memory does
 // not fit, Complete returns an error, like Take. But if hadEffects is true, the request cannot be
-// retried, so its response may exceed the budget instead.
+// retried, so its response may exceed the budget instead. Call Complete at most once.
 func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	if size < Step && !a.counted.Load() {
 		return false, nil
 	}
-	a.counted.Store(true)
 	r := a.share.room
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,6 +1,7 @@
 package room
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,9 +45,7 @@ type pool struct {
 
 // NewPools sizes the pools for a heap limit. Zero means the limit of this process.
 func NewPools(heap int64) *Pools {
-	if heap <= 0 {
-		heap = heapLimit()
-	}
+	heap = cmp.Or(heap, heapLimit())
 	return &Pools{
 		requests: New(heap / requestsOfHeap),
 		sessions: pool{bytes: heap / sessionsOfHeap, ofFree: sessionsOfFree},

@@ -36,22 +36,21 @@ func (r *Room) victimLocked() (victim *Answer) {
 	if len(r.mu.queued) == 0 {
 		return nil
 	}
-	active := map[*Share]bool{}
+	// least is the smallest amount that a waiting cluster would hold with its next request.
+	active, least := map[*Share]bool{}, r.bytes+1
 	for s := range r.mu.queued {
 		active[s] = true
+		least = min(least, s.used+s.first().want)
 	}
 	for a := range r.mu.sending {
 		if a.held > 0 {
 			active[a.share] = true
 		}
 	}
-	fair, starved := r.bytes/int64(len(active)), false
-	for s := range r.mu.queued {
-		starved = starved || s.used+s.first().want <= fair
-	}
+	fair := r.bytes / int64(len(active))
 	for a := range r.mu.sending {
 		sending, stalled := time.Since(a.completed), a.stalled()
-		unfair := starved && a.share.used > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
+		unfair := least <= fair && a.share.used > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
 		if a.held > 0 && (unfair || stalled >= stallTimeout) && (victim == nil || a.held > victim.held) {
 			victim = a
 		}

@@ -3,24 +3,21 @@ package room
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // eventStallTimeout is how long a client may read nothing while other watches of its tenant wait
 // for memory.
 const eventStallTimeout = 5 * time.Second
 
-// epoch is the reference time for timestamps. They are stored as durations since epoch, so that
-// they use the monotonic clock.
-var epoch = time.Now()
-
 // progress is the time at which data was last written to a client.
 type progress struct{ at atomic.Int64 }
 
 // Progress records that the client has read a part of the current write.
-func (p *progress) Progress() { p.at.Store(int64(time.Since(epoch))) }
+func (p *progress) Progress() { p.at.Store(monotime.Now()) }
 
-// stalled returns the time since the last call of Progress.
-func (p *progress) stalled() time.Duration { return time.Since(epoch) - time.Duration(p.at.Load()) }
+func (p *progress) stalled() time.Duration { return monotime.Since(p.at.Load()) }
 
 // Sender tracks the writes of one event stream, to detect a client that has stopped reading.
 type Sender struct {

@@ -31,22 +31,20 @@ const (
 // for concurrent use.
 type Taker interface{ Take(s Size) error }
 
-type contextKey struct{}
-
 // Key is the context key of the Taker.
-var Key any = contextKey{}
+type Key struct{}
 
 // With returns a context whose responses reserve their memory from t.
-func With(ctx context.Context, t Taker) context.Context { return context.WithValue(ctx, Key, t) }
+func With(ctx context.Context, t Taker) context.Context { return context.WithValue(ctx, Key{}, t) }
 
 // Of returns the Taker of a context, or nil.
 func Of(ctx context.Context) Taker {
-	t, _ := ctx.Value(Key).(Taker)
+	t, _ := ctx.Value(Key{}).(Taker)
 	return t
 }
 
 // Limit is a Taker that limits the size of a response. Its Take method returns Err once the keys
-// and values exceed Bytes.
+// and values exceed Bytes. Zero means no limit.
 type Limit struct {
 	Bytes int64
 	Err   error
@@ -63,7 +61,7 @@ func (l *Limit) Reset() { l.sent.Store(0) }
 // Take implements Taker.
 func (l *Limit) Take(s Size) error {
 	switch {
-	case l.sent.Add(s.Sent) > l.Bytes:
+	case l.Bytes > 0 && l.sent.Add(s.Sent) > l.Bytes:
 		return l.Err
 	case l.Next != nil:
 		return l.Next.Take(s)
