@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -60,7 +59,7 @@ type kvCall[T any] struct {
 	msg   T
 	reply codec.Reply
 	by    execution
-	own   admission.Request
+	held  admission.Request
 }
 
 func kvMethod[T any, M interface {
@@ -78,15 +77,12 @@ func kvMethod[T any, M interface {
 			err = s.validate(m, len(c.req.Raw))
 		}
 		if err == nil {
-			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.own))
+			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.held))
 		}
 		s.record(ctx, stat, slowCall{
 			began: began, took: time.Since(began), req: m, requestBytes: len(c.req.Raw), responseBytes: c.reply.Size(), err: err, by: c.by,
 		})
-		if err != nil {
-			return nil, err
-		}
-		return &c.reply, nil
+		return &c.reply, err
 	}
 }
 
@@ -100,10 +96,9 @@ func (s *kvServer) record(ctx context.Context, stat callStat, c slowCall) {
 	s.stats.slow.done(ctx, c)
 }
 
-// serve admits and executes a KV request, and fills in reply. An admission.Request tracks the
-// request's memory and concurrency slot. serve uses the one stored in ctx, and falls back to the
-// one passed as the last argument.
-func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, own *admission.Request) error {
+// serve admits and executes a KV request, and fills in reply. r must be a zero Request. The caller
+// provides it to save an allocation.
+func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, r *admission.Request) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err
 	}
@@ -111,20 +106,10 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		return err
 	}
 	s.busy.Note(ctx, m)
-	r := own
-	if s.admit.Memory != nil {
-		r = cmp.Or(admission.Of(ctx), own)
-		r.Copies = copiesOf(ctx)
-	}
-	if r == own {
-		r.Control = s.admit
-		defer r.End()
-	}
+	r.Control, r.Copies = s.admit, copiesOf(ctx)
+	defer r.End()
 	var res router.Response
-	err := s.admit.RunKV(ctx, m, func(ctx context.Context) (err error) {
-		res, err = s.do(ctx, r, m, raw)
-		return err
-	})
+	err := s.admit.RunKV(ctx, m, func(ctx context.Context) error { return s.do(ctx, r, m, raw, &res) })
 	if by.limited = r.Throttled; err != nil {
 		return err
 	}
@@ -147,15 +132,16 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	return nil
 }
 
-// do waits until the request is admitted, and then passes it to the router.
-func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte) (res router.Response, err error) {
+// do waits until the request is admitted, and then passes it to the router. It stores the response
+// in res, which it leaves empty after an error.
+func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte, res *router.Response) error {
 	if s.turn != nil && !admission.Concurrency.Exempt(ctx, m) {
 		done, err := s.turn(ctx)
 		switch {
 		case err != nil && ctx.Err() != nil:
-			return res, status.FromContextError(ctx.Err()).Err()
+			return status.FromContextError(ctx.Err()).Err()
 		case err != nil:
-			return res, advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
+			return advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
 		}
 		defer done()
 	}
@@ -163,21 +149,21 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 		if res.Body != nil {
 			res.Body.Free()
 		}
-		res = router.Response{}
+		*res = router.Response{}
 	}
-	err = r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
+	err := r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
 		discard()
 		got, err := s.router.Do(ctx, m, raw)
 		if err != nil {
 			return 0, err
 		}
-		res = got
+		*res = got
 		return int64((&codec.Reply{Message: res.Message, Body: res.Body}).Size()), nil
 	})
 	if err != nil {
 		discard()
 	}
-	return res, err
+	return err
 }
 
 // validate rejects a malformed request, and a write that is too large. size is the request's size
@@ -206,13 +192,10 @@ func compactMethod(srv any, ctx context.Context, dec func(any) error, _ grpc.Una
 	resp, err := s.compact(ctx, req, dec)
 	err = ctxerror.Hide(ctx, err)
 	s.record(ctx, statCompact, slowCall{began: began, took: time.Since(began), req: req, err: err})
-	if err != nil {
-		return nil, err
-	}
-	return resp, nil
+	return resp, err
 }
 
-func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec func(any) error) (*pb.CompactionResponse, error) {
+func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec func(any) error) (resp *pb.CompactionResponse, err error) {
 	if err := dec(req); err != nil {
 		return nil, err
 	}
@@ -222,16 +205,13 @@ func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec f
 	if err := s.admit.Guard.Change(); err != nil {
 		return nil, err
 	}
-	var resp *pb.CompactionResponse
-	compact := func(ctx context.Context) (err error) {
-		resp, err = s.router.Compact(ctx, req)
+	err = s.admit.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, func(ctx context.Context) (err error) {
+		if resp, err = s.router.Compact(ctx, req); err == nil {
+			s.fill(resp.Header, resp.Header.Revision)
+		}
 		return err
-	}
-	if err := s.admit.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, compact); err != nil {
-		return nil, err
-	}
-	s.fill(resp.Header, resp.Header.Revision)
-	return resp, nil
+	})
+	return resp, err
 }
 
 func rangeStreamMethod(srv any, stream grpc.ServerStream) error {

@@ -133,9 +133,6 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 		charged.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
 			c := &unaryCall{Request: admission.Request{Control: r.memory.admit, Short: true}, memory: r.memory, holds: holds, ctx: ctx, dec: dec}
 			defer c.End()
-			if _, kv := impl.(*kvServer); kv {
-				ctx = admission.With(ctx, &c.Request)
-			}
 			resp, err := method.Handler(srv, ctx, c.receive, next)
 			if err != nil {
 				return nil, err
@@ -244,10 +241,6 @@ func (c *unaryCall) respond(resp any) any {
 		a = c.Responses.Answer()
 	}
 	a.Resize(size * copiesOf(c.ctx))
-	if reply != nil {
-		reply.Progress, reply.Sent = hold(c.ctx, a)
-		return reply
-	}
 	tracked := &codec.Tracked{Message: resp}
 	tracked.Progress, tracked.Sent = hold(c.ctx, a)
 	return tracked

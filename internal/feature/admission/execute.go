@@ -37,7 +37,7 @@ var errNoTurn = status.Error(codes.ResourceExhausted, "kvd: the request is large
 // Execute runs a KV request of size bytes, subject to the rate limits, the response memory budget
 // and the concurrency limits. The function run executes the request and returns the size of its
 // response. run is called again if an attempt had to be discarded. After a success, r.Response is
-// set if memory is reserved for the response.
+// set if memory is reserved for the response. Call Execute again only if run has failed.
 func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run func(context.Context) (int64, error)) (err error) {
 	var bill limit.Bill
 	if !r.Limiter.None() {
@@ -47,10 +47,6 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 			return err
 		}
 	}
-	// Release the response memory of an earlier call of Execute, if there was one. The caller runs
-	// a request a second time if authentication was enabled during the first run.
-	r.Response.Release()
-	r.Response = nil
 	if r.Tenant != nil {
 		r.flight.begin(r.Tenant, m, size)
 		defer func() { r.flight.end(mayWrite(m), err == nil) }()

@@ -36,19 +36,6 @@ type Request struct {
 	flight           flight
 }
 
-type requestKey struct{}
-
-// With returns a context that carries the Request of its call.
-func With(ctx context.Context, r *Request) context.Context {
-	return context.WithValue(ctx, requestKey{}, r)
-}
-
-// Of returns the Request of a context, or nil.
-func Of(ctx context.Context) *Request {
-	r, _ := ctx.Value(requestKey{}).(*Request)
-	return r
-}
-
 // Charge counts bytes against the tenant's memory budget until End is called. It never waits, and
 // returns an error if the bytes do not fit (stage ClientMemory).
 func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
@@ -122,7 +109,7 @@ func (r *Request) Await(ctx context.Context, s Stage, cost int64) (err error) {
 	return err
 }
 
-// End releases the request's memory and its concurrency slot.
+// End releases the request's memory and its concurrency slot. Call it exactly once.
 func (r *Request) End() {
 	r.Turn.Release()
 	r.Body.Release()
@@ -131,5 +118,4 @@ func (r *Request) End() {
 		r.Memory.Sessions.Add(-r.charged)
 		r.Memory.Sessions.MarkCalls(-r.forCall)
 	}
-	r.Turn, r.Body, r.Response, r.charged, r.forCall = nil, nil, nil, 0, 0
 }
