@@ -222,15 +222,13 @@ func (c *httpCall) write(to io.Writer, p []byte) (n int, err error) {
 		c.sender.Begin()
 		defer c.sender.End()
 	}
-	for len(p)-n > writeStep {
-		part, err := to.Write(p[n : n+writeStep])
-		if n += part; err != nil {
+	for {
+		part, err := to.Write(p[n:min(n+writeStep, len(p))])
+		if n += part; err != nil || n == len(p) {
 			return n, err
 		}
 		progress()
 	}
-	part, err := to.Write(p[n:])
-	return n + part, err
 }
 
 // Write implements http.ResponseWriter.

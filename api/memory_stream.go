@@ -28,7 +28,7 @@ const (
 // for a slow client.
 func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
-	s := &chargedStream{ServerStream: ss, holds: m.features.policies.of(info.FullMethod).Memory, abort: abortOf(ctx)}
+	s := &chargedStream{ServerStream: ss, holds: m.features.policies.of(info.FullMethod).Memory}
 	s.held.Control = m.admit
 	defer s.held.End()
 	bytes := int64(streamBytes)
@@ -41,7 +41,7 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 	s.request = m.Sessions.Hold()
 	defer s.request.Release()
 	if s.holds == feature.HoldsEvents || s.holds == feature.HoldsWaiter {
-		s.sender = m.Sender(s.abort)
+		s.sender = m.Sender(abortOf(ctx))
 		defer s.sender.Close()
 	}
 	return handler(srv, s)
@@ -51,7 +51,6 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 type chargedStream struct {
 	grpc.ServerStream
 	holds feature.Memory
-	abort func()
 	// request is the memory reservation for the most recently received message.
 	request *room.Hold
 	// held tracks the memory and other resources that the stream has acquired. On a stream of keys,
@@ -97,9 +96,7 @@ func (s *chargedStream) SendMsg(m any) error {
 		return s.send(m, size)
 	}
 	ctx := s.Context()
-	if s.holds == feature.HoldsChunks {
-		s.held.Turn.Release()
-	}
+	s.held.Turn.Release() // only a stream of keys holds one
 	turn, err := s.held.Tenant.Await(ctx, admission.StreamMessage, int64(size)*copiesOf(ctx))
 	if err != nil {
 		return err
@@ -127,7 +124,7 @@ func (s *chargedStream) send(m any, size int) error {
 	chunks := s.held.Response // nil unless the stream sends keys
 	switch {
 	case chunks != nil:
-		chunks.Sending(s.abort)
+		chunks.Sending(abortOf(s.Context()))
 		defer chunks.Idle()
 		tracked.Progress = chunks.Progress
 	case s.sender != nil:

@@ -66,13 +66,11 @@ type trackedCredentials struct{ clientport.Credentials }
 // ServerHandshake implements credentials.TransportCredentials.
 func (t trackedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.Credentials.ServerHandshake(raw)
-	// Do not track the JSON gateway's in-memory connection. All gateway clients share it, so it
-	// must never be closed because of one client.
-	if err != nil || conn.LocalAddr().Network() == "bufconn" {
+	// Server.Take may have tracked the connection already. Do not track the JSON gateway's
+	// in-memory connection. All gateway clients share it, so it must never be closed because of one
+	// client.
+	if _, tracked := raw.LocalAddr().(trackedAddr); err != nil || tracked || raw.LocalAddr().Network() == "bufconn" {
 		return conn, info, err
-	}
-	if _, tracked := conn.LocalAddr().(trackedAddr); tracked { // by Take
-		return conn, info, nil
 	}
 	return track(conn), info, nil
 }

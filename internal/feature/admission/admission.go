@@ -78,15 +78,13 @@ func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.
 			return err
 		}
 	}
-	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
-		ctx = noquorum.Allow(ctx)
-	}
 	check := func(caller *auth.Caller) error { return caller.KV(req, c.Auth.KeysOf(ctx)) }
-	return c.Auth.Run(ctx, check, func(ctx context.Context) error {
-		if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
-			if err := c.Auth.Fresh(); err != nil {
-				return err
-			}
+	if r, ok := req.(*pb.RangeRequest); !ok || !r.Serializable {
+		return c.Auth.Run(ctx, check, do)
+	}
+	return c.Auth.Run(noquorum.Allow(ctx), check, func(ctx context.Context) error {
+		if err := c.Auth.Fresh(); err != nil {
+			return err
 		}
 		return do(ctx)
 	})

@@ -26,7 +26,7 @@ func (c *Control) Traffic(bytes int) limit.Bill {
 // Limit waits until the rate limits admit a request. It returns the request's charges (a Bill),
 // with which the caller later charges the response. Call Limit after the permission check. size is
 // the memory that the request occupies while it waits.
-func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Duration) (limit.Bill, error) {
+func (c *Control) Limit(ctx context.Context, req proto.Message, size int, timeout time.Duration) (limit.Bill, error) {
 	if c.Limiter.None() {
 		return nil, nil
 	}
@@ -89,20 +89,18 @@ func ChargeResponse(bill limit.Bill, m proto.Message) {
 }
 
 // charge returns the cost of a request. Deletions and keep-alives are free.
-func charge(p limit.Payer, req any) limit.Bill {
+func charge(p limit.Payer, req proto.Message) limit.Bill {
 	switch r := req.(type) {
 	case *pb.TxnRequest:
 		return chargeTxn(p, r)
-	case *pb.RangeRequest:
-		return p.Charge(nil, r.Key, limit.Amount{1})
+	case *pb.RangeRequest, *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest:
+		return p.Charge(nil, FirstKey(r), limit.Amount{1})
 	case *pb.PutRequest:
 		return p.Charge(nil, r.Key, limit.Amount{1, 1, float64(len(r.Key) + len(r.Value))})
 	case *kvdpb.TreeRequest:
 		return p.Charge(nil, r.Prefix, limit.Amount{1})
 	case *pb.LeaseGrantRequest:
 		return p.Charge(nil, nil, limit.Amount{1, 1})
-	case *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest:
-		return p.Charge(nil, nil, limit.Amount{1})
 	}
 	return nil
 }
