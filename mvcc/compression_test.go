@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"bytes"
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -47,8 +46,7 @@ func TestPoorlyCompressibleValuesAreNotCompressedAtHighWriteRate(t *testing.T) {
 func TestRepeatedIncompressibleValueIsNotCompressed(t *testing.T) {
 	var r writeRate
 	var p valueCompression
-	value := make([]byte, 1<<20)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails
+	value := []byte(noise(testRand(1), 1<<20))
 	for range 30 {
 		p.put(value)
 		p.commit(&r, time.Unix(1000, 0))
