@@ -57,6 +57,7 @@ func (l *logDB) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	l.h.clock.stepped(worker)
 	for i := range updates {
 		u := &updates[i]
+		l.h.largeWriters.note(u)
 		if r := l.h.replica(u.ShardID); r != nil && r.id == u.ReplicaID {
 			l.h.filters.Backlog.Stepped(&r.filters, u, r.leading.Load())
 		}
