@@ -141,6 +141,7 @@ func (f *flight) end(write, succeeded bool) {
 		fastest.Store(min(took, usual+(took-usual)/fastestDecay))
 		if took > 2*usual+int64(slowMargin) {
 			t.slowUntil.Store(int64(now + protectFor))
+			t.host.slowUntil.Store(int64(now + protectFor))
 		}
 	}
 	t.lastEnd.Store(int64(now))
@@ -157,6 +158,17 @@ func (f *flight) unguard(bridgedUntil time.Duration) {
 		t.guarded--
 		t.bridgedUntil = max(t.bridgedUntil, bridgedUntil)
 	}
+}
+
+// Protecting reports whether any tenant is protected. Background work should then slow down.
+func (h *Host) Protecting() bool {
+	if !h.protecting.Load() {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	protected, _ := h.protectedLocked(h.now())
+	return protected
 }
 
 // protectedLocked reports whether any tenant is protected, meaning that all other tenants get lower

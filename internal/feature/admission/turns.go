@@ -35,9 +35,12 @@ const (
 // goroutine, and runs a timer only while requests are waiting.
 type Host struct {
 	origin time.Time
+	cpus   int64
 	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
 	// be throttled in favor of other tenants. It can be read without the lock.
 	protecting atomic.Bool
+	// slowUntil is the latest neighbor.slowUntil of any tenant.
+	slowUntil atomic.Int64
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
 	mu     sync.Mutex
@@ -75,7 +78,7 @@ func NewHost(cpus int) *Host {
 	if cpus == 0 {
 		cpus = process.CPUs()
 	}
-	h, all := &Host{origin: time.Now()}, int64(cpus)
+	h, all := &Host{origin: time.Now(), cpus: int64(cpus)}, int64(cpus)
 	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
 	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
 	// CPUs free.
@@ -274,6 +277,10 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 				continue
 			}
 			limit = q.narrow
+		} else if s == LargeWrite && int64(now) < t.host.slowUntil.Load() {
+			// Small requests were slow recently, and the next ones would have to compete with
+			// all admitted writes. Admit only enough to keep the CPUs busy.
+			limit = 2 * t.host.cpus * narrowBytes
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
 		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {

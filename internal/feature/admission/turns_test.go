@@ -500,3 +500,25 @@ func TestFirstThrottledWriteIsFollowedByAWholePause(t *testing.T) {
 	p.delay(now, size, size)
 	require.Greater(t, p.next-now, 80*time.Millisecond, "50 ms per write, at 0.55 times the normal rate")
 }
+
+func TestFewerLargeWritesAreAdmittedAfterASlowSmallRequest(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		m.Host = NewHost(2)
+		admitted := func() (n int) {
+			for tenant := m.Tenant(); ; n++ {
+				turn, granted := tenant.enqueue(LargeWrite, narrowBytes)
+				defer turn.Release()
+				if !granted {
+					return n
+				}
+			}
+		}
+		require.Equal(t, 8, admitted())
+		_, err := execute(m.ctx, m.tenant(), put, 10, room.Size{}, func() { pause.For(m.ctx, time.Second) })
+		require.NoError(t, err)
+		require.False(t, m.Protecting(), "no small request is in flight")
+		require.Equal(t, 4, admitted())
+		pause.For(m.ctx, protectFor)
+		require.Equal(t, 8, admitted())
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
@@ -48,6 +49,8 @@ type Host struct {
 	// Heads caches the newest version of keys. Responses is the memory budget for large responses.
 	Heads     *shard.Heads
 	Responses *room.Room
+	// Admission shares the CPUs between the tenants.
+	Admission *admission.Host
 	// Tracing creates the spans of gRPC calls. It is nil if tracing is off.
 	Tracing stats.Handler
 	// Snapshots limits how many tenants store a base snapshot for their continuous backup at the
@@ -157,10 +160,11 @@ func (h *Host) openEngine(context.Context) error {
 	if err != nil {
 		return err
 	}
+	h.Admission = admission.NewHost(0)
 	engine, err := mvcc.NewEngine(mvcc.EngineOptions{
 		CacheBytes: h.Config.BlockCacheBytes, MemtableBudget: space.MemtableShare(h.Config.DataDir, h.Config.MemtableBytes),
 		FS: h.Disks.storeFS(h.Descriptors), OpenTables: h.Descriptors.Tables,
-		Logger: h.Log.Named("mvcc"), OnFailure: h.Fail, OnDamage: h.residents.storeCorrupt,
+		Logger: h.Log.Named("mvcc"), OnFailure: h.Fail, OnDamage: h.residents.storeCorrupt, Contended: h.Admission.Protecting,
 	})
 	if err != nil {
 		return fmt.Errorf("open storage engine: %w", err)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
@@ -36,10 +36,8 @@ type Factory struct {
 	HostCluster *cluster.Cluster
 	Tunnels     *tunnel.Set
 	Monitor     *monitor.Monitor
-	// Admission queues the tenants' requests fairly, and Memory provides their memory budgets. All
-	// tenants on the host share both.
-	Admission *admission.Host
-	Memory    *room.Pools
+	// Memory provides the memory budgets of the host's tenants.
+	Memory *room.Pools
 }
 
 // seat implements tenants.Seat.
@@ -53,6 +51,7 @@ type seat struct {
 
 // Open implements tenants.Runtime.Open.
 func (f *Factory) Open(place tenants.Place) (tenants.Seat, error) {
+	process.ShortenTimeSlices() // tenants compete for the CPUs
 	s, err := f.open(place)
 	if err != nil {
 		return nil, markPermanent(err)
@@ -85,7 +84,7 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 		// signed.
 		AuthToken: "simple", ClientCertAuth: true,
 		Tenant: place.Record, HostCluster: f.HostCluster.Placement, Restartable: true,
-		WatchRingBytes: watchRingBytes, Memory: memory, Admission: f.Admission.Tenant(),
+		WatchRingBytes: watchRingBytes, Memory: memory, Admission: h.Admission.Tenant(),
 	})
 	if err != nil {
 		memory.Close()
