@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -20,6 +21,9 @@ type largeJSON struct{ *runtime.JSONPb }
 func (j largeJSON) Marshal(v any) ([]byte, error) {
 	if m, ok := v.(proto.Message); ok {
 		if size := proto.Size(m); size >= largeMessage {
+			if r, ok := m.(*pb.RangeResponse); ok {
+				return j.marshalRange(r)
+			}
 			return j.MarshalAppend(make([]byte, 0, size+size/2), m) // base64 adds a third
 		}
 	}
