@@ -31,6 +31,9 @@ const (
 type largeWriters struct {
 	h    *Host
 	wake chan struct{}
+	// moving is locked during a move, and read-locked to stop a replica. A worker must not discover
+	// a replica while the replica stops (see Host.awaitWorkers).
+	moving sync.RWMutex
 
 	mu sync.Mutex
 	// until maps each such group to the tick at which it returns to its regular worker.
@@ -80,7 +83,14 @@ func (w *largeWriters) run() {
 		if len(shards) > 0 {
 			notify.Wake(w.wake) // check again, until they have all moved back
 		}
-		w.h.engine.UseSpareWorkers(ctx, shards)
+		w.move(shards)
 		pause.For(ctx, moveInterval)
 	}
+}
+
+// move puts exactly the given groups on spare workers.
+func (w *largeWriters) move(shards []uint64) {
+	w.moving.Lock()
+	defer w.moving.Unlock()
+	w.h.engine.UseSpareWorkers(w.h.ctx, shards)
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -38,7 +39,7 @@ func TestTenantUsesASpareWorkerOnlyWhileItMakesLargeWrites(t *testing.T) {
 
 func TestBlockedSpareWorkerDoesNotDelayOtherClusters(t *testing.T) {
 	c, h := hostWithThreeClusters(t)
-	h.engine.UseSpareWorkers(h.ctx, []uint64{busyShard})
+	h.largeWriters.move([]uint64{busyShard})
 	h.replica(busyShard).inside.Load().BetweenSteps(func() {
 		_, err := h.Propose(busyShard, []byte("wakes the worker, which then blocks"))
 		require.NoError(t, err)
@@ -46,6 +47,19 @@ func TestBlockedSpareWorkerDoesNotDelayOtherClusters(t *testing.T) {
 			c.propose(shard, "small")
 		}
 	})
+}
+
+func TestReplicaDoesNotStopDuringAMove(t *testing.T) {
+	c, h := hostWithThreeClusters(t)
+	r, stopped := h.replica(busyShard), make(chan error, 1)
+	require.NoError(t, h.awaitWorkers(c.ctx(), r))
+	func() {
+		h.largeWriters.moving.Lock()
+		defer h.largeWriters.moving.Unlock()
+		go func() { stopped <- r.stop() }()
+		never(t, "the replica stops", 100*time.Millisecond, func() bool { return len(stopped) > 0 })
+	}()
+	require.NoError(t, <-stopped)
 }
 
 // The race detector would notice if two workers ran a group at the same time.
@@ -64,7 +78,7 @@ func TestMovesBetweenStepWorkersLoseNoWrites(t *testing.T) {
 		// The host itself moves nothing, because there are no large writes.
 		movers.Go(func() {
 			for i := 0; !stop.Load(); i++ {
-				n.host.engine.UseSpareWorkers(n.host.ctx, shards[i%3:])
+				n.host.largeWriters.move(shards[i%3:])
 				moves.Add(1)
 			}
 		})

@@ -93,8 +93,9 @@ func replace[T any](to, v reflect.Value) {
 }
 
 // UseSpareWorkers moves the given Raft groups to the spare step workers, and all other groups back
-// to their regular workers. Calls must not overlap. ctx may end only when the node host is about to
-// close, because groups can then be left without a worker.
+// to their regular workers. Calls must not overlap with each other or with the stop of a replica.
+// ctx may end only when the node host is about to close, because groups can then be left without a
+// worker.
 func (e *Engine) UseSpareWorkers(ctx context.Context, shards []uint64) {
 	if ctx.Err() != nil {
 		return // an earlier call may have left groups parked
