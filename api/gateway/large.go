@@ -2,7 +2,11 @@ package gateway
 
 import (
 	"bytes"
+	"crypto/rand"
+	"encoding/base64"
 	"io"
+	"regexp"
+	"slices"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -42,10 +46,40 @@ func (j largeJSON) NewDecoder(r io.Reader) runtime.Decoder {
 		if _, err := text.ReadFrom(r); err != nil {
 			return err
 		}
+		if put, ok := v.(*pb.PutRequest); ok && j.unmarshalPut(text.Bytes(), put) {
+			return nil
+		}
 		if m, ok := v.(proto.Message); ok && j.UnmarshalOptions.Unmarshal(text.Bytes(), m) == nil {
 			return nil
 		}
 		// The standard decoder ignores text after the value, and has its own error messages.
 		return j.JSONPb.NewDecoder(&text).Decode(v)
 	})
+}
+
+// valueStart matches the JSON text before the value of a put.
+var valueStart = regexp.MustCompile(`"value":\s*"`)
+
+// unmarshalPut decodes the value of a put directly, because protojson would scan and copy it
+// several times. It leaves the rest of the text to protojson, with a random marker as the value. If
+// the marker arrives in the field Value, the right text was decoded. unmarshalPut returns false for
+// any unusual input, which the caller must then decode as a whole.
+func (j largeJSON) unmarshalPut(text []byte, put *pb.PutRequest) bool {
+	at := valueStart.FindIndex(text[:min(len(text), 4<<10)])
+	if at == nil {
+		return false
+	}
+	encoded, after, _ := bytes.Cut(text[at[1]:], []byte(`"`))
+	value, err := base64.StdEncoding.AppendDecode(nil, encoded)
+	// The lengths differ if the decoder has skipped line breaks, which JSON does not allow.
+	if err != nil || base64.StdEncoding.EncodedLen(len(value)) != len(encoded) {
+		return false
+	}
+	marker := []byte(rand.Text())
+	rest := slices.Concat(text[:at[1]], base64.StdEncoding.AppendEncode(nil, marker), []byte(`"`), after)
+	if j.UnmarshalOptions.Unmarshal(rest, put) != nil || !bytes.Equal(put.Value, marker) {
+		return false
+	}
+	put.Value = value
+	return true
 }

@@ -29,6 +29,13 @@ func TestLargeMessagesAreConvertedLikeSmallOnes(t *testing.T) {
 		"cut off":         put[:len(put)-1],
 		"byte order mark": "\ufeff" + put,
 		"bad base64":      strings.Replace(put, "aw==", "?", 1),
+		"nested value":    `{"other":{"value":"` + value + `"},"value":"dg=="}`,
+		"value twice":     `{"value":"` + value + `","value":"dg=="}`,
+		"line break":      `{"value":"` + value[:8] + "\r\n\r\n" + value[8:] + `"}`,
+		"escape":          `{"value": "\u0041AAA` + value + `"}`,
+		"URL alphabet":    `{"value":"-_-_` + value + `"}`,
+		"no padding":      `{"value":"` + strings.TrimRight(value, "=") + `"}`,
+		"open string":     `{"value":"` + value,
 		"only spaces":     strings.Repeat(" ", largeMessage),
 	} {
 		t.Run(name, func(t *testing.T) {
