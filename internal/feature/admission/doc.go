@@ -19,7 +19,7 @@
 //
 //  1. A request waits only for an operator's limit, or for memory or turns that other requests
 //     hold, or while a neighbor is protected (see below). Large writes get fewer turns for a while
-//     after any small request was slow, but still enough to use all CPUs.
+//     after a neighbor was delayed, but still enough to use all CPUs.
 //  2. A request waits for request memory, then for response memory, then for a turn. It gives up
 //     its turn before it waits for anything else. It never waits for a kind of memory of which it
 //     already holds some. So requests cannot deadlock.

@@ -37,8 +37,8 @@ type neighbor struct {
 	// concurrency slot.
 	inFlight atomic.Int64
 	// fastest holds the tenant's lowest recent latency for small reads (index 0) and small writes
-	// (index 1). It estimates the latency on an idle host.
-	fastest [2]atomic.Int64
+	// (index 1). It estimates the latency on an idle host. lowest holds the lowest latencies ever.
+	fastest, lowest [2]atomic.Int64
 	// Until the time slowUntil, busy tenants are throttled in favor of this tenant's small
 	// requests. It is set to protectFor after the end of each slow small request. lastEnd is the
 	// time at which this tenant's last small request ended.
@@ -130,9 +130,9 @@ func (f *flight) end(write, succeeded bool) {
 	if !f.small.Load() {
 		return
 	}
-	now, fastest := t.host.now(), &t.fastest[0]
+	now, fastest, lowest := t.host.now(), &t.fastest[0], &t.lowest[0]
 	if write {
-		fastest = &t.fastest[1]
+		fastest, lowest = &t.fastest[1], &t.lowest[1]
 	}
 	if succeeded && f.timed {
 		// Update the estimate of the lowest latency. The load and the store are not atomic
@@ -141,7 +141,13 @@ func (f *flight) end(write, succeeded bool) {
 		fastest.Store(min(took, usual+(took-usual)/fastestDecay))
 		if took > 2*usual+int64(slowMargin) {
 			t.slowUntil.Store(int64(now + protectFor))
-			t.host.slowUntil.Store(int64(now + protectFor))
+		}
+		// The estimate starts at zero, so on a slow disk or link it takes the first requests for
+		// slow ones. Lowering the limit for large writes needs better evidence.
+		if least := lowest.Load(); least == 0 || took < least {
+			lowest.Store(took)
+		} else if took > 2*least+int64(slowMargin) {
+			t.host.delayed.Store(t)
 		}
 	}
 	t.lastEnd.Store(int64(now))

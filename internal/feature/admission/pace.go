@@ -12,6 +12,10 @@ const (
 	// slow as the narrow limit would at their current latency, and never exceed maxPause.
 	maxSlowdown = 4
 	maxPause    = 200 * time.Millisecond
+	// While a tenant's writes are paced, so are its JSON reads, with pauses of at most
+	// maxJSONPause. They would otherwise use the CPU time that the writes give up, and they cannot
+	// yield it.
+	maxJSONPause = time.Second
 )
 
 // writePace spaces out the large writes of a throttled tenant. A concurrency limit is not enough
@@ -19,25 +23,27 @@ const (
 // returned. The pace is relative to the throughput that the tenant has reached without throttling,
 // so it suits any hardware. Until that throughput is known, there are no pauses.
 type writePace struct {
-	// The tenant has written the given bytes in the time spent. last is the time of the last
-	// update.
-	bytes       int64
-	spent, last time.Duration
+	// In the time spent, the tenant has written the given bytes and made jsonReads JSON reads. last
+	// is the time of the last update.
+	bytes, jsonReads int64
+	spent, last      time.Duration
 	// latency is how long the most recent write held its turn.
 	latency time.Duration
-	// next is the earliest time for the tenant's next write while it is throttled.
-	next time.Duration
+	// next and nextJSON are the earliest times for the tenant's next write and JSON read while it
+	// is throttled.
+	next, nextJSON time.Duration
 }
 
 // measureLocked must be called before the tenant's large writes in flight change. finished is the
-// size of the write that ends now, if any. Only periods of heavy, unthrottled writing count.
-func (t *Tenant) measureLocked(now time.Duration, finished int64) {
+// size of the write that ends now, if any, and jsonReads is 1 if a JSON read begins. Only periods of
+// heavy, unthrottled writing count.
+func (t *Tenant) measureLocked(now time.Duration, finished, jsonReads int64) {
 	p, h := &t.pace, t.host
 	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() && now-p.last < minSample {
-		p.bytes, p.spent = p.bytes+finished, p.spent+now-p.last
+		p.bytes, p.jsonReads, p.spent = p.bytes+finished, p.jsonReads+jsonReads, p.spent+now-p.last
 	}
 	if p.last = now; p.spent > maxSample {
-		p.bytes, p.spent = p.bytes/2, p.spent/2
+		p.bytes, p.jsonReads, p.spent = p.bytes/2, p.jsonReads/2, p.spent/2
 	}
 }
 
@@ -48,5 +54,19 @@ func (p *writePace) delay(now time.Duration, size, narrow int64) {
 		pause := time.Duration(float64(p.spent) * float64(size) / float64(p.bytes) / throttledShare)
 		pause = min(pause, maxSlowdown*p.latency*time.Duration(size)/time.Duration(max(size, narrow)), maxPause)
 		p.next = max(p.next, now-pollInterval) + pause // a late poll does not delay later writes
+	}
+}
+
+// pausedLocked reports whether the pace delays a throttled tenant's next turn at stage s. JSON
+// reads are paced only while writes are.
+func (t *Tenant) pausedLocked(s Stage, now time.Duration) bool {
+	p := &t.pace
+	return (s == LargeWrite && now < p.next) || (s == JSONRead && now < min(p.nextJSON, p.next+maxPause))
+}
+
+// delayJSON schedules the JSON read that follows a throttled one.
+func (p *writePace) delayJSON(now time.Duration) {
+	if p.spent >= minSample && p.jsonReads > 0 {
+		p.nextJSON = now + min(time.Duration(float64(p.spent)/float64(p.jsonReads)/throttledShare), maxJSONPause)
 	}
 }

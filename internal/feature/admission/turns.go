@@ -39,8 +39,8 @@ type Host struct {
 	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
 	// be throttled in favor of other tenants. It can be read without the lock.
 	protecting atomic.Bool
-	// slowUntil is the latest neighbor.slowUntil of any tenant.
-	slowUntil atomic.Int64
+	// delayed is the last tenant that had a small request much slower than its earlier ones.
+	delayed atomic.Pointer[Tenant]
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
 	mu     sync.Mutex
@@ -203,7 +203,7 @@ func (turn *Turn) Release() {
 	case turn.granted:
 		if turn.stage == LargeWrite {
 			now := t.host.now()
-			t.measureLocked(now, turn.cost)
+			t.measureLocked(now, turn.cost, 0)
 			t.pace.latency = now - (turn.expires - turnExpiry)
 		}
 		t.cost[turn.stage] -= turn.cost
@@ -249,8 +249,12 @@ func (h *Host) grantLocked(s Stage) {
 			process.WantSpareProcs()
 		}
 		if s == LargeWrite {
-			if t.measureLocked(now, 0); throttled(t) {
+			if t.measureLocked(now, 0, 0); throttled(t) {
 				t.pace.delay(now, turn.cost, q.narrow)
+			}
+		} else if s == JSONRead {
+			if t.measureLocked(now, 0, 1); throttled(t) {
+				t.pace.delayJSON(now)
 			}
 		}
 		turn.granted, turn.expires, turn.place = true, now+q.expiry, q.running.PushBack(turn)
@@ -273,13 +277,13 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 	for i, t := range q.rotation {
 		limit := q.wide
 		if throttled(t) {
-			if s == LargeWrite && now < t.pace.next {
+			if t.pausedLocked(s, now) {
 				continue
 			}
 			limit = q.narrow
-		} else if s == LargeWrite && int64(now) < t.host.slowUntil.Load() {
-			// Small requests were slow recently, and the next ones would have to compete with
-			// all admitted writes. Admit only enough to keep the CPUs busy.
+		} else if d := t.host.delayed.Load(); s == LargeWrite && d != nil && d != t && int64(now) < d.slowUntil.Load() {
+			// A neighbor was delayed recently, and its next request would have to compete with all
+			// admitted writes. Admit only enough to keep the CPUs busy.
 			limit = 2 * t.host.cpus * narrowBytes
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))

@@ -501,24 +501,67 @@ func TestFirstThrottledWriteIsFollowedByAWholePause(t *testing.T) {
 	require.Greater(t, p.next-now, 80*time.Millisecond, "50 ms per write, at 0.55 times the normal rate")
 }
 
-func TestFewerLargeWritesAreAdmittedAfterASlowSmallRequest(t *testing.T) {
+func TestFewerLargeWritesAreAdmittedOnlyAfterANeighborWasDelayed(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		m.Host = NewHost(2)
+		writer, neighbor := m.tenant(), m.tenant()
 		admitted := func() (n int) {
-			for tenant := m.Tenant(); ; n++ {
-				turn, granted := tenant.enqueue(LargeWrite, narrowBytes)
+			for ; ; n++ {
+				turn, granted := writer.Tenant.enqueue(LargeWrite, narrowBytes)
 				defer turn.Release()
 				if !granted {
 					return n
 				}
 			}
 		}
-		require.Equal(t, 8, admitted())
-		_, err := execute(m.ctx, m.tenant(), put, 10, room.Size{}, func() { pause.For(m.ctx, time.Second) })
-		require.NoError(t, err)
-		require.False(t, m.Protecting(), "no small request is in flight")
+		send := func(c *Control, latencies ...time.Duration) {
+			for _, latency := range latencies {
+				_, err := execute(m.ctx, c, put, 10, room.Size{}, func() { pause.For(m.ctx, latency) })
+				require.NoError(t, err)
+				pause.For(m.ctx, time.Second)
+			}
+		}
+		const usual = 30 * time.Millisecond
+		send(neighbor, usual, usual, usual)
+		require.Equal(t, 8, admitted(), "a slow disk or link is no delay")
+		send(writer, usual, 10*usual)
+		require.Equal(t, 8, admitted(), "the writer has delayed only itself")
+		send(neighbor, 10*usual)
 		require.Equal(t, 4, admitted())
 		pause.For(m.ctx, protectFor)
 		require.Equal(t, 8, admitted())
+	})
+}
+
+func TestJSONReadsArePacedOnlyTogetherWithWrites(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		c := m.tenant()
+		var lists atomic.Int64
+		var stopWrites atomic.Bool
+		for range 32 {
+			m.clients.Go(func() {
+				for !stopWrites.Load() && loads["large puts"](m, c) == nil && m.ctx.Err() == nil {
+					continue
+				}
+			})
+		}
+		m.clients.Go(func() {
+			for pause.For(m.ctx, 100*time.Millisecond) {
+				turn, _ := c.Tenant.Await(m.ctx, JSONRead, 1)
+				turn.Release()
+				lists.Add(1)
+			}
+		})
+		rate := func() float64 {
+			lists.Store(0)
+			pause.For(m.ctx, 5*time.Second)
+			return float64(lists.Load()) / 5
+		}
+		require.InDelta(t, 10, rate(), 0.5)
+		m.protect()
+		require.InDelta(t, 5.5, rate(), 0.5)
+		stopWrites.Store(true)
+		pause.For(m.ctx, time.Second)
+		require.InDelta(t, 10, rate(), 0.5)
 	})
 }
