@@ -2,13 +2,21 @@ package gateway
 
 import (
 	"encoding/base64"
+	"slices"
 	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/internal/process"
 )
 
-// keyOverhead is an upper bound on the JSON text of a key and value, apart from their contents.
-const keyOverhead = 200
+const (
+	// keyOverhead is an upper bound on the JSON text of a key and value, apart from their contents.
+	keyOverhead = 200
+	// yieldBytes is about how much is encoded before other tenants' requests may run. It is a
+	// multiple of 3, so that base64 adds no padding between the chunks of a value.
+	yieldBytes = 96 << 10
+)
 
 // marshalRange returns the same JSON as protojson with the gateway's options, for a response that
 // has at least one key. It is several times as fast, because it does not copy the base64 text or
@@ -54,7 +62,15 @@ func appendBytes(b []byte, name string, v []byte) []byte {
 	if len(v) == 0 {
 		return b
 	}
-	return append(base64.StdEncoding.AppendEncode(append(appendName(b, name), '"'), v), '"')
+	b = append(appendName(b, name), '"')
+	for chunk := range slices.Chunk(v, yieldBytes) {
+		before := len(b)
+		b = base64.StdEncoding.AppendEncode(b, chunk)
+		if len(b)/yieldBytes > before/yieldBytes && process.HasSpareProcs() { // tenants are competing
+			process.Yield()
+		}
+	}
+	return append(b, '"')
 }
 
 func appendInt(b []byte, name string, v int64) []byte {

@@ -54,7 +54,7 @@ func TestLargeRangesAreEncodedLikeSmallOnes(t *testing.T) {
 	for range 200 {
 		resp := &pb.RangeResponse{}
 		setSomeFields(t, r, resp.ProtoReflect())
-		resp.Kvs = append(resp.Kvs, &mvccpb.KeyValue{Value: make([]byte, largeMessage)})
+		resp.Kvs = append(resp.Kvs, &mvccpb.KeyValue{Value: bytes.Repeat([]byte("value"), largeMessage+r.IntN(3))})
 		require.Equal(t, compact(standard, resp), compact(largeJSON{standard}, resp))
 	}
 }

@@ -35,8 +35,8 @@ type writePace struct {
 }
 
 // measureLocked must be called before the tenant's large writes in flight change. finished is the
-// size of the write that ends now, if any, and jsonReads is 1 if a JSON read begins. Only periods of
-// heavy, unthrottled writing count.
+// size of the write that ends now, if any, and jsonReads is 1 if a JSON read begins. Only periods
+// of heavy, unthrottled writing count.
 func (t *Tenant) measureLocked(now time.Duration, finished, jsonReads int64) {
 	p, h := &t.pace, t.host
 	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() && now-p.last < minSample {

@@ -49,7 +49,7 @@ const (
 	LargeWrite
 	LargeRead
 	// JSONRead replaces LargeRead for the JSON gateway. Its turn includes encoding the response,
-	// which takes long and cannot yield the CPU.
+	// which takes long and, except for ranges, cannot yield the CPU.
 	JSONRead
 	// ForwardedRead and ForwardedWrite limit concurrency on a shard's owner, for forwarded requests
 	// that read a lot of data. They have separate queues from LargeRead and LargeWrite, because the

@@ -93,7 +93,7 @@ func NewHost(cpus int) *Host {
 	}
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes), expiry: turnExpiry, perTenant: true}
 	h.queues[StreamMessage] = queue{narrow: 2 * all * narrowBytes, expiry: streamExpiry}
-	h.queues[StreamRead] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry}
+	h.queues[StreamRead] = queue{narrow: h.queues[ForwardedRead].narrow, wide: 2 * all, expiry: turnExpiry}
 	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
 	for _, s := range []Stage{Snapshot, AdminSnapshot} {
 		h.queues[s] = queue{narrow: 1, wide: 1, perTenant: true} // these turns never count for the host
