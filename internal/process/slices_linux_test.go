@@ -12,7 +12,7 @@ import (
 func TestAllThreadsGetShortTimeSlicesAndKeepTheirPriority(t *testing.T) {
 	t.Setenv("INVOCATION_ID", "")
 	before, err := unix.SchedGetAttr(0, 0)
-	if err != nil || before.Policy != unix.SCHED_NORMAL || before.Runtime <= uint64(shortSlice) {
+	if err != nil || before.Policy != unix.SCHED_NORMAL || before.Runtime <= shortSlice {
 		t.Skip("this process cannot shorten its time slices")
 	}
 	requireSlices := func(want uint64) {
@@ -26,11 +26,13 @@ func TestAllThreadsGetShortTimeSlicesAndKeepTheirPriority(t *testing.T) {
 			require.Equal(t, before.Nice, attr.Nice)
 		}
 	}
-	shortenTimeSlices()
+	UseShortSlices(true)
 	requireSlices(before.Runtime) // as in a program that embeds kvd
 
 	AllowSpareProcs()
 	defer spare.allowed.Store(false)
-	shortenTimeSlices()
-	requireSlices(uint64(shortSlice))
+	UseShortSlices(true)
+	requireSlices(shortSlice)
+	UseShortSlices(false)
+	requireSlices(before.Runtime)
 }

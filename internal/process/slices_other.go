@@ -2,5 +2,5 @@
 
 package process
 
-// ShortenTimeSlices does nothing, because only Linux lets a process choose its time slices.
-func ShortenTimeSlices() {}
+// UseShortSlices does nothing, because only Linux lets a process choose its time slices.
+func UseShortSlices(bool) {}

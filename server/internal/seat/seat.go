@@ -12,7 +12,6 @@ import (
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
@@ -51,7 +50,6 @@ type seat struct {
 
 // Open implements tenants.Runtime.Open.
 func (f *Factory) Open(place tenants.Place) (tenants.Seat, error) {
-	process.ShortenTimeSlices() // tenants compete for the CPUs
 	s, err := f.open(place)
 	if err != nil {
 		return nil, markPermanent(err)
