@@ -22,7 +22,8 @@ const (
 	// largeWriteBytes is the size from which the entries of one step count as a large write.
 	largeWriteBytes = 256 << 10
 	// largeWriterTicks is how many Raft ticks a group stays on a spare worker after a large write.
-	largeWriterTicks = 50
+	// It is short (2 s by default), because small writes need more syncs in the meantime.
+	largeWriterTicks = 10
 	// moveInterval is the shortest time between moves. Each move makes all of Dragonboat's workers
 	// list all replicas.
 	moveInterval = 250 * time.Millisecond
