@@ -13,8 +13,7 @@ const (
 	maxSlowdown = 4
 	maxPause    = 200 * time.Millisecond
 	// While a tenant's writes are paced, so are its JSON reads, with pauses of at most
-	// maxJSONPause. They would otherwise use the CPU time that the writes give up, and they cannot
-	// yield it.
+	// maxJSONPause. They would otherwise use the CPU time that the writes give up.
 	maxJSONPause = time.Second
 )
 
