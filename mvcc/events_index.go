@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"sort"
 
@@ -14,15 +15,12 @@ const (
 	// minWindow and maxWindow bound the number of revision index entries that are read at a time (a
 	// [window]).
 	minWindow, maxWindow = 64, 4096
-	// typicalEvent is the assumed size of an event in bytes. It converts the caller's byte limit
-	// into a number of index entries to read at a time.
-	typicalEvent = 256
 	// defaultBulkEvents is the minimum number of puts, among the index entries read at a time, for
 	// which Events tries to fetch the values with one scan instead of point lookups.
 	defaultBulkEvents = 1024
 	// These constants limit readWindow, which fetches the values of many events with one scan. The
 	// scan gives up after it has visited bulkWaste rows for each event that it needs, or after it
-	// has collected bulkBytes of values.
+	// has collected bulkBytes of values, or the caller's byte limit if that is lower.
 	bulkWaste = 4
 	bulkBytes = 8 << 20
 )
@@ -51,17 +49,13 @@ func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, t
 	if err != nil {
 		return err
 	}
-	size := maxWindow
-	if d.maxBytes > 0 {
-		size = min(max(d.maxBytes/typicalEvent, minWindow), maxWindow)
-	}
 	var w window
 	for valid := it.First(); err == nil && !d.ended; {
-		if valid, err = sn.fillWindow(ctx, it, valid, span, size, &w); err != nil || len(w.entries) == 0 {
+		if valid, err = sn.fillWindow(ctx, it, valid, span, d.windowSize(), &w); err != nil || len(w.entries) == 0 {
 			break
 		}
 		if w.puts() >= sn.store.engine.bulkEvents {
-			if err = sn.readWindow(ctx, &w); err != nil {
+			if err = sn.readWindow(ctx, &w, min(cmp.Or(d.maxBytes, bulkBytes), bulkBytes)); err != nil {
 				break
 			}
 		}
@@ -73,6 +67,19 @@ func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, t
 	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
+}
+
+// windowSize returns how many index entries to read next. Whatever is read beyond the byte limit is
+// wasted, so the first window is small, and later ones depend on the size of the events so far.
+func (d *delivery) windowSize() int {
+	switch {
+	case d.maxBytes <= 0:
+		return maxWindow
+	case d.bytes == 0:
+		return minWindow
+	}
+	fitting := (d.maxBytes - d.bytes) / max(d.bytes/d.slab.given, 1)
+	return min(max(fitting, 0), maxWindow-minWindow) + minWindow
 }
 
 // fillWindow replaces the contents of w with the next revision index entries whose keys are in
@@ -132,9 +139,9 @@ func (w *window) find(rev, sub int64) *entry {
 }
 
 // readWindow fetches the versions that the index entries in w refer to, with one scan in key order.
-// If it meets too many unrelated rows or too many bytes, it stops and leaves the rest to point
-// lookups.
-func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
+// If it meets too many unrelated rows or has collected maxBytes, it stops and leaves the rest to
+// point lookups.
+func (sn *Snapshot) readWindow(ctx context.Context, w *window, maxBytes int) error {
 	lo, hi := w.entries[0].key, w.entries[0].key
 	for i := range w.entries {
 		if k := w.entries[i].key; bytes.Compare(k, lo) < 0 {
@@ -151,7 +158,7 @@ func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 		return err
 	}
 	left, gathered := bulkWaste*len(w.entries), 0
-	for valid := it.First(); valid && left > 0 && gathered < bulkBytes; left-- {
+	for valid := it.First(); valid && left > 0 && gathered < maxBytes; left-- {
 		if left%checkEvery == 0 {
 			if err = sn.proceed(ctx); err != nil {
 				break
