@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -51,15 +52,17 @@ func TestBlockedSpareWorkerDoesNotDelayOtherClusters(t *testing.T) {
 
 func TestReplicaDoesNotStopDuringAMove(t *testing.T) {
 	c, h := hostWithThreeClusters(t)
-	r, stopped := h.replica(busyShard), make(chan error, 1)
+	r := h.replica(busyShard)
 	require.NoError(t, h.awaitWorkers(c.ctx(), r))
 	func() {
 		h.largeWriters.moving.Lock()
 		defer h.largeWriters.moving.Unlock()
-		go func() { stopped <- r.stop() }()
-		never(t, "the replica stops", 100*time.Millisecond, func() bool { return len(stopped) > 0 })
+		ctx, cancel := context.WithTimeout(c.ctx(), 100*time.Millisecond)
+		defer cancel()
+		require.ErrorIs(t, h.StopReplica(ctx, busyShard, r.id), context.DeadlineExceeded)
+		require.True(t, h.Running(busyShard))
 	}()
-	require.NoError(t, <-stopped)
+	require.NoError(t, h.StopReplica(c.ctx(), busyShard, r.id))
 }
 
 // The race detector would notice if two workers ran a group at the same time.

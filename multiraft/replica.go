@@ -242,15 +242,25 @@ func (h *Host) StopReplica(ctx context.Context, shard, replica uint64) error {
 	if err := h.awaitWorkers(ctx, r); err != nil {
 		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
 	}
-	if err := r.stop(); err != nil {
-		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
-	}
+	// The request waits for a move between step workers, which a stalled disk can delay. It
+	// completes in the background if ctx ends first.
+	requested := make(chan error, 1)
+	go func() { requested <- r.stop() }()
+	var err error
 	select {
-	case <-r.closed:
-		return nil
+	case err = <-requested:
 	case <-ctx.Done():
-		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, ctx.Err())
+		err = ctx.Err()
 	}
+	if err == nil {
+		select {
+		case <-r.closed:
+			return nil
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
+	return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
 }
 
 // requestStop asks Dragonboat to stop the replica, and does not wait.
