@@ -41,6 +41,9 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 		defer turn.Release()
 	}
 	bill := b.admit.Traffic(0)
+	if len(bill) == 0 {
+		return handler(ctx, req)
+	}
 	if policy.Cost == feature.Metered {
 		if err := b.admit.AwaitTraffic(ctx, messageSize(req)); err != nil {
 			return nil, err

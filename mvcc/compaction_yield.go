@@ -33,11 +33,11 @@ func (d *dbSlots) Started() { d.resumed.Store(monotime.Now()) }
 // MeasureCPU implements pebble.CompactionGrantHandle. Pebble calls it after every 128 keys of a
 // compaction, without holding a lock.
 func (d *dbSlots) MeasureCPU(kind pebble.CompactionGoroutineKind) {
-	if kind != pebble.CompactionGoroutinePrimary || d.contended == nil || !d.contended() {
+	if kind != pebble.CompactionGoroutinePrimary || d.contended == nil {
 		return
 	}
-	worked := time.Duration(monotime.Now() - d.resumed.Load())
-	if worked >= yieldStep && d.mayYield() {
+	worked := monotime.Since(d.resumed.Load())
+	if worked >= yieldStep && d.contended() && d.mayYield() {
 		time.Sleep(min(yieldFactor*worked, maxYield))
 		d.resumed.Store(monotime.Now())
 	}

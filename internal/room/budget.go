@@ -1,7 +1,6 @@
 package room
 
 import (
-	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,7 +44,9 @@ type pool struct {
 
 // NewPools sizes the pools for a heap limit. Zero means the limit of this process.
 func NewPools(heap int64) *Pools {
-	heap = cmp.Or(heap, heapLimit())
+	if heap <= 0 {
+		heap = heapLimit()
+	}
 	return &Pools{
 		requests: New(heap / requestsOfHeap),
 		sessions: pool{bytes: heap / sessionsOfHeap, ofFree: sessionsOfFree},
