@@ -204,8 +204,7 @@ func BenchmarkLargeValues(b *testing.B) {
 	const keys = 1000
 	for _, size := range []int{1 << 10, 4 << 10, 12 << 10} {
 		s := benchStore(b, 64)
-		value := make([]byte, size)
-		_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+		value := []byte(noise(testRand(1), size))
 		rev := s.LastRevision()
 		put := func() {
 			rev++

@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -110,8 +109,7 @@ func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 func TestManyReadsStartAPostponedPebbleCompaction(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	layers := func() int32 { return s.current.Load().db.Metrics().Levels[0].Sublevels }
-	much := make([]byte, 3*layerBytes/2)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(much)
+	much := []byte(noise(testRand(1), 3*layerBytes/2))
 	for i := range minLayers {
 		version := int64(i + 1)
 		effects := []*Effect{put("a", "v", version)}

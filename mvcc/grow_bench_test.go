@@ -15,8 +15,7 @@ import (
 // member, each gets a smaller share of the Raft log, so its store is flushed earlier. With
 // -benchtime 35000x, the store reaches the size at which it would be split.
 func BenchmarkGrow(b *testing.B) {
-	value := make([]byte, 15_000)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	value := []byte(noise(testRand(1), 15_000))
 	for _, flushKiB := range []int{384, 1024, 3584} {
 		b.Run(fmt.Sprintf("flush=%dKiB", flushKiB), func(b *testing.B) {
 			e, err := NewEngine(EngineOptions{NoBackground: true})

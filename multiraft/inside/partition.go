@@ -51,6 +51,9 @@ func (p *partition) GetPartitionID(shard uint64) uint64 {
 	return shard % p.regular
 }
 
+// spareFor returns the spare worker that a Raft group moves to.
+func (p *partition) spareFor(shard uint64) uint64 { return p.regular + shard%p.regular }
+
 // ReserveSpareWorkers makes the second half of the step workers run only the groups that are passed
 // to UseSpareWorkers. The number of step workers must be even. Call it before any replica starts.
 func (e *Engine) ReserveSpareWorkers() (err error) {
@@ -103,7 +106,7 @@ func (e *Engine) UseSpareWorkers(ctx context.Context, shards []uint64) {
 	p := &e.partition
 	before, after := *p.moved.Load(), map[uint64]uint64{}
 	for _, shard := range shards {
-		after[shard] = p.regular + shard%p.regular
+		after[shard] = p.spareFor(shard)
 	}
 	// from holds the current worker of each group that moves.
 	from, parked := map[uint64]uint64{}, maps.Clone(after)
@@ -173,6 +176,5 @@ func has(list reflect.Value, shard uint64) bool {
 
 // OnSpareWorker reports whether a group is assigned to a spare step worker.
 func (e *Engine) OnSpareWorker(shard uint64) bool {
-	p := &e.partition
-	return p.GetPartitionID(shard) == p.regular+shard%p.regular
+	return e.partition.GetPartitionID(shard) == e.partition.spareFor(shard)
 }

@@ -40,9 +40,11 @@ type neighbor struct {
 	// (index 1). It estimates the latency on an idle host. lowest holds the lowest latencies ever.
 	fastest, lowest [2]atomic.Int64
 	// Until the time slowUntil, busy tenants are throttled in favor of this tenant's small
-	// requests. It is set to protectFor after the end of each slow small request. lastEnd is the
-	// time at which this tenant's last small request ended.
-	slowUntil, lastEnd atomic.Int64
+	// requests. It is set to protectFor after the end of each slow small request. It is a pointer,
+	// so that Host.delayed does not keep a deleted tenant in memory.
+	slowUntil *atomic.Int64
+	// lastEnd is the time at which this tenant's last small request ended.
+	lastEnd atomic.Int64
 
 	// guarded counts this tenant's running requests in whose favor busy tenants are throttled.
 	// After those requests have ended, the throttling continues until the time bridgedUntil.
@@ -139,15 +141,15 @@ func (f *flight) end(write, succeeded bool) {
 		// together, so concurrent requests may lose an update. That does no harm to an estimate.
 		took, usual := int64(now-f.began), fastest.Load()
 		fastest.Store(min(took, usual+(took-usual)/fastestDecay))
-		if took > 2*usual+int64(slowMargin) {
+		if slow(took, usual) {
 			t.slowUntil.Store(int64(now + protectFor))
 		}
 		// The estimate starts at zero, so on a slow disk or link it takes the first requests for
 		// slow ones. Lowering the limit for large writes needs better evidence.
 		if least := lowest.Load(); least == 0 || took < least {
 			lowest.Store(took)
-		} else if took > 2*least+int64(slowMargin) {
-			t.host.delayed.Store(t)
+		} else if slow(took, least) {
+			t.host.delayed.Store(t.slowUntil)
 		}
 	}
 	t.lastEnd.Store(int64(now))
@@ -156,6 +158,8 @@ func (f *flight) end(write, succeeded bool) {
 	}
 	f.unguard(now)
 }
+
+func slow(took, usual int64) bool { return took > 2*usual+int64(slowMargin) }
 
 func (f *flight) unguard(bridgedUntil time.Duration) {
 	if t := f.tenant; f.guarded.Load() && f.guarded.Swap(false) {

@@ -35,12 +35,12 @@ const (
 // goroutine, and runs a timer only while requests are waiting.
 type Host struct {
 	origin time.Time
-	cpus   int64
 	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
 	// be throttled in favor of other tenants. It can be read without the lock.
 	protecting atomic.Bool
-	// delayed is the last tenant that had a small request much slower than its earlier ones.
-	delayed atomic.Pointer[Tenant]
+	// delayed is the field slowUntil of the last tenant that had a small request much slower than
+	// its earlier ones.
+	delayed atomic.Pointer[atomic.Int64]
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
 	mu     sync.Mutex
@@ -59,7 +59,10 @@ type queue struct {
 	// the lower limit that applies while tenants are throttled in favor of another tenant's small
 	// requests.
 	narrow, wide int64
-	expiry       time.Duration
+	// reduced, if not 0, replaces wide while a neighbor was delayed recently. That neighbor's next
+	// request would have to compete with all admitted ones.
+	reduced int64
+	expiry  time.Duration
 	// perTenant makes the limit apply to each tenant separately, as well as to the whole host. A
 	// long-running request stops counting toward the host's total, but still counts toward its
 	// tenant's total.
@@ -78,7 +81,7 @@ func NewHost(cpus int) *Host {
 	if cpus == 0 {
 		cpus = process.CPUs()
 	}
-	h, all := &Host{origin: time.Now(), cpus: int64(cpus)}, int64(cpus)
+	h, all := &Host{origin: time.Now()}, int64(cpus)
 	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
 	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
 	// CPUs free.
@@ -91,7 +94,8 @@ func NewHost(cpus int) *Host {
 		// LargeRead gets one more slot, because its requests may wait for a peer.
 		h.queues[ForwardedRead].narrow, h.queues[LargeRead].narrow = all-all/4, all-all/4+1
 	}
-	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes), expiry: turnExpiry, perTenant: true}
+	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes),
+		reduced: 2 * all * narrowBytes, expiry: turnExpiry, perTenant: true}
 	h.queues[StreamMessage] = queue{narrow: 2 * all * narrowBytes, expiry: streamExpiry}
 	h.queues[StreamRead] = queue{narrow: h.queues[ForwardedRead].narrow, wide: 2 * all, expiry: turnExpiry}
 	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
@@ -127,7 +131,9 @@ type Tenant struct {
 }
 
 // Tenant returns the admission state for a new tenant on this host.
-func (h *Host) Tenant() *Tenant { return &Tenant{host: h} }
+func (h *Host) Tenant() *Tenant {
+	return &Tenant{host: h, neighbor: neighbor{slowUntil: new(atomic.Int64)}}
+}
 
 // Turn is a concurrency slot: the permission for one request to run at a stage that limits
 // concurrency. A nil Turn means that the request needed no slot.
@@ -281,10 +287,8 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 				continue
 			}
 			limit = q.narrow
-		} else if d := t.host.delayed.Load(); s == LargeWrite && d != nil && d != t && int64(now) < d.slowUntil.Load() {
-			// A neighbor was delayed recently, and its next request would have to compete with all
-			// admitted writes. Admit only enough to keep the CPUs busy.
-			limit = 2 * t.host.cpus * narrowBytes
+		} else if d := t.host.delayed.Load(); q.reduced > 0 && d != nil && d != t.slowUntil && int64(now) < d.Load() {
+			limit = q.reduced
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
 		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {
