@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/gateway"
 )
 
@@ -25,6 +26,14 @@ type ownGateway struct {
 	pipe *bufconn.Listener
 }
 
+// gatewayCodec is the codec of the gateway's calls. It copies keys and values less often than
+// gRPC's default codec.
+type gatewayCodec struct{ codec.Codec }
+
+// Name implements encoding.CodecV2. A name would change the content type, which the gateway passes
+// on to its clients in a header.
+func (gatewayCodec) Name() string { return "" }
+
 // newGateway returns a gateway for messages of up to maxMessage bytes.
 func newGateway(maxMessage int, options []grpc.DialOption) (*ownGateway, error) {
 	g := &ownGateway{pipe: bufconn.Listen(gatewayBuffer)}
@@ -33,7 +42,7 @@ func newGateway(maxMessage int, options []grpc.DialOption) (*ownGateway, error) 
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return g.pipe.DialContext(ctx) }),
 		grpc.WithNoProxy(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32), grpc.ForceCodecV2(gatewayCodec{})),
 	)...)
 	if err != nil {
 		return nil, fmt.Errorf("api: JSON gateway: %w", err)

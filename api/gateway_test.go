@@ -51,6 +51,7 @@ func TestGatewayJSONFormatMatchesEtcd(t *testing.T) {
 	require.Equal(t, 200, code, body)
 	require.Equal(t, squeeze(`{`+header+`}`), squeeze(body))
 	require.Equal(t, "application/json", head.Get("Content-Type"))
+	require.Equal(t, "application/grpc", head.Get("Grpc-Metadata-Content-Type"))
 	require.Equal(t, "*", head.Get("Access-Control-Allow-Origin"))
 	for _, path := range []string{"/v3/kv/range", "/v3beta/kv/range"} {
 		code, body, _ = f.post(path, `{"key":"Zm9v"}`)

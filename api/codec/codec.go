@@ -218,7 +218,7 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	case *Request:
 		m.Raw = own(data)
 		return wire.Unmarshal(m.Raw, m.Message)
-	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest:
+	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.RangeResponse:
 		return wire.Unmarshal(own(data), v.(proto.Message))
 	case proto.Message:
 		b := data.MaterializeToBuffer(buffers.Pool)

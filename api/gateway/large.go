@@ -7,6 +7,7 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +16,9 @@ import (
 
 // largeMessage is the size in bytes from which a message takes the faster paths of largeJSON.
 const largeMessage = 32 << 10
+
+// bodies is a pool of buffers for large request bodies. Decoded messages do not refer to them.
+var bodies = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // largeJSON is a marshaler with the same results as runtime.JSONPb, but it converts large messages
 // in a fraction of the time. Such a conversion occupies a CPU, and delays other clients' requests.
@@ -42,7 +46,9 @@ func (j largeJSON) NewDecoder(r io.Reader) runtime.Decoder {
 		return j.JSONPb.NewDecoder(r)
 	}
 	return runtime.DecoderFunc(func(v any) error {
-		var text bytes.Buffer
+		text := bodies.Get().(*bytes.Buffer)
+		defer bodies.Put(text)
+		text.Reset()
 		if _, err := text.ReadFrom(r); err != nil {
 			return err
 		}
@@ -53,7 +59,7 @@ func (j largeJSON) NewDecoder(r io.Reader) runtime.Decoder {
 			return nil
 		}
 		// The standard decoder ignores text after the value, and has its own error messages.
-		return j.JSONPb.NewDecoder(&text).Decode(v)
+		return j.JSONPb.NewDecoder(text).Decode(v)
 	})
 }
 
