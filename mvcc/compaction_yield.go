@@ -33,9 +33,13 @@ func (d *dbSlots) Started() { d.resumed.Store(monotime.Now()) }
 // MeasureCPU implements pebble.CompactionGrantHandle. Pebble calls it after every 128 keys of a
 // compaction, without holding a lock.
 func (d *dbSlots) MeasureCPU(kind pebble.CompactionGoroutineKind) {
-	if kind != pebble.CompactionGoroutinePrimary || d.contended == nil {
-		return
+	if kind == pebble.CompactionGoroutinePrimary && d.contended != nil {
+		d.yield()
 	}
+}
+
+// yield sleeps if the compaction has worked for long enough, and may yield now.
+func (d *dbSlots) yield() {
 	worked := monotime.Since(d.resumed.Load())
 	if worked >= yieldStep && d.contended() && d.mayYield() {
 		time.Sleep(min(yieldFactor*worked, maxYield))

@@ -80,7 +80,8 @@ type generation struct {
 	// flushed to disk.
 	writes, flushed atomic.Uint64
 	// unflushed is the number of bytes written since the last flush began.
-	unflushed atomic.Int64
+	unflushed  atomic.Int64
+	flushYield flushYield
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
@@ -102,13 +103,17 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.newestCache = newNewestCache(&s.engine.newestCacheBudget)
 	opts := s.engine.pebbleOptions(s)
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
-	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
+	opts.EventListener.FlushBegin = func(i pebble.FlushInfo) {
+		g.clearUnflushed()
+		g.flushYield.begin(i)
+	}
 	dir := fs.PathJoin(s.dir, name)
-	checked := &rewriteCheckFS{FS: storeFS{opts.FS, s, dir}, dir: dir}
+	checked := &rewriteCheckFS{FS: storeFS{yieldingFS{opts.FS, g}, s, dir}, dir: dir}
 	opts.EventListener.BlobFileRewriteBegin = checked.begin
 	g.files = inventory.New(checked, []string{dir}, tableSuffix, valuesSuffix)
 	opts.FS = g.files
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
+	g.flushYield.memtableBytes = int64(opts.MemTableSize)
 	charges := blobChargesIn(fs, dir)
 	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)
 	for i := 2; i < len(opts.TargetFileSizes); i++ { // skip index 0 (level 0) and index 1 (Pebble's base level)
