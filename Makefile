@@ -283,7 +283,7 @@ test-operator: build $(FORMER)
 
 .PHONY: promised
 promised: $(RELEASED) ## Record the interfaces of all releases. Run it after adding a line to tests/upgrade/released.txt.
-	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised -update
+	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -update
 
 .PHONY: released-data
 released-data: .tools/released/$(COMMIT)/kvd ## Save a data directory of a release for upgrade tests, e.g. COMMIT=bce0bf1 NAME=level-0 LEVEL=0.

@@ -15,14 +15,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". From the next release on, these
 // names are covered by the compatibility guarantee.
-var apiExceptions = map[string]string{
-	"mvcc.EngineOptions.Contended":                "the server configures the engine through this type",
-	"multiraft/inside.Engine.OnSpareWorker":       spareWorkers,
-	"multiraft/inside.Engine.ReserveSpareWorkers": spareWorkers,
-	"multiraft/inside.Engine.UseSpareWorkers":     spareWorkers,
-}
-
-const spareWorkers = "all code that bypasses Dragonboat's public interface is in package inside"
+var apiExceptions = map[string]string{}
 
 func TestNewExportedNamesAreOnlyInInternalPackages(t *testing.T) {
 	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {

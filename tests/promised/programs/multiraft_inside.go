@@ -5,6 +5,7 @@
 package programs
 
 import (
+	context "context"
 	inside "github.com/kvd-io/kvd/multiraft/inside"
 	dragonboat "github.com/lni/dragonboat/v4"
 	config "github.com/lni/dragonboat/v4/config"
@@ -27,13 +28,18 @@ func _[_ any]() {
 	type _ = inside.Engine
 	var _ interface{ HideStart() } = new(inside.Engine)
 	var _ interface{ MakeBreakerMonotonic(string) } = new(inside.Engine)
+	var _ interface{ OnSpareWorker(uint64) bool } = new(inside.Engine)
 	var _ interface {
 		Replica(uint64) (*inside.Replica, error)
 	} = new(inside.Engine)
+	var _ interface{ ReserveSpareWorkers() error } = new(inside.Engine)
 	var _ interface{ ShowStarts([]uint64) } = new(inside.Engine)
 	var _ interface{ Stepping(uint64) } = new(inside.Engine)
 	var _ interface {
 		Tick([]*inside.Replica, uint64)
+	} = new(inside.Engine)
+	var _ interface {
+		UseSpareWorkers(context.Context, []uint64)
 	} = new(inside.Engine)
 	var _ interface{ Wake(uint64) } = new(inside.Engine)
 	var _ interface{ WakeAll([]uint64) } = new(inside.Engine)

@@ -165,6 +165,7 @@ func _[_ any]() {
 	var _ **zap.Logger = &new(mvcc.EngineOptions).Logger
 	var _ *func(error) = &new(mvcc.EngineOptions).OnFailure
 	var _ *func(string, error) = &new(mvcc.EngineOptions).OnDamage
+	var _ *func() bool = &new(mvcc.EngineOptions).Contended
 	var _ *int = &new(mvcc.EngineOptions).OpenTables
 	var _ *vfs.FS = &new(mvcc.EngineOptions).FS
 	var _ *bool = &new(mvcc.EngineOptions).NoBackground
