@@ -40,6 +40,13 @@ func (y *flushYield) begin(i pebble.FlushInfo) {
 	y.backlog.Store(i.Input > 2 || int64(i.InputBytes) > 2*y.memtableBytes)
 }
 
+// hurry makes flushes run at full speed until the returned function is called. Call it around
+// anything that waits for a flush, including Pebble's ingestions and manual compactions.
+func (y *flushYield) hurry() (done func()) {
+	y.waiters.Add(1)
+	return func() { y.waiters.Add(-1) }
+}
+
 // yieldFlush sleeps before a step of a flush, unless that could delay the store's users.
 func (g *generation) yieldFlush() {
 	y := &g.flushYield

@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -12,8 +11,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
 // contendedStore opens a store whose engine is contended while the returned flag is set.
@@ -102,34 +99,19 @@ func TestWritingInStepsKeepsAllBytes(t *testing.T) {
 	require.True(t, bytes.Equal(want, got))
 }
 
-func TestBackgroundHashYieldsOnlyFarFromItsDeadline(t *testing.T) {
-	s, contended := contendedStore(t)
+func TestRestoreDoesNotWaitForSleepingFlushes(t *testing.T) {
+	source := openStore(t, newTestEngine(t), "source")
 	for i := range 40 {
-		putLarge(t, s, fmt.Sprint(i), 1)
+		apply(t, source, int64(i+1), put(fmt.Sprint(i), noise(testRand(uint64(i)), 300<<10), 1))
 	}
-	sn := s.NewSnapshot()
+	sn := source.NewSnapshot()
 	defer sn.Close()
-	want, err := sn.Hash(t.Context(), keyspace.Users(), 0)
-	require.NoError(t, err)
-	for _, tt := range []struct {
-		contended bool
-		timeout   time.Duration
-		yields    bool
-	}{{true, 2 * hashReserve, true}, {true, hashReserve, false}, {false, 2 * hashReserve, false}} {
-		contended.Store(tt.contended)
-		synctest.Test(t, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
-			defer cancel()
-			yield := sn.hashYield(ctx)
-			time.Sleep(time.Millisecond)
-			began := time.Now()
-			yield()
-			require.Equal(t, tt.yields, time.Since(began) > 0, "%+v", tt)
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
-		got, err := sn.HashFrom(ctx, keyspace.Users(), 0, 0)
-		cancel()
-		require.NoError(t, err)
-		require.Equal(t, want, got)
-	}
+	var stream bytes.Buffer
+	require.NoError(t, source.WriteSnapshot(sn, &stream, nil))
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := contendedStore(t)
+		began := time.Now()
+		require.NoError(t, s.ReadSnapshot(&stream, nil))
+		require.Less(t, time.Since(began), flushSleep)
+	})
 }

@@ -3,21 +3,10 @@ package mvcc
 import (
 	"context"
 	"encoding/binary"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-)
-
-const (
-	// hashReserve is the time before its deadline from which HashFrom runs at full speed.
-	hashReserve = time.Minute
-	// hashStepBytes is how much HashFrom reads before it checks whether to sleep.
-	hashStepBytes = 16 << 10
-	// hashSleepFactor is the length of a sleep, as a multiple of the preceding work.
-	hashSleepFactor = 4
 )
 
 // Hash returns a checksum of span's history up to rev, or up to the newest revision if rev is 0. It
@@ -31,49 +20,29 @@ const (
 // adjacent spans therefore add up to the hash of their union, regardless of shard boundaries, if
 // they have the same compaction revision.
 func (sn *Snapshot) Hash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error) {
-	return sn.hash(ctx, span, rev, func(int64) int64 { return sn.meta.compact }, nil)
+	return sn.HashFrom(ctx, span, sn.meta.compact, rev)
 }
 
 // HashFrom is like Hash, but treats the revision from as the compaction revision. from must not be
 // below the snapshot's actual compaction revision.
-//
-// HashFrom is meant for background checks. It slows down while EngineOptions.Contended returns
-// true, but only as long as ctx has a deadline that is more than a minute away.
 func (sn *Snapshot) HashFrom(ctx context.Context, span keyspace.Span, from, rev int64) (uint32, error) {
 	if sn.err == nil && from < sn.meta.compact {
 		return 0, &CompactedError{CompactRevision: sn.meta.compact}
 	}
-	return sn.hash(ctx, span, rev, func(int64) int64 { return from }, sn.hashYield(ctx))
-}
-
-// hashYield returns the function with which HashFrom sleeps between steps.
-func (sn *Snapshot) hashYield(ctx context.Context) func() {
-	deadline, limited := ctx.Deadline()
-	if !limited || sn.err != nil || sn.store.engine.opts.Contended == nil {
-		return nil
-	}
-	resumed := time.Now()
-	return func() {
-		if worked := time.Since(resumed); worked >= yieldStep {
-			if time.Until(deadline) > hashReserve && sn.store.engine.opts.Contended() {
-				pause.For(ctx, min(hashSleepFactor*worked, maxYield))
-			}
-			resumed = time.Now()
-		}
-	}
+	return sn.hash(ctx, span, rev, func(int64) int64 { return from })
 }
 
 // StateHash returns a checksum of the live keys of span at rev, or at the newest revision if rev is
 // 0. Unlike Hash, it does not change when history below rev is compacted. Like Hash, it can be
 // summed over adjacent spans.
 func (sn *Snapshot) StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error) {
-	return sn.hash(ctx, span, rev, func(rev int64) int64 { return rev }, nil)
+	return sn.hash(ctx, span, rev, func(rev int64) int64 { return rev })
 }
 
 // hash computes the checksum of span's history up to rev, or up to the newest revision if rev is 0.
-// The callback from is given that end revision, and returns the revision at which the hashed
-// history starts. yield, if not nil, is called after every few kilobytes.
-func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, from func(rev int64) int64, yield func()) (uint32, error) {
+// The callback is given that end revision, and returns the revision at which the hashed history
+// starts.
+func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, from func(rev int64) int64) (uint32, error) {
 	if err := sn.readable(rev); err != nil {
 		return 0, err
 	}
@@ -89,7 +58,7 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 		return 0, err
 	}
 	h := historyHash{rev: rev, compact: from(rev), digest: xxhash.New()}
-	rows, bytes := 0, 0
+	rows := 0
 	for valid := it.First(); valid && err == nil; valid = it.Next() {
 		if rows++; rows%checkEvery == 0 {
 			if err = sn.proceed(ctx); err != nil {
@@ -102,10 +71,6 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 			break
 		}
 		err = h.add(it.Key(), row)
-		if bytes += len(it.Key()) + len(row); bytes >= hashStepBytes && yield != nil {
-			yield()
-			bytes = 0
-		}
 	}
 	if err == nil {
 		err = diskError("scan", it.Error())

@@ -269,8 +269,7 @@ func (s *Store) flushWithin(ctx context.Context, g *generation) error {
 	if g.flushed.Load() >= writes {
 		return nil
 	}
-	g.flushYield.waiters.Add(1)
-	defer g.flushYield.waiters.Add(-1)
+	defer g.flushYield.hurry()()
 	done, err := g.db.AsyncFlush()
 	if err != nil {
 		return diskError("flush", err)

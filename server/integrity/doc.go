@@ -31,8 +31,6 @@
 //
 // Shards are checked one at a time, each once per period ([DefaultPeriod] by default). If no period
 // is configured, the pauses are long enough that checking takes at most 1/[restShare] of the time.
-// While a host throttles its tenants in favor of one of them, hashing slows down for up to a minute
-// per comparison.
 //
 // # What it must never do
 //
