@@ -19,7 +19,8 @@
 //
 //  1. A request waits only for an operator's limit, or for memory or turns that other requests
 //     hold, or while a neighbor is protected (see below). Large writes get fewer turns for a while
-//     after a neighbor was delayed, but still enough to use all CPUs.
+//     after a neighbor was delayed, but only if the disks and links are fast enough for those turns
+//     to use all CPUs.
 //  2. A request waits for request memory, then for response memory, then for a turn. It gives up
 //     its turn before it waits for anything else. It never waits for a kind of memory of which it
 //     already holds some. So requests cannot deadlock.
@@ -38,8 +39,8 @@
 // large ones leave room for them. Each queue therefore has two limits. The wide limit is enough to
 // saturate the host. The narrow limit applies only while another tenant is protected. During that
 // time, large reads also yield their CPUs often, large writes are paced ([writePace]), and the
-// process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes, compactions and
-// integrity checks slow down too ([Host.Protecting]).
+// process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes and compactions slow
+// down too ([Host.Protecting]).
 //
 // A tenant is protected, meaning that the other tenants (its neighbors) are throttled in its favor,
 // while it has a small request in flight. This requires that one of its small requests was recently

@@ -37,14 +37,15 @@ type neighbor struct {
 	// concurrency slot.
 	inFlight atomic.Int64
 	// fastest holds the tenant's lowest recent latency for small reads (index 0) and small writes
-	// (index 1). It estimates the latency on an idle host. lowest holds the lowest latencies ever.
-	fastest, lowest [2]atomic.Int64
+	// (index 1). It estimates the latency on an idle host.
+	fastest [2]atomic.Int64
+	// quickWrites is set once a small write has taken less than slowMargin, which shows that the
+	// disks and links are fast.
+	quickWrites atomic.Bool
 	// Until the time slowUntil, busy tenants are throttled in favor of this tenant's small
-	// requests. It is set to protectFor after the end of each slow small request. It is a pointer,
-	// so that Host.delayed does not keep a deleted tenant in memory.
-	slowUntil *atomic.Int64
-	// lastEnd is the time at which this tenant's last small request ended.
-	lastEnd atomic.Int64
+	// requests. It is set to protectFor after the end of each slow small request. lastEnd is the
+	// time at which this tenant's last small request ended.
+	slowUntil, lastEnd atomic.Int64
 
 	// guarded counts this tenant's running requests in whose favor busy tenants are throttled.
 	// After those requests have ended, the throttling continues until the time bridgedUntil.
@@ -132,24 +133,19 @@ func (f *flight) end(write, succeeded bool) {
 	if !f.small.Load() {
 		return
 	}
-	now, fastest, lowest := t.host.now(), &t.fastest[0], &t.lowest[0]
+	now, fastest := t.host.now(), &t.fastest[0]
 	if write {
-		fastest, lowest = &t.fastest[1], &t.lowest[1]
+		fastest = &t.fastest[1]
 	}
 	if succeeded && f.timed {
 		// Update the estimate of the lowest latency. The load and the store are not atomic
 		// together, so concurrent requests may lose an update. That does no harm to an estimate.
 		took, usual := int64(now-f.began), fastest.Load()
 		fastest.Store(min(took, usual+(took-usual)/fastestDecay))
-		if slow(took, usual) {
-			t.slowUntil.Store(int64(now + protectFor))
-		}
-		// The estimate starts at zero, so on a slow disk or link it takes the first requests for
-		// slow ones. Lowering the limit for large writes needs better evidence.
-		if least := lowest.Load(); least == 0 || took < least {
-			lowest.Store(took)
-		} else if slow(took, least) {
-			t.host.delayed.Store(t.slowUntil)
+		if took > 2*usual+int64(slowMargin) {
+			t.delayed(now)
+		} else if write && took < int64(slowMargin) {
+			t.quickWrites.Store(true)
 		}
 	}
 	t.lastEnd.Store(int64(now))
@@ -159,7 +155,17 @@ func (f *flight) end(write, succeeded bool) {
 	f.unguard(now)
 }
 
-func slow(took, usual int64) bool { return took > 2*usual+int64(slowMargin) }
+// delayed starts the protection of a tenant whose small request was slow. It also reduces the
+// host's limit for large writes, with two exceptions. The tenant may have delayed itself with large
+// writes. And on slow disks or links, large writes need the normal limit to reach their throughput.
+func (t *Tenant) delayed(now time.Duration) {
+	t.slowUntil.Store(int64(now + protectFor))
+	t.host.mu.Lock()
+	defer t.host.mu.Unlock()
+	if t.quickWrites.Load() && t.cost[LargeWrite] == 0 {
+		t.host.reducedUntil = now + protectFor
+	}
+}
 
 func (f *flight) unguard(bridgedUntil time.Duration) {
 	if t := f.tenant; f.guarded.Load() && f.guarded.Swap(false) {

@@ -12,9 +12,10 @@ const (
 	// slow as the narrow limit would at their current latency, and never exceed maxPause.
 	maxSlowdown = 4
 	maxPause    = 200 * time.Millisecond
-	// While a tenant's writes are paced, so are its JSON reads, with pauses of at most
-	// maxJSONPause. They would otherwise use the CPU time that the writes give up.
-	maxJSONPause = time.Second
+	// While a throttled tenant has large writes waiting, its JSON reads are paced too. They would
+	// otherwise use the CPU time that the writes give up. A read and the pause after it take at
+	// most maxJSONSlowdown times as long as the read, and the pause never exceeds maxJSONPause.
+	maxJSONSlowdown, maxJSONPause = 6, time.Second
 )
 
 // writePace spaces out the large writes of a throttled tenant. A concurrency limit is not enough
@@ -57,10 +58,10 @@ func (p *writePace) delay(now time.Duration, size, narrow int64) {
 }
 
 // pausedLocked reports whether the pace delays a throttled tenant's next turn at stage s. JSON
-// reads are paced only while writes are.
+// reads are paced only while large writes are waiting.
 func (t *Tenant) pausedLocked(s Stage, now time.Duration) bool {
 	p := &t.pace
-	return (s == LargeWrite && now < p.next) || (s == JSONRead && now < min(p.nextJSON, p.next+maxPause))
+	return (s == LargeWrite && now < p.next) || (s == JSONRead && now < p.nextJSON && t.waiting[LargeWrite].Len() > 0)
 }
 
 // delayJSON schedules the JSON read that follows a throttled one.

@@ -38,13 +38,13 @@ type Host struct {
 	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
 	// be throttled in favor of other tenants. It can be read without the lock.
 	protecting atomic.Bool
-	// delayed is the field slowUntil of the last tenant that had a small request much slower than
-	// its earlier ones.
-	delayed atomic.Pointer[atomic.Int64]
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
-	mu     sync.Mutex
-	queues [stageCount]queue
+	mu sync.Mutex
+	// reducedUntil is the end of the period after a neighbor was delayed, in which queues use their
+	// reduced limit.
+	reducedUntil time.Duration
+	queues       [stageCount]queue
 	// protected lists the tenants in whose favor the other tenants are throttled. Expired entries
 	// are removed lazily, by protectedLocked.
 	protected []*Tenant
@@ -132,7 +132,7 @@ type Tenant struct {
 
 // Tenant returns the admission state for a new tenant on this host.
 func (h *Host) Tenant() *Tenant {
-	return &Tenant{host: h, neighbor: neighbor{slowUntil: new(atomic.Int64)}}
+	return &Tenant{host: h}
 }
 
 // Turn is a concurrency slot: the permission for one request to run at a stage that limits
@@ -207,10 +207,12 @@ func (turn *Turn) Release() {
 	case turn.released:
 		return
 	case turn.granted:
-		if turn.stage == LargeWrite {
-			now := t.host.now()
+		if now, began := t.host.now(), turn.expires-turnExpiry; turn.stage == LargeWrite {
 			t.measureLocked(now, turn.cost, 0)
-			t.pace.latency = now - (turn.expires - turnExpiry)
+			t.pace.latency = now - began
+		} else if turn.stage == JSONRead {
+			// The tenant may have made only a few JSON reads while its pace was measured.
+			t.pace.nextJSON = min(t.pace.nextJSON, began+maxJSONSlowdown*(now-began))
 		}
 		t.cost[turn.stage] -= turn.cost
 		turn.expireLocked()
@@ -287,7 +289,7 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 				continue
 			}
 			limit = q.narrow
-		} else if d := t.host.delayed.Load(); q.reduced > 0 && d != nil && d != t.slowUntil && int64(now) < d.Load() {
+		} else if q.reduced > 0 && now < t.host.reducedUntil {
 			limit = q.reduced
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))

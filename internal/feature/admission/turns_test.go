@@ -521,13 +521,20 @@ func TestFewerLargeWritesAreAdmittedOnlyAfterANeighborWasDelayed(t *testing.T) {
 				pause.For(m.ctx, time.Second)
 			}
 		}
-		const usual = 30 * time.Millisecond
-		send(neighbor, usual, usual, usual)
-		require.Equal(t, 8, admitted(), "a slow disk or link is no delay")
-		send(writer, usual, 10*usual)
+		const quick, slow = 2 * time.Millisecond, 100 * time.Millisecond
+		delayItself := func() {
+			large, _ := writer.Tenant.enqueue(LargeWrite, narrowBytes)
+			defer large.Release()
+			send(writer, quick, slow)
+		}
+		send(neighbor, slow, slow, 3*slow)
+		require.Equal(t, 8, admitted(), "a slow disk or link needs the normal limit")
+		delayItself()
 		require.Equal(t, 8, admitted(), "the writer has delayed only itself")
-		send(neighbor, 10*usual)
+		send(neighbor, quick, slow)
 		require.Equal(t, 4, admitted())
+		delayItself()
+		require.Equal(t, 4, admitted(), "the neighbor's delay still counts")
 		pause.For(m.ctx, protectFor)
 		require.Equal(t, 8, admitted())
 	})
@@ -546,8 +553,9 @@ func TestJSONReadsArePacedOnlyTogetherWithWrites(t *testing.T) {
 			})
 		}
 		m.clients.Go(func() {
-			for pause.For(m.ctx, 100*time.Millisecond) {
+			for pause.For(m.ctx, 50*time.Millisecond) {
 				turn, _ := c.Tenant.Await(m.ctx, JSONRead, 1)
+				pause.For(m.ctx, 50*time.Millisecond)
 				turn.Release()
 				lists.Add(1)
 			}
@@ -563,5 +571,35 @@ func TestJSONReadsArePacedOnlyTogetherWithWrites(t *testing.T) {
 		stopWrites.Store(true)
 		pause.For(m.ctx, time.Second)
 		require.InDelta(t, 10, rate(), 0.5)
+	})
+}
+
+// One JSON read during heavy writing says nothing about how many the tenant could make.
+func TestFewEarlierJSONReadsDoNotSetThePaceOfLaterOnes(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		c := m.tenant()
+		for range 32 {
+			m.clients.Go(func() {
+				for loads["large puts"](m, c) == nil && m.ctx.Err() == nil {
+					continue
+				}
+			})
+		}
+		const listTime = 20 * time.Millisecond
+		list := func() {
+			turn, err := c.Tenant.Await(m.ctx, JSONRead, 1)
+			require.NoError(t, err)
+			pause.For(m.ctx, listTime)
+			turn.Release()
+		}
+		pause.For(m.ctx, time.Second)
+		list()
+		pause.For(m.ctx, time.Second)
+		m.protect()
+		began := time.Now()
+		for range 10 {
+			list()
+		}
+		require.Less(t, time.Since(began), 10*(maxJSONSlowdown*listTime+pollInterval))
 	})
 }
