@@ -39,8 +39,8 @@
 // large ones leave room for them. Each queue therefore has two limits. The wide limit is enough to
 // saturate the host. The narrow limit applies only while another tenant is protected. During that
 // time, large reads also yield their CPUs often, large writes are paced ([writePace]), and the
-// process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes and compactions slow
-// down too ([Host.Protecting]).
+// process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes and compactions
+// slow down too ([Host.Protecting]).
 //
 // A tenant is protected, meaning that the other tenants (its neighbors) are throttled in its favor,
 // while it has a small request in flight. This requires that one of its small requests was recently
