@@ -30,17 +30,6 @@ const (
 	quietInterval = 4 * time.Millisecond
 	lightInterval = 300 * time.Millisecond
 
-	// These are the minimum throughputs of a heavily loaded tenant, as fractions of its throughput
-	// when it runs alone. Which minimum applies depends on the neighboring tenants: light tenants
-	// are nearly idle, a quiet tenant steadily sends small puts, and a busy tenant is equally
-	// loaded.
-	minNextToLight = 0.8
-	minNextToQuiet = 0.5
-	minNextToBusy  = 0.4
-	// Next to a heavily loaded tenant, the quiet tenant's p99 latency must be below goodP99, or at
-	// most maxQuietRatio times its p99 latency when it runs alone.
-	maxQuietRatio = 2.0
-	goodP99       = 25 * time.Millisecond
 	// memoryLimit is the memory that no member may exceed under heavy requests.
 	memoryLimit = 512 << 20
 )
@@ -56,60 +45,30 @@ func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []str
 	opts.Env = []string{fmt.Sprint("GOMEMLIMIT=", memoryLimit/4*3)}
 	opts.Args = append(opts.Args, fmt.Sprint("--block-cache-bytes=", memoryLimit/6), fmt.Sprint("--memtable-bytes=", memoryLimit/12))
 	for _, kind := range kinds {
-		var result heavyResult
-		err := r.run(ctx, opts, r.fillTenants, func(ctx context.Context) error { return r.measureLoad(ctx, kind, &result) })
-		if err == nil {
-			result.print(kind)
-			err = result.missedGoals()
-		}
-		if err != nil {
+		if err := r.checkLoad(ctx, opts, kind); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("load %s: %w", kind, err))
 		}
 	}
 	return failed
 }
 
-// heavyResult has the measurements for one kind of load.
-type heavyResult struct {
-	alone, nextToLight, nextToQuiet loadResult
-	// pair holds the results of two tenants that run the same load at the same time. otherAlone is
-	// the result of the second tenant when it runs alone.
-	pair                    [2]loadResult
-	otherAlone              loadResult
-	quietAlone, quietLoaded time.Duration
-	peakMemory              int64
-}
-
-// ratio returns r's throughput as a fraction of the throughput that the heavily loaded tenant
-// reaches when it runs alone.
-func (h *heavyResult) ratio(r loadResult) float64 { return r.Rate / h.alone.Rate }
-
-// slowerOfPair returns the relative throughput of the slower of two tenants that are loaded at the
-// same time. Each tenant's throughput is relative to its own throughput when it runs alone.
-func (h *heavyResult) slowerOfPair() float64 {
-	return min(h.ratio(h.pair[0]), h.pair[1].Rate/h.otherAlone.Rate)
-}
-
-func (h *heavyResult) print(kind string) {
-	fmt.Printf("| %s | %.0f MiB/s | %.2f× | %.2f× | %.2f× | %.1f ms | %.1f ms | %d MiB |\n", kind, h.alone.Rate,
-		h.ratio(h.nextToLight), h.ratio(h.nextToQuiet), h.slowerOfPair(), 1e3*h.quietAlone.Seconds(), 1e3*h.quietLoaded.Seconds(), h.peakMemory>>20)
-}
-
-func (h *heavyResult) missedGoals() (missed error) {
-	require := func(holds bool, format string, args ...any) {
-		if !holds {
-			missed = errors.Join(missed, fmt.Errorf(format, args...))
+// checkLoad measures one kind of load r.rounds times, each time on a new cluster, and checks the
+// goals for all rounds together. A single round is unreliable on a shared virtual machine, whose
+// speed can halve between two phases.
+func (r *tenantRun) checkLoad(ctx context.Context, opts cluster.Options, kind string) error {
+	var total heavyResult
+	for i := range r.rounds {
+		var round heavyResult
+		if err := r.run(ctx, opts, r.fillTenants, func(ctx context.Context) error { return r.measureLoad(ctx, kind, &round) }); err != nil {
+			return err
 		}
+		if r.rounds > 1 {
+			round.print(fmt.Sprintf("%s, round %d", kind, i+1))
+		}
+		total.add(&round)
 	}
-	require(h.alone.Rate > 0 && h.otherAlone.Rate > 0, "a busy tenant completed nothing on its own")
-	require(h.ratio(h.nextToLight) >= minNextToLight, "the throughput next to light tenants is below %.1f×", minNextToLight)
-	require(h.nextToLight.Refused == 0, "%d requests were rejected next to light tenants: %s", h.nextToLight.Refused, h.nextToLight.LastRefusal)
-	require(h.ratio(h.nextToQuiet) >= minNextToQuiet, "the throughput next to the quiet tenant is below %.1f×", minNextToQuiet)
-	require(h.slowerOfPair() >= minNextToBusy, "the throughput next to a busy tenant is below %.1f×", minNextToBusy)
-	require(h.quietLoaded < goodP99 || h.quietLoaded <= maxQuietRatio*h.quietAlone,
-		"the quiet tenant's p99 is above both %v and %.0f× its p99 alone", goodP99, maxQuietRatio)
-	require(h.peakMemory <= memoryLimit, "a member used more than %d MiB", memoryLimit>>20)
-	return missed
+	total.print(kind)
+	return total.missedGoals()
 }
 
 func (r *tenantRun) fillTenants(ctx context.Context) error {
@@ -154,25 +113,26 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 	send := func(tenant int, into *loadResult) func() error {
 		return func() error { return r.send(ctx, kind, tenant, into) }
 	}
-	puts := func(tenant int, interval time.Duration, p99 *time.Duration) func() error {
+	puts := func(tenant int, interval time.Duration, into *load.Latencies) func() error {
 		return func() (err error) {
 			pause.For(ctx, warmUp)
-			*p99, err = r.putP99(ctx, tenant, interval, r.phase)
+			*into, err = r.timePuts(ctx, tenant, interval, r.phase)
 			return err
 		}
 	}
+	// Both baselines come before any phase that delays a neighbor. For up to 20 seconds after such a
+	// phase, a member has more threads, fewer garbage collections and a lower limit for large writes.
 	phases := [][]func() error{
 		{puts(quietTenant, quietInterval, &h.quietAlone)},
-		{send(noisyTenant, &h.alone)},
-		{send(noisyTenant, &h.nextToLight), puts(quietTenant, lightInterval, new(time.Duration)), puts(otherTenant, lightInterval, new(time.Duration))},
-		{send(noisyTenant, &h.nextToQuiet), puts(quietTenant, quietInterval, &h.quietLoaded), func() error { return r.profileLoad(ctx, kind) }},
 		{send(otherTenant, &h.otherAlone)},
 		{send(noisyTenant, &h.pair[0]), send(otherTenant, &h.pair[1])},
+		{send(noisyTenant, &h.alone)},
+		{send(noisyTenant, &h.nextToLight), puts(quietTenant, lightInterval, new(load.Latencies)), puts(otherTenant, lightInterval, new(load.Latencies))},
+		{send(noisyTenant, &h.nextToQuiet), puts(quietTenant, quietInterval, &h.quietLoaded), func() error { return r.profileLoad(ctx, kind) }},
 	}
-	var withFaulty time.Duration
 	if slices.Contains(strings.Split(faultyLoads, ","), kind) {
 		sendFaulty := func() error { return r.send(ctx, kind+faulty, noisyTenant, new(loadResult)) }
-		phases = append(phases, []func() error{sendFaulty, puts(quietTenant, quietInterval, &withFaulty)})
+		phases = append(phases, []func() error{sendFaulty, puts(quietTenant, quietInterval, &h.quietWithFaulty)})
 	}
 	for _, phase := range phases {
 		var together errgroup.Group
@@ -183,7 +143,6 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 			return err
 		}
 	}
-	h.quietLoaded = max(h.quietLoaded, withFaulty)
 	h.peakMemory, err = r.peakMemory()
 	return err
 }

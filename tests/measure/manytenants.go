@@ -43,17 +43,24 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 	etcd := flag.String("etcd", "", "with -control-planes, give each one its own cluster of this etcd `binary` instead")
 	loads := flag.String("loads", allLoads, "the kinds of requests for -heavy")
 	flag.DurationVar(&r.phase, "phase", 5*time.Second, "how long to measure each of them")
+	flag.IntVar(&r.rounds, "rounds", 3, "how often to measure each of them; the goals apply to all rounds together")
 	flag.IntVar(&r.nice, "nice", 19, "the nice value of the process that sends them")
 	flag.IntVar(&r.owner, "owner", 1, "the `index` of the member that owns the busy tenants' shards; member 0 receives the requests")
 	flag.IntVar(&opts.Members, "members", opts.Members, "number of members")
 	sendTo := flag.String("send-to", "", "internal: send one load to the member at this loopback `address`")
 	sendAs := flag.Int("send-as", noisyTenant, "internal: the `number` of the tenant for -send-to")
 	return func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
+		timeout := 20 * time.Minute
+		if *heavy {
+			timeout *= time.Duration(r.rounds)
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		switch {
 		case *sendTo != "":
 			return sendLoad(ctx, *loads, *sendTo, *sendAs, r.phase)
+		case r.rounds < 1:
+			return errors.New("-rounds must be at least 1")
 		case *heavy:
 			r.owner = min(max(r.owner, 0), opts.Members-1)
 			return r.heavy(ctx, *opts, strings.Split(*loads, ","))
@@ -75,9 +82,9 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 type tenantRun struct {
 	testbed
 	*idleOptions
-	admin                kvdpb.TenantAdminClient
-	tenants, nice, owner int
-	phase                time.Duration
+	admin                        kvdpb.TenantAdminClient
+	tenants, nice, owner, rounds int
+	phase                        time.Duration
 }
 
 // run runs steps on a new cluster.

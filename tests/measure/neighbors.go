@@ -58,10 +58,12 @@ func (r *tenantRun) rateLimited(ctx context.Context) error {
 
 // quietP99 sends one put per interval to the quiet tenant, and returns their p99 latency.
 func (r *tenantRun) quietP99(ctx context.Context, interval, duration time.Duration) (time.Duration, error) {
-	return r.putP99(ctx, quietTenant, interval, duration)
+	latencies, err := r.timePuts(ctx, quietTenant, interval, duration)
+	return latencies.Quantile(0.99), err
 }
 
-func (r *tenantRun) putP99(ctx context.Context, tenant int, interval, duration time.Duration) (time.Duration, error) {
+// timePuts sends one put per interval to a tenant, and returns their latencies.
+func (r *tenantRun) timePuts(ctx context.Context, tenant int, interval, duration time.Duration) (load.Latencies, error) {
 	var puts load.Recorder
 	err := r.with(tenant, func(cli *clientv3.Client) error {
 		// Do not time the first put, because it also opens the connection and wakes the tenant if
@@ -78,5 +80,5 @@ func (r *tenantRun) putP99(ctx context.Context, tenant int, interval, duration t
 		pause.For(ctx, duration)
 		return cmp.Or(g.Stop(), ctx.Err())
 	})
-	return puts.Take().Quantile(0.99), err
+	return puts.Take(), err
 }

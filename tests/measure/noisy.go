@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -87,12 +88,24 @@ type noisy struct {
 
 // loadResult holds the throughput and the rejected requests of one load generator.
 type loadResult struct {
-	// Rate is the throughput after the warm-up: the data transferred or scanned, in MiB per second.
-	Rate float64
+	// Bytes is the amount of data that was transferred or scanned in the time Elapsed. Both exclude
+	// the warm-up.
+	Bytes   int64
+	Elapsed time.Duration
 	// Refused counts the requests that the member rejected for lack of resources, including those
 	// during the warm-up.
 	Refused     int64
 	LastRefusal string
+}
+
+// rate returns the throughput in MiB per second.
+func (r *loadResult) rate() float64 { return float64(r.Bytes) / (1 << 20) / r.Elapsed.Seconds() }
+
+func (r *loadResult) add(other loadResult) {
+	r.Bytes += other.Bytes
+	r.Elapsed += other.Elapsed
+	r.Refused += other.Refused
+	r.LastRefusal = cmp.Or(other.LastRefusal, r.LastRefusal)
 }
 
 // sendLoad sends one kind of load to a tenant. After a warm-up, it measures the load for the given
@@ -123,8 +136,7 @@ func sendLoad(ctx context.Context, kind, address string, tenant int, duration ti
 	pause.For(ctx, warmUp)
 	began, bytes := time.Now(), n.bytes.Load()
 	pause.For(ctx, duration)
-	seconds := time.Since(began).Seconds()
-	result := loadResult{Rate: float64(n.bytes.Load()-bytes) / (1 << 20) / seconds}
+	result := loadResult{Bytes: n.bytes.Load() - bytes, Elapsed: time.Since(began)}
 	cancel()
 	_ = n.clients.Stop() // ignore the error: noisy.repeat has counted the failed requests
 	if err := n.lastRefusal.Load(); err != nil {
