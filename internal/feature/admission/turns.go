@@ -96,7 +96,9 @@ func NewHost(cpus int) *Host {
 	}
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes),
 		reduced: 2 * all * narrowBytes, expiry: turnExpiry, perTenant: true}
-	h.queues[StreamMessage] = queue{narrow: 2 * all * narrowBytes, expiry: streamExpiry}
+	// A stream message spends most of its turn waiting for the client, so a lower limit would leave
+	// CPUs idle.
+	h.queues[StreamMessage] = queue{narrow: 8 * all * narrowBytes, expiry: streamExpiry}
 	h.queues[StreamRead] = queue{narrow: h.queues[ForwardedRead].narrow, wide: 2 * all, expiry: turnExpiry}
 	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
 	for _, s := range []Stage{Snapshot, AdminSnapshot} {

@@ -274,7 +274,7 @@ func TestStalledStreamsDelayOtherStreamsOnlyBriefly(t *testing.T) {
 		send := func(messages int) time.Duration {
 			began := time.Now()
 			for range messages {
-				_, err := c.Tenant.Await(m.ctx, StreamMessage, 8<<20)
+				_, err := c.Tenant.Await(m.ctx, StreamMessage, m.queues[StreamMessage].narrow)
 				require.NoError(t, err)
 			}
 			return time.Since(began)
