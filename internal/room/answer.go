@@ -9,8 +9,8 @@ import (
 
 // Answer is the memory reservation for one attempt to build and send a response.
 type Answer struct {
-	// Urgent moves a small response (up to exemptBytes) to the front of the queue for memory. Set
-	// it before the Answer is first used.
+	// Urgent moves a response of up to urgentBytes to the front of the queue for memory. Set it
+	// before the Answer is first used.
 	Urgent bool
 
 	share  *Share
@@ -52,7 +52,8 @@ func (a *Answer) Take(s Size) error {
 func (a *Answer) reserveLocked() error {
 	s, r := a.share, a.share.room
 	a.arriveLocked()
-	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked()); more > 0 {
+	small := a.held == 0 && a.taken <= smallBytes*a.copies
+	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked(small)); more > 0 {
 		a.exemptLocked(a.exempt + more)
 	}
 	need := a.taken - a.exempt
@@ -104,7 +105,7 @@ func (a *Answer) arriveLocked() {
 // rankLocked returns the priority of a request in its cluster's queue for memory. Lower values go
 // first.
 func (a *Answer) rankLocked() uint64 {
-	if a.Urgent && a.taken <= exemptBytes*a.copies {
+	if a.Urgent && a.taken <= urgentBytes*a.copies {
 		return 0
 	}
 	return a.arrival

@@ -15,7 +15,8 @@
 //
 // The first megabyte of a response is exempt from waiting, so that small responses do not wait
 // behind large ones. The total of these exempt bytes is limited too. Beyond that limit, they must
-// be reserved like all other bytes.
+// be reserved like all other bytes. Many large responses can reach the limit with their first
+// megabytes, so it is higher for small responses.
 //
 // # Fair shares
 //

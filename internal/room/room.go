@@ -21,6 +21,12 @@ const (
 	// clusters together may use exemptShares times that amount.
 	exemptPerShare = 16
 	exemptShares   = 4
+	// A response of up to smallBytes has an additional allowance of exempt memory, so that it need
+	// not wait when large responses have taken the regular allowance.
+	smallBytes = 512 << 10
+	// urgentBytes is the largest response that may skip the queue (Answer.Urgent). It covers one
+	// value of the default maximum size, which counts twice: decoded and encoded.
+	urgentBytes = 4 << 20
 	// Responses may use 1/shareOfHeap of the heap limit.
 	shareOfHeap = 2
 	// assumedHeap is used as the heap limit if none is set.
@@ -186,10 +192,14 @@ func (s *Share) fitsLocked(held, more int64) bool {
 }
 
 // exemptLeftLocked returns how many more bytes the cluster's responses may use without waiting for
-// memory (see exemptBytes).
-func (s *Share) exemptLeftLocked() int64 {
+// memory (see exemptBytes and smallBytes).
+func (s *Share) exemptLeftLocked(small bool) int64 {
 	limit := max(s.room.bytes/exemptPerShare, 4*exemptBytes)
-	return min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
+	left := min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
+	if small {
+		left += limit
+	}
+	return left
 }
 
 // first returns the request at the head of the cluster's queue for memory. The queue must not be

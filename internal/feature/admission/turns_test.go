@@ -208,11 +208,26 @@ func TestOtherRequestsDoNotWaitBehindLargeReads(t *testing.T) {
 			reads int64
 		}{
 			"a small put": {put, 10, 0}, "a large put": {put, 1 << 20, 0}, "a small list": {listAll, 10, 0},
-			"an update that returns a large value": {update, 10, 500 << 10},
+			"an update that returns a large value":     {update, 10, 500 << 10},
+			"an update that returns the largest value": {update, 10, 3 << 20},
 		} {
 			took, err := execute(m.ctx, c, r.req, r.size, room.Size{Kept: r.reads}, func() {})
 			require.NoError(t, err, name)
 			require.Zero(t, took, name)
+		}
+	})
+}
+
+func TestSmallReadsDoNotWaitForMemoryBehindLists(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		c := m.tenant()
+		m.hang(200, c, listAll, 10, room.Size{Kept: 16 << 20})
+		require.Positive(t, c.Responses.Stats().Waiting)
+		ctx, cancel := context.WithTimeout(m.ctx, time.Millisecond)
+		defer cancel()
+		for _, req := range []*pb.RangeRequest{{Key: []byte("k")}, listAll} {
+			_, err := execute(ctx, c, req, 10, room.Size{Kept: 200 << 10}, func() {})
+			require.NoError(t, err)
 		}
 	})
 }
