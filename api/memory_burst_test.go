@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +18,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/api/gateway"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 )
 
@@ -91,7 +94,55 @@ func TestLeaseTimeToLiveSucceedsWhenResponseMemoryIsFull(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// chunked returns a body whose length the HTTP client does not know.
+func chunked(body []byte) io.Reader { return io.MultiReader(bytes.NewReader(body)) }
+
 func TestLargeJSONRequestsWaitForMemory(t *testing.T) {
+	t.Run("known length", func(t *testing.T) { testJSONBurst(t, func(b []byte) io.Reader { return bytes.NewReader(b) }) })
+	t.Run("chunked", func(t *testing.T) { testJSONBurst(t, chunked) })
+}
+
+func TestChunkedJSONRequestsAreRejectedOnlyForTheirSizeOrForMemory(t *testing.T) {
+	f, budget, _ := smallTenant(t, nil)
+	post := func(path string, size int) *httptest.ResponseRecorder {
+		const end = `{"key":"aw=="}`
+		w, body := httptest.NewRecorder(), append(bytes.Repeat([]byte(" "), size-len(end)), end...)
+		f.server.httpServer.Handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, path, chunked(body)))
+		return w
+	}
+	f.server.serveHTTP()
+	limit := gateway.Factor * int(f.server.memory.maxMessage)
+	for _, size := range []int{20, admission.LargeMessage - 1, admission.LargeMessage, limit} {
+		require.Equal(t, http.StatusOK, post("/v3/kv/put", size).Code, size)
+	}
+	require.Contains(t, post("/v3/kv/put", limit+1).Body.String(), "request is too large")
+	f.awaitMemory("all memory is released", isZero)
+
+	budget.Sessions.Add(28 << 20) // of 32 MiB
+	require.Equal(t, http.StatusTooManyRequests, post("/v3/lease/grant", limit).Code)
+}
+
+func TestBurstOfJSONPutsLeavesMemoryForLeases(t *testing.T) {
+	const puts = 200
+	release := make(chan struct{})
+	f, budget, _ := smallTenant(t, func(c *Config) { c.Router = heldPuts{c.Router.(*fakeRouter), release} })
+	f.server.serveHTTP()
+	body, err := json.Marshal(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 20<<10)})
+	require.NoError(t, err)
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer close(release)
+	for range puts {
+		clients.Go(func() {
+			f.server.httpServer.Handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v3/kv/put", bytes.NewReader(body)))
+		})
+	}
+	all := int64(puts * (streamBytes + callBytes + bodyCopies*len(body)))
+	require.Eventually(t, func() bool { return budget.Sessions.Bytes() >= all }, time.Minute, time.Millisecond)
+	require.False(t, budget.Sessions.Full(room.ForState))
+}
+
+func testJSONBurst(t *testing.T, reader func([]byte) io.Reader) {
 	const puts = 16
 	release := make(chan struct{})
 	f, budget, _ := smallTenant(t, func(c *Config) { c.Router = heldPuts{c.Router.(*fakeRouter), release} })
@@ -103,7 +154,7 @@ func TestLargeJSONRequestsWaitForMemory(t *testing.T) {
 	var clients sync.WaitGroup
 	for range puts {
 		clients.Go(func() {
-			resp, err := client.Post("http://"+f.addr+"/v3/kv/put", "application/json", bytes.NewReader(body))
+			resp, err := client.Post("http://"+f.addr+"/v3/kv/put", "application/json", reader(body))
 			if assert.NoError(t, err) {
 				text, _ := io.ReadAll(resp.Body)
 				_ = resp.Body.Close()

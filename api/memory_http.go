@@ -2,13 +2,13 @@ package api
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"io"
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
@@ -90,7 +89,8 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 			http.Error(w, "kvd: too many requests: the tenant has exceeded its limit --traffic", http.StatusTooManyRequests)
 			return
 		}
-		held := &admission.Request{Control: m.admit}
+		kvCall := cost == feature.ByHandler && strings.Contains(r.URL.Path, "/kv/")
+		held := &admission.Request{Control: m.admit, Short: kvCall}
 		defer held.End()
 		if err := held.Charge(r.Context(), streamBytes+headerBytes(r.Header)+int64(len(r.RequestURI)), room.ForCall); err != nil {
 			rejectHTTP(w, r, err)
@@ -121,40 +121,6 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 			bill.Read(int(c.written.Load()))
 		}
 	})
-}
-
-// receive counts the request body against the tenant's memory budget. A large JSON body also needs
-// a concurrency slot for parsing. receive reads such a body before it waits for the slot, so that a
-// slow client cannot keep the slot occupied.
-func (c *httpCall) receive(r *http.Request, held *admission.Request) error {
-	size := r.ContentLength
-	large := size >= admission.LargeMessage && c.id != ""
-	switch {
-	case size < 0 || size > gateway.Factor*c.memory.maxMessage:
-		r.Body = chargedBody{r.Body, c}
-		return nil
-	case !large || r.ProtoMajor > 1: // a waiting HTTP/2 body would use up the connection's window
-		if err := c.chargeBody(size); err != nil || !large {
-			return err
-		}
-	default:
-		if err := held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil); err != nil {
-			return err
-		}
-		c.reserved = held.Body
-		c.reserved.Sending(c.abort)
-	}
-	body := make([]byte, size)
-	if _, err := io.ReadFull(r.Body, body); err != nil {
-		return status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)
-	}
-	if c.reserved != nil {
-		c.reserved.Idle()
-	}
-	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body))) // MultiReader drops the body at its end
-	err := held.Await(c.ctx, admission.LargeWrite, size)
-	c.keepTurn(held)
-	return err
 }
 
 // keepTurn transfers ownership of r's concurrency slot to this HTTP call. The call holds the slot

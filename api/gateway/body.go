@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"sync/atomic"
@@ -11,8 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
-
-var errJSONTooLarge = errors.New("JSON value is too large")
 
 // jsonBody is the body of a gateway request: one JSON value, or several for a stream. Read fails
 // when a value exceeds the limit, so no more than the limit is ever in memory.
@@ -23,8 +20,9 @@ type jsonBody struct {
 	single int64
 	// left is the number of bytes that may still be read. Only the goroutine that reads the body
 	// uses it.
-	left     int64
-	exceeded atomic.Bool
+	left int64
+	// rejection is why the body was cut off: its size, or the tenant's memory budget.
+	rejection atomic.Pointer[error]
 	// cancel cancels the call, which would otherwise treat a truncated body as complete.
 	cancel context.CancelFunc
 }
@@ -53,24 +51,31 @@ func (b *jsonBody) renew() { b.left = b.limit + 1 }
 // Read implements io.Reader.
 func (b *jsonBody) Read(p []byte) (int, error) {
 	if b.left == 0 {
-		b.exceeded.Store(true)
-		b.cancel()
-		return 0, errJSONTooLarge
+		return 0, b.reject(jsonTooLarge(b.limit))
 	}
 	n, err := b.ReadCloser.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
+	if status.Code(err) == codes.ResourceExhausted {
+		return n, b.reject(err)
+	}
 	return n, err
+}
+
+func (b *jsonBody) reject(err error) error {
+	b.rejection.Store(&err)
+	b.cancel()
+	return err
 }
 
 func jsonTooLarge(limit int64) error {
 	return status.Errorf(codes.ResourceExhausted, "kvd: request is too large: --max-request-bytes allows %d bytes of JSON", limit)
 }
 
-// tooLarge returns a "request is too large" error if the request body exceeded its size limit, and
-// err otherwise.
-func tooLarge(ctx context.Context, err error) error {
-	if b, ok := ctx.Value(jsonBodyKey{}).(*jsonBody); ok && b.exceeded.Load() {
-		return jsonTooLarge(b.limit)
+// causeOf returns the reason why the request body was rejected, if it was, and err otherwise. The
+// generated handlers report every read error as invalid JSON.
+func causeOf(ctx context.Context, err error) error {
+	if b, ok := ctx.Value(jsonBodyKey{}).(*jsonBody); ok && b.rejection.Load() != nil {
+		return *b.rejection.Load()
 	}
 	return err
 }

@@ -48,10 +48,10 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 			return metadata.Pairs(remote.GatewayCertificate, remote.CommonName(r.TLS))
 		}),
 		runtime.WithErrorHandler(func(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
-			runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, tooLarge(ctx, err))
+			runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, causeOf(ctx, err))
 		}),
 		runtime.WithStreamErrorHandler(func(ctx context.Context, err error) *status.Status {
-			return runtime.DefaultStreamErrorHandler(ctx, tooLarge(ctx, err))
+			return runtime.DefaultStreamErrorHandler(ctx, causeOf(ctx, err))
 		}),
 	)
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{

@@ -1,0 +1,79 @@
+package api
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/api/gateway"
+	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/room"
+)
+
+// receive counts the request body against the tenant's memory budget. A large JSON body also needs
+// a concurrency slot for parsing. receive reads such a body before it waits for the slot, so that a
+// slow client cannot keep the slot occupied.
+func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error) {
+	size, limit := r.ContentLength, gateway.Factor*c.memory.maxMessage
+	mayWait := r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
+	if size < 0 && held.Short && mayWait {
+		if size, err = peekSize(r, limit); err != nil {
+			return err
+		}
+	}
+	large := size >= admission.LargeMessage && c.id != ""
+	switch {
+	case size < 0 || size > limit:
+		r.Body = chargedBody{r.Body, c}
+		return nil
+	case large && r.ContentLength < 0:
+		err = held.ReserveBody(c.ctx, 2*size, nil) // for a growing buffer, until the real size is known
+	case large && mayWait:
+		err = held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil)
+	case held.Short:
+		err = held.Charge(c.ctx, bodyCopies*size, room.ForCall)
+	default:
+		err = c.chargeBody(size)
+	}
+	if err != nil || !large {
+		return err
+	}
+	if c.reserved = held.Body; c.reserved != nil {
+		c.reserved.Sending(c.abort)
+	}
+	// The extra byte lets the gateway detect a body of unknown length that is too large.
+	if r.ContentLength, err = bufferBody(r, size+1); err != nil {
+		return err
+	}
+	if c.reserved != nil {
+		c.reserved.Resize((bodyCopies + 2) * r.ContentLength)
+	}
+	err = held.Await(c.ctx, admission.LargeWrite, r.ContentLength)
+	c.keepTurn(held)
+	return err
+}
+
+// peekSize reads the start of a body of unknown length. It returns the body's size if the body is
+// small, and otherwise limit.
+func peekSize(r *http.Request, limit int64) (int64, error) {
+	size, err := bufferBody(r, admission.LargeMessage)
+	if size == admission.LargeMessage {
+		size = limit
+	}
+	return size, err
+}
+
+// bufferBody reads up to limit bytes of the body into memory, and returns their number. r.Body
+// still returns the whole body afterward.
+func bufferBody(r *http.Request, limit int64) (int64, error) {
+	buffer := bytes.NewBuffer(make([]byte, 0, max(r.ContentLength, 0)+bytes.MinRead))
+	size, err := buffer.ReadFrom(io.LimitReader(r.Body, limit))
+	if err != nil {
+		return 0, status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)
+	}
+	r.Body = io.NopCloser(io.MultiReader(buffer, r.Body)) // MultiReader drops the buffer at its end
+	return size, nil
+}
