@@ -341,7 +341,7 @@ func (f *tenantFlags) read(cmd *cobra.Command) (s *kvdpb.TenantSettings, err err
 		}
 		*size.to = &n
 	}
-	warnIfUnitIsMissing(cmd, "the quota", s.GetBytes())
+	warnIfUnitIsMissing(cmd, "", s.GetBytes(), s.GetTraffic())
 	for _, number := range []struct {
 		flag string
 		n    *uint64

@@ -86,7 +86,7 @@ default value. If one tenant fails, apply continues with the others, deletes not
 				return &codedError{cobrautl.ExitBadArgs, err}
 			}
 			for _, one := range wanted {
-				warnIfUnitIsMissing(cmd, "the quota of tenant "+one.Name, one.Limits.GetBytes())
+				warnIfUnitIsMissing(cmd, " of tenant "+one.Name, one.Limits.GetBytes(), one.Limits.GetTraffic())
 			}
 			return t.withFleet(cmd, func(f provision.Fleet, asJSON bool) error {
 				current, err := f.Read(cmd.Context(), func(name string) bool {
@@ -194,8 +194,15 @@ func showTenantSteps(w io.Writer, steps []*provision.Step, dryRun bool) {
 	}
 }
 
-func warnIfUnitIsMissing(cmd *cobra.Command, what string, quota uint64) {
+// warnIfUnitIsMissing warns about an implausibly small quota or traffic limit. ofTenant follows the
+// limit's name in the warning.
+func warnIfUnitIsMissing(cmd *cobra.Command, ofTenant string, quota, traffic uint64) {
+	const smallTraffic = 1000
 	if quota > 0 && quota < smallQuota {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s is only %s. Is a unit such as GiB missing?\n", what, many(quota, "byte"))
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the quota%s is only %s. Is a unit such as GiB missing?\n", ofTenant, many(quota, "byte"))
+	}
+	if traffic > 0 && traffic < smallTraffic {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the traffic limit%s is only %s per second. Is a unit such as MiB missing?\n",
+			ofTenant, many(traffic, "byte"))
 	}
 }
