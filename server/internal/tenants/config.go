@@ -129,11 +129,11 @@ func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
 
 // Start starts this host's tenant members. The host must have caught up with the host cluster.
 func (t *Tenants) Start() error {
+	if len(t.supervisor.cfg.HostCluster.View().Tenants()) > 0 {
+		t.survey.facts(t.supervisor.ctx) // learn the other hosts' domains and ports before clients connect
+	}
 	if err := t.supervisor.start(); err != nil {
 		return err
-	}
-	if len(t.supervisor.cfg.HostCluster.View().Tenants()) > 0 {
-		t.survey.facts(t.supervisor.ctx) // learn the other hosts' domains before clients connect
 	}
 	for _, p := range t.Warnings() { // the flags or the CA files may have changed since the last start
 		t.supervisor.cfg.Logger.Warn("tenants are not isolated", zap.String("problem", p.What), zap.String("advice", p.Advice))

@@ -44,7 +44,7 @@ func (d *domains) all() map[uint64]string {
 func (d *domains) learn(h *kvdpb.HostFacts) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if h == nil || d.all()[h.MemberId] == h.TenantDomain {
+	if d.all()[h.MemberId] == h.TenantDomain {
 		return
 	}
 	next := map[uint64]string{}
@@ -77,6 +77,23 @@ func (t *Tenants) BelowOtherDomain(name string) bool {
 	}
 	name, _, _ = strings.Cut(name, ":")
 	return other && !slices.ContainsFunc(cfg.Flags.AdvertiseClientURLs, func(own url.URL) bool { return strings.EqualFold(own.Hostname(), name) })
+}
+
+// lostAddressWarnings reports the tenants that have no address since --tenant-domain was removed.
+func (c *Config) lostAddressWarnings(all []described) (warnings []*kvdpb.Problem) {
+	if c.Flags.Tenants.Domain != "" || len(c.FormerDomains) == 0 {
+		return nil
+	}
+	for _, d := range all {
+		if t := d.Tenant; t.State == kvdpb.Tenant_SERVING && t.Port == 0 {
+			warnings = append(warnings, &kvdpb.Problem{
+				Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Advice: "restart the members with --tenant-domain, or give the tenant a port",
+				What: fmt.Sprintf("tenant %s has no address, because --tenant-domain was removed (it was %s)",
+					t.Name, strings.Join(c.FormerDomains, ", ")),
+			})
+		}
+	}
+	return firstProblems(warnings, "have no address")
 }
 
 // flagProblems reports hosts that cannot route all tenants because their flags differ.

@@ -1,6 +1,7 @@
 package tenants
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -53,6 +55,28 @@ func clientCAWarning(t *kvdpb.Tenant, now time.Time) string {
 		return fmt.Sprintf("its client CA %s: renew %.80q and set the file with --client-ca", expiry(ca, now), ca.Subject)
 	}
 	return ""
+}
+
+// otherCAWarnings reports the expiring CAs in the tenants' CA files that clientCAWarning ignores,
+// unless the file also has a renewed certificate with the same subject. They are only warnings,
+// because such a CA may be left over from a rotation and have no clients.
+func otherCAWarnings(all []described, now time.Time) (warnings []*kvdpb.Problem) {
+	for _, d := range all {
+		bundle := parseBundle(d.Tenant.ClientCa)
+		i := slices.IndexFunc(bundle, func(ca *x509.Certificate) bool {
+			return !slices.ContainsFunc(bundle, func(c *x509.Certificate) bool {
+				return bytes.Equal(c.RawSubject, ca.RawSubject) && expiry(c, now) == ""
+			})
+		})
+		if i >= 0 && d.Tenant.State == kvdpb.Tenant_SERVING && clientCAWarning(d.Tenant, now) == "" {
+			warnings = append(warnings, &kvdpb.Problem{
+				Kind:   kvdpb.Problem_TENANT_IN_TROUBLE,
+				What:   fmt.Sprintf("tenant %s: for clients of %.80q, the CA %s", d.Tenant.Name, bundle[i].Subject, expiry(bundle[i], now)),
+				Advice: "renew that CA, or remove it if no client uses it, and set the file with --client-ca",
+			})
+		}
+	}
+	return firstProblems(warnings, "have an expiring client CA")
 }
 
 // serverCertificate loads a tenant's certificate from --tenant-cert-dir; nil if it has none there.

@@ -25,6 +25,15 @@ func TestExpiryWarningNamesIntermediateCAIfItExpiresBeforeRootCA(t *testing.T) {
 	require.Contains(t, warning, "expired on 2030-02-01")
 	require.Contains(t, warning, "CN=issuing")
 
+	with := func(other *authority) []*kvdpb.Problem {
+		status := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{ClientCa: slices.Concat(tenant.ClientCa, other.pem)}}
+		return otherCAWarnings([]described{{TenantStatus: status}}, issuedAt.AddDate(0, 2, 0))
+	}
+	warnings := with(issue(t, "second", 4, root, true))
+	require.Len(t, warnings, 1, "a second issuing CA does not help the first one's clients")
+	require.Contains(t, warnings[0].What, `"CN=issuing", the CA expired on 2030-02-01`)
+	require.Empty(t, with(issue(t, "issuing", 2, root, true)), "the CA was renewed")
+
 	server := issue(t, "server", 3, issuing, false).cert
 	require.Equal(t, der, expiringInChain(&tls.Certificate{Leaf: server, Certificate: [][]byte{server.Raw, der}}).Raw)
 }

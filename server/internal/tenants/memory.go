@@ -6,9 +6,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// nearlyFull is the fraction of its memory budget (SeatReport.MemoryShareUsed) at which a tenant
-// gets a warning in the status.
-const nearlyFull = 0.8
+// These are the fractions of its memory budget (SeatReport.MemoryShareUsed) at which the status
+// reports a warning and a problem for a tenant. The second is below 1, because rejected leases
+// never fill the budget completely.
+const nearlyFull, usedUp = 0.8, 0.95
 
 // memoryProblems returns a problem for each tenant that has used up its memory budget on some host,
 // so that its new leases are rejected. It returns a warning for each tenant that is close to that.
@@ -24,12 +25,12 @@ func memoryProblems(all []described) (problems, warnings []*kvdpb.Problem) {
 			continue
 		}
 		used, to := fullest.Report.MemoryShareUsed, &warnings
-		if used >= 1 {
+		if used >= usedUp {
 			to = &problems
 		}
 		*to = append(*to, &kvdpb.Problem{
 			Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Command: showCommand(d.Tenant),
-			What: fmt.Sprintf("tenant %s uses %.0f%% of its share of the memory of %s; above 100%%, new leases are rejected, "+
+			What: fmt.Sprintf("tenant %s uses %.0f%% of its share of the memory of %s; at 100%%, new leases are rejected, "+
 				"and later watches and connections", d.Tenant.Name, 100*used, fullest.HostName),
 			Advice: "give the member more memory, move tenants to other hosts, or use fewer connections and watches; for details, run",
 		})

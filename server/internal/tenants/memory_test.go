@@ -22,4 +22,7 @@ func TestHostsThatAreShortOfMemoryAreReported(t *testing.T) {
 	require.Contains(t, warnings[0].What, "tenant a uses 90% of its share of the memory of m2")
 	require.Len(t, problems, 1)
 	require.Contains(t, problems[0].What, "tenant b uses 120% of its share of the memory of m3")
+
+	problems, _ = memoryProblems([]described{tenant("a", 0.99)})
+	require.Len(t, problems, 1, "a tenant whose leases are rejected stays just below 100%")
 }

@@ -2,12 +2,14 @@ package tenants
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
 )
 
 // ports holds the dedicated ports of the tenants. Every host listens on all of them.
@@ -18,6 +20,8 @@ type ports struct {
 	closed bool
 	// open holds the tenants' ports. The key is a port's position in the --tenant-ports range.
 	open map[uint32]*port
+	// hosts holds the most recent flags of each host, by host ID.
+	hosts map[uint64]*kvdpb.HostFacts
 }
 
 // port is the dedicated port of one tenant, on all listen addresses.
@@ -37,11 +41,7 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	if p.closed {
 		return
 	}
-	// Open the ports even if the ledger cannot be written, for example because the disk is full.
-	// The next change of any tenant tries to record them again.
-	if err := p.door.cfg.Ports.record(tenants); err != nil {
-		p.door.cfg.Logger.Warn("failed to record the tenants' ports", zap.Error(err))
-	}
+	p.recordLocked(tenants)
 	before := p.open
 	p.open = make(map[uint32]*port, len(before))
 	for _, t := range tenants {
@@ -60,13 +60,55 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	closePorts(before)
 }
 
+// recordLocked adds the tenants' ports to the ledger. It records nothing during a conflict, so that
+// the host can be restarted with a corrected range.
+func (p *ports) recordLocked(tenants []*kvdpb.Tenant) {
+	if slices.ContainsFunc(tenants, func(t *kvdpb.Tenant) bool { return p.conflictLocked(t) != nil }) {
+		return
+	}
+	// The ports are opened even if the ledger cannot be written, for example because the disk is
+	// full. The next change of any tenant tries to record them again.
+	if err := p.door.cfg.Ports.record(tenants); err != nil {
+		p.door.cfg.Logger.Warn("failed to record the tenants' ports", zap.Error(err))
+	}
+}
+
+func (p *ports) learn(h *kvdpb.HostFacts) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hosts[h.MemberId] = h
+}
+
+// conflictLocked returns an error if this host has no ledger yet, and t's port on this host belongs
+// to a different tenant on another host. A host without a ledger may have replaced one with the
+// same address, so the other hosts' ranges are the only evidence of which ports the clients use.
+func (p *ports) conflictLocked(t *kvdpb.Tenant) error {
+	cfg := p.door.cfg
+	number, v := uint32(cfg.Flags.Tenants.Port(t.Port)), cfg.HostCluster.View()
+	if number == 0 || len(cfg.Ports.firstPorts) > 0 {
+		return nil
+	}
+	for _, h := range p.hosts {
+		if h.FirstTenantPort == 0 || number < h.FirstTenantPort || v.Member(h.MemberId) == nil {
+			continue
+		}
+		position := number - h.FirstTenantPort + 1
+		if position != t.Port && position <= h.TenantPorts &&
+			slices.ContainsFunc(v.Tenants(), func(other *kvdpb.Tenant) bool { return other.Port == position }) {
+			return fmt.Errorf("port %d belongs to another tenant on %s: start --tenant-ports at the same port on all members",
+				number, safety.Name(v, h.MemberId))
+		}
+	}
+	return nil
+}
+
 // retry opens the ports that have failed to open.
 func (p *ports) retry() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, one := range p.open {
-		if one.failure != nil {
-			_ = p.listenLocked(one) // ignore the error: ports.follow logged the first failure
+		if one.failure != nil && p.listenLocked(one) == nil { // ports.follow logged the first failure
+			p.recordLocked(p.door.cfg.HostCluster.View().Tenants())
 		}
 	}
 }
@@ -77,6 +119,9 @@ func (p *ports) listenLocked(one *port) error {
 	if number == 0 {
 		one.failure = fmt.Errorf("the tenant needs position %d in --tenant-ports, but this member has only %d ports",
 			one.tenant.Port, cfg.Flags.Tenants.Ports())
+		return one.failure
+	}
+	if one.failure = p.conflictLocked(one.tenant); one.failure != nil {
 		return one.failure
 	}
 	listeners, err := cfg.Flags.ListenTenant(number)

@@ -64,6 +64,11 @@ func TestOldTenantHostNamesAreRejectedAfterDomainChange(t *testing.T) {
 		require.ErrorContains(t, err, "--tenant-domain differs")
 		require.Empty(t, h.run("get k"))
 	}
+	h.until(func(t *assert.CollectT) {
+		out, err := h.try("status")
+		require.NoError(t, err)
+		require.Contains(t, out, "tenant a has no address")
+	})
 }
 
 // TestTenantIsRecoverableAfterHostClusterLosesItsOnlyShard loses the host cluster's only shard. A
