@@ -129,9 +129,7 @@ func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
 
 // Start starts this host's tenant members. The host must have caught up with the host cluster.
 func (t *Tenants) Start() error {
-	if len(t.supervisor.cfg.HostCluster.View().Tenants()) > 0 {
-		t.survey.facts(t.supervisor.ctx) // learn the other hosts' domains and ports before clients connect
-	}
+	t.learnOtherHosts()
 	if err := t.supervisor.start(); err != nil {
 		return err
 	}

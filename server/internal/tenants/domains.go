@@ -2,6 +2,7 @@ package tenants
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"net/url"
@@ -11,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -53,6 +55,28 @@ func (d *domains) learn(h *kvdpb.HostFacts) {
 		delete(next, h.MemberId)
 	}
 	d.byHost.Store(&next)
+}
+
+// learnOtherHosts learns the other hosts' domains and ports. It must run before the supervisor
+// starts and clients connect.
+func (t *Tenants) learnOtherHosts() {
+	cfg := t.supervisor.cfg
+	v := cfg.HostCluster.View()
+	if len(v.Tenants()) == 0 {
+		return
+	}
+	// A host with tenants but no ledger was upgraded, or the operator has deleted the ledger to
+	// confirm a new range. Such a host keeps all its ports. The supervisor repeats both calls, and
+	// reports their errors.
+	if stored, _ := Stored(cfg.Dir); len(stored) > 0 && cfg.Ports.missing() {
+		_ = cfg.Ports.record(v.Tenants())
+	}
+	// A new host needs another host's range to check its own, so it retries.
+	ctx, cancel := context.WithTimeout(t.supervisor.ctx, hostClusterTimeout)
+	defer cancel()
+	for len(t.survey.facts(ctx)) < min(len(v.Everybody()), 2) && cfg.Ports.missing() && ctx.Err() == nil {
+		pause.For(ctx, stepRetry)
+	}
 }
 
 // BelowOtherDomain reports whether a DNS name looks like a tenant's address that this member cannot

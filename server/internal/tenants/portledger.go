@@ -55,7 +55,11 @@ func OpenPortLedger(dataDir string, flags *config.Tenants) (*PortLedger, error) 
 	return l, nil
 }
 
-// record adds the ports of the given tenants. It writes the file only if a port is new.
+// missing reports whether the host has tenant ports, but no ledger file yet.
+func (l *PortLedger) missing() bool { return l.flags.Ports() > 0 && l.firstPorts == nil }
+
+// record adds the ports of the given tenants. It writes the file only if a port is new, or the
+// file is missing.
 func (l *PortLedger) record(tenants []*kvdpb.Tenant) error {
 	next := map[int]int{}
 	for _, t := range tenants {
@@ -63,7 +67,7 @@ func (l *PortLedger) record(tenants []*kvdpb.Tenant) error {
 			next[port] = l.flags.FirstPort
 		}
 	}
-	if len(next) == 0 {
+	if len(next) == 0 && !l.missing() {
 		return nil
 	}
 	maps.Copy(next, l.firstPorts)

@@ -60,12 +60,10 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	closePorts(before)
 }
 
-// recordLocked adds the tenants' ports to the ledger. It records nothing during a conflict, so that
-// the host can be restarted with a corrected range.
+// recordLocked adds the tenants' ports to the ledger, except those that stay closed because of a
+// conflict.
 func (p *ports) recordLocked(tenants []*kvdpb.Tenant) {
-	if slices.ContainsFunc(tenants, func(t *kvdpb.Tenant) bool { return p.conflictLocked(t) != nil }) {
-		return
-	}
+	tenants = slices.DeleteFunc(slices.Clone(tenants), func(t *kvdpb.Tenant) bool { return p.conflictLocked(t) != nil })
 	// The ports are opened even if the ledger cannot be written, for example because the disk is
 	// full. The next change of any tenant tries to record them again.
 	if err := p.door.cfg.Ports.record(tenants); err != nil {
@@ -79,13 +77,13 @@ func (p *ports) learn(h *kvdpb.HostFacts) {
 	p.hosts[h.MemberId] = h
 }
 
-// conflictLocked returns an error if this host has no ledger yet, and t's port on this host belongs
-// to a different tenant on another host. A host without a ledger may have replaced one with the
-// same address, so the other hosts' ranges are the only evidence of which ports the clients use.
+// conflictLocked returns an error if t's port is not in this host's ledger yet, and belongs to a
+// different tenant on another host. This host may have replaced one with the same address, so the
+// other hosts' ranges are the only evidence of which ports the clients use.
 func (p *ports) conflictLocked(t *kvdpb.Tenant) error {
 	cfg := p.door.cfg
 	number, v := uint32(cfg.Flags.Tenants.Port(t.Port)), cfg.HostCluster.View()
-	if number == 0 || len(cfg.Ports.firstPorts) > 0 {
+	if number == 0 || cfg.Ports.firstPorts[int(number)] != 0 {
 		return nil
 	}
 	for _, h := range p.hosts {

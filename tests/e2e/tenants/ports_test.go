@@ -1,10 +1,13 @@
 package tenants
 
 import (
+	"encoding/base64"
 	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -44,18 +47,27 @@ func TestNewMemberDoesNotOpenPortOfAnotherTenant(t *testing.T) {
 		text, err := io.ReadAll(out.Body)
 		return string(text), err
 	}
+	restartAndExpect := func(first uint16, tenant string) {
+		m.SetArgs(args(first)...)
+		require.NoError(t, m.Restart(h.ctx))
+		h.until(func(t *assert.CollectT) {
+			text, err := nameAtPort()
+			require.NoError(t, err)
+			require.Contains(t, text, fmt.Sprintf(`"value":%q`, base64.StdEncoding.EncodeToString([]byte(tenant))))
+		})
+	}
 	m.SetArgs(args(portOfB)...)
 	require.NoError(t, m.Restart(h.ctx))
 	_, err = nameAtPort()
 	require.ErrorContains(t, err, "connection refused")
 	require.Contains(t, m.Log(), "belongs to another tenant on "+h.Members[0].Name)
 
-	m.SetArgs(args(portOfB - 1)...)
 	require.NoError(t, m.Kill())
-	require.NoError(t, m.Restart(h.ctx))
-	h.until(func(t *assert.CollectT) {
-		text, err := nameAtPort()
-		require.NoError(t, err)
-		require.Contains(t, text, `"value":"Yg=="`) // "b"
-	})
+	restartAndExpect(portOfB-1, "b")
+
+	// Deleting the ledger confirms a new range, once the member hosts tenants.
+	h.waitForMembers(2)
+	require.NoError(t, m.Kill())
+	require.NoError(t, os.Remove(filepath.Join(m.DataDir, "tenant-ports.json")))
+	restartAndExpect(portOfB, "a")
 }
