@@ -33,7 +33,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 		err = held.ReserveBody(c.ctx, 2*size, nil) // for a growing buffer, until the real size is known
 	case large && mayWait:
 		err = held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil)
-	case held.Short:
+	case held.Short && !large:
 		err = held.Charge(c.ctx, bodyCopies*size, room.ForCall)
 	default:
 		err = c.chargeBody(size)

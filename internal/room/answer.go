@@ -55,6 +55,8 @@ func (a *Answer) reserveLocked() error {
 	small := a.held == 0 && a.taken <= smallBytes*a.copies
 	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked(small)); more > 0 {
 		a.exemptLocked(a.exempt + more)
+	} else if !small && a.held == 0 { // return what it took from the allowance for small responses
+		a.exemptLocked(max(a.exempt+more, 0))
 	}
 	need := a.taken - a.exempt
 	switch {
