@@ -33,6 +33,8 @@ type heavyResult struct {
 	// faulty clients.
 	quietAlone, quietLoaded, quietWithFaulty load.Latencies
 	peakMemory                               int64
+	// stalled is set if a busy tenant completed nothing on its own in some round.
+	stalled bool
 }
 
 // add adds the measurements of another round.
@@ -43,10 +45,24 @@ func (h *heavyResult) add(round *heavyResult) {
 	h.pair[0].add(round.pair[0])
 	h.pair[1].add(round.pair[1])
 	h.otherAlone.add(round.otherAlone)
-	h.quietAlone = load.Sorted(append(h.quietAlone, round.quietAlone...))
-	h.quietLoaded = load.Sorted(append(h.quietLoaded, round.quietLoaded...))
-	h.quietWithFaulty = load.Sorted(append(h.quietWithFaulty, round.quietWithFaulty...))
+	// Keep the best latency baseline, so that a disturbed one does not relax the goal.
+	if h.quietAlone == nil || round.quietAlone.Quantile(0.99) < h.quietAlone.Quantile(0.99) {
+		h.quietAlone = round.quietAlone
+	}
+	h.quietLoaded = addLatencies(h.quietLoaded, round.quietLoaded)
+	h.quietWithFaulty = addLatencies(h.quietWithFaulty, round.quietWithFaulty)
+	h.stalled = h.stalled || round.alone.Bytes == 0 || round.otherAlone.Bytes == 0
 	h.peakMemory = max(h.peakMemory, round.peakMemory)
+}
+
+// addLatencies adds a fixed number of samples for one round. A slow round completes few requests,
+// and would otherwise have too little weight.
+func addLatencies(total, round load.Latencies) load.Latencies {
+	const samples = 10000
+	for i := range samples {
+		total = append(total, round.Quantile(float64(i)/samples))
+	}
+	return load.Sorted(total)
 }
 
 // quietP99 returns the quiet tenant's p99 latency alone, and next to the worse variant of the load.
@@ -76,7 +92,7 @@ func (h *heavyResult) missedGoals() (missed error) {
 			missed = errors.Join(missed, fmt.Errorf(format, args...))
 		}
 	}
-	require(h.alone.rate() > 0 && h.otherAlone.rate() > 0, "a busy tenant completed nothing on its own")
+	require(!h.stalled, "a busy tenant completed nothing on its own")
 	require(h.ratio(h.nextToLight) >= minNextToLight, "the throughput next to light tenants is below %.1f×", minNextToLight)
 	require(h.nextToLight.Refused == 0, "%d requests were rejected next to light tenants: %s", h.nextToLight.Refused, h.nextToLight.LastRefusal)
 	require(h.ratio(h.nextToQuiet) >= minNextToQuiet, "the throughput next to the quiet tenant is below %.1f×", minNextToQuiet)
