@@ -265,7 +265,11 @@ func authChanges(t *testing.T, ctx context.Context, e *authEnv) {
 			_, err := cli.Put(ctx, "c", "1")
 			must(t, "put just after the grant", err)
 		}
-		w := e.through[(round+1)%3].Watch(ctx, "c", clientv3.WithCreatedNotify())
+		// Give this watch its own stream. clientv3 deadlocks if a stream's last watch ends while
+		// another watch on that stream is being rejected.
+		watcher := clientv3.NewWatcher(e.through[(round+1)%3])
+		t.Cleanup(func() { _ = watcher.Close() })
+		w := watcher.Watch(ctx, "c", clientv3.WithCreatedNotify())
 		if r := <-w; !r.Created {
 			t.Fatalf("watch just after the grant: %v", r)
 		}
