@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -207,6 +208,23 @@ func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 		out.WriteString(line)
 	}
 	return out.String()
+}
+
+// killAndFailOver kills a member, and returns a client of the other members once each of them can
+// read all shards. Before that, a write could be forwarded to the dead member and fail with an
+// unknown outcome, as in etcd.
+func killAndFailOver(t *testing.T, c *cluster.Cluster, victim *cluster.Member) *clientv3.Client {
+	t.Helper()
+	require.NoError(t, victim.Kill())
+	others := slices.DeleteFunc(slices.Clone(c.Members), func(m *cluster.Member) bool { return m == victim })
+	for _, m := range others {
+		cli := testcluster.Client(t, c, m)
+		testcluster.Eventually(t, func(ctx context.Context) error {
+			_, err := cli.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly())
+			return err
+		})
+	}
+	return testcluster.Client(t, c, others...)
 }
 
 // waitServing repeats a linearizable read until it succeeds.

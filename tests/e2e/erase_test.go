@@ -50,7 +50,7 @@ func TestDefragmentErasesCompactedSecretsFromAllFiles(t *testing.T) {
 	}
 	require.NoError(t, searchFiles(c, secrets...), "defragmentation returned before the secrets were erased")
 
-	require.NoError(t, c.Members[2].Kill())
+	host.cli = killAndFailOver(t, c, c.Members[2])
 	revision = host.put(t, "kept", "")
 	_, err = host.cli.Compact(testcluster.Context(t), revision, clientv3.WithCompactPhysical())
 	require.NoError(t, err)

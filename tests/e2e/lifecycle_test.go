@@ -153,8 +153,7 @@ func TestRestartedMemberCatchesUpOnMissedWrites(t *testing.T) {
 	away := c.Members[2]
 	cli := testcluster.Client(t, c, c.Members[:2]...)
 	first := fill(t, cli, "before/", 100)
-	require.NoError(t, away.Kill())
-	waitServing(t, cli)
+	cli = killAndFailOver(t, c, away)
 	splitSome(t, c, "fill/")
 	second := fill(t, cli, "fill/", 400)
 	require.NoError(t, away.Start())
