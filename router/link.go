@@ -116,8 +116,10 @@ func newLink(member, first uint64, cfg *Config, t *tasks) *link {
 // until it calls putFrame. The buffer can be reused right after Mesh.Send, because Send copies it.
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
-// maxKeptFrame is the size of the largest buffer that is returned to the pool.
-const maxKeptFrame = 256 << 10
+// maxKeptFrame is the size of the largest buffer that is returned to the pool. It covers the
+// largest request that is allowed by default. The pool stays small, because buffers are held only
+// briefly.
+const maxKeptFrame = 2 << 20
 
 func putFrame(b *[]byte) {
 	invariants.Poison(*b)

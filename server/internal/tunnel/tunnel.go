@@ -140,9 +140,19 @@ func (s *Set) sendNotRunning(host, from, to uint64) {
 }
 
 func wrap(from, to uint64, frame []byte) []byte {
-	whole := append(make([]byte, 0, headerBytes+len(frame)), peerframe.TunnelEnvelope)
-	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(whole, from), to), frame...)
+	return appendEnvelope(nil, from, to, frame)
 }
+
+func appendEnvelope(b []byte, from, to uint64, frame []byte) []byte {
+	b = append(slices.Grow(b, headerBytes+len(frame)), peerframe.TunnelEnvelope)
+	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, from), to), frame...)
+}
+
+// envelopes holds buffers of up to maxKeptEnvelope bytes for Tunnel.Send. A buffer can be reused at
+// once, because the mesh copies the frame.
+var envelopes = sync.Pool{New: func() any { return new([]byte) }}
+
+const maxKeptEnvelope = 2 << 20
 
 // Tunnel gives one tenant member the same interface as the peer mesh. The member IDs in its methods
 // are those of the tenant, not those of the hosts.
@@ -234,7 +244,11 @@ func (t *Tunnel) Send(to uint64, ch peer.Channel, frame []byte) error {
 	if err != nil {
 		return err
 	}
-	return t.set.mesh.Send(host, ch, wrap(t.self, to, frame))
+	b := envelopes.Get().(*[]byte)
+	if *b = appendEnvelope((*b)[:0], t.self, to, frame); cap(*b) <= maxKeptEnvelope {
+		defer envelopes.Put(b)
+	}
+	return t.set.mesh.Send(host, ch, *b)
 }
 
 // WaitConnected waits until the mesh is connected to the member's host.
