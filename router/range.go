@@ -40,7 +40,7 @@ type reader struct {
 
 func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) (Response, error) {
 	if r.cfg.Standby() {
-		return r.doRangeAcross(ctx, req)
+		return r.doRangeAcross(ctx, req, false)
 	}
 	if req.Serializable {
 		m, err := r.stale.serializable(ctx, req)
@@ -58,7 +58,7 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 		r.shardClient.putFlight(f)
 		if errors.Is(err, errTooLarge) {
-			return r.doRangeAcross(ctx, req)
+			return r.doRangeAcross(ctx, req, true)
 		}
 		return res.response(), err
 	}
@@ -67,11 +67,11 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		return r.emptyRange(ctx, req)
 	}
 	if r.splits(q.span) {
-		return r.doRangeAcross(ctx, req)
+		return r.doRangeAcross(ctx, req, false)
 	}
 	res, err := r.readPiece(ctx, &q)
 	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
-		return r.doRangeAcross(ctx, req)
+		return r.doRangeAcross(ctx, req, errors.Is(err, errTooLarge))
 	}
 	return res.response(), err
 }
@@ -82,8 +82,8 @@ func (r *reader) splits(span keyspace.Span) bool {
 	return d != nil && bytes.Compare(span.End, d.End) > 0
 }
 
-func (r *reader) doRangeAcross(ctx context.Context, req *pb.RangeRequest) (Response, error) {
-	m, err := r.rangeAcross(ctx, req)
+func (r *reader) doRangeAcross(ctx context.Context, req *pb.RangeRequest, stream bool) (Response, error) {
+	m, err := r.rangeAcross(ctx, req, stream)
 	if err != nil {
 		return Response{}, err
 	}
@@ -106,13 +106,20 @@ func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response
 // A limited range in key order reads shard by shard until it reaches the limit, and only counts the
 // keys of the remaining shards. Any other range reads all shards in parallel, and then sorts and
 // limits the combined results.
-func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+//
+// stream is set if an attempt has already failed with errTooLarge. The range is then streamed at
+// once, so that the owner does not read and discard it a second time.
+func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest, stream bool) (*pb.RangeResponse, error) {
+	read := r.rangeAt
+	if stream {
+		read = r.readBulk
+	}
 	for try := 0; ; try++ {
 		at, g, err := r.shardClient.readAt(ctx, req.Revision)
 		if err != nil {
 			return nil, err
 		}
-		m, err := r.rangeAt(ctx, req, readPoint{at: at, stamp: g.Stamp})
+		m, err := read(ctx, req, readPoint{at: at, stamp: g.Stamp})
 		if err == nil {
 			if invariants.Enabled {
 				checkRangeAt(req, m, at)
@@ -292,7 +299,7 @@ func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span key
 	case errors.Is(err, errSplit):
 		return r.gather(ctx, req, span, p)
 	case errors.Is(err, errTooLarge):
-		m, err := r.readBulk(ctx, sub, span, p)
+		m, err := r.readBulk(ctx, sub, p)
 		return []*pb.RangeResponse{m}, err
 	case err != nil:
 		return nil, err

@@ -151,12 +151,9 @@ func mendable(err error) bool {
 
 // readBulk serves a range whose response is too large for a single reply frame. It streams the keys
 // from the shard and builds the response on this member.
-func (r *reader) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) (*pb.RangeResponse, error) {
-	m, err := eval.Range(ctx, &scanReader{r: r, p: p}, req, p.at)
-	if err != nil {
-		return nil, err
-	}
-	return m, nil
+func (r *reader) readBulk(ctx context.Context, req *pb.RangeRequest, p readPoint) (*pb.RangeResponse, error) {
+	// Read a single key as a range too, because scanReader.Get cannot be canceled.
+	return eval.Range(ctx, &scanReader{r: r, p: p}, subRange(req, keyspace.UserSpan(req.Key, req.RangeEnd)), p.at)
 }
 
 // scanReader is an eval.Reader that streams keys from any shard at one revision.

@@ -276,6 +276,27 @@ func TestLargeResponsesAreStreamed(t *testing.T) {
 	require.Len(t, get(t, w.member(2).router, "big"), 2*maxReply)
 }
 
+func TestOwnerReadsOversizedResponseOnlyOnce(t *testing.T) {
+	w := newWorld(t, 2)
+	w.fill(3, 2*maxReply)
+	reads := 0
+	w.edit(100, func(s *fakeShard) {
+		s.fail = func(_ uint64, req *shard.Request) error {
+			if !req.Confirm && !req.Range.CountOnly {
+				reads++
+			}
+			return nil
+		}
+	})
+	for _, req := range []*pb.RangeRequest{{Key: []byte("k0001")}, {Key: []byte("k"), RangeEnd: []byte("l"), Limit: 2}} {
+		reads = 0
+		got, err := w.member(2).router.Range(t.Context(), req)
+		require.NoError(t, err)
+		require.Equal(t, 1, reads, "%v", req)
+		require.True(t, proto.Equal(w.twin(req), got), "%v", req)
+	}
+}
+
 // A gateway reads a large range from its own replica. It asks the owner only for the revision and
 // raft index that the read must reflect.
 func TestLargeRangeReadsLocalReplica(t *testing.T) {
