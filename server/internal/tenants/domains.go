@@ -27,34 +27,33 @@ func (c *Config) facts() *kvdpb.HostFacts {
 	}
 }
 
-// domains holds the --tenant-domain of each host that has one. Hosts exchange their domains when a
-// host starts, when a tenant changes, and on every status request.
-type domains struct {
+// hostFlags holds the tenant flags of each host. Hosts exchange them when a host starts, when a
+// tenant changes, and on every status request.
+type hostFlags struct {
 	mu sync.Mutex
-	// byHost maps host IDs to domains. Every request to the host cluster reads the map without a
-	// lock, so updates replace the map instead of modifying it.
-	byHost atomic.Pointer[map[uint64]string]
+	// byHost maps host IDs to flags. Every request to the host cluster reads the map without a lock,
+	// so updates replace the map instead of modifying it.
+	byHost atomic.Pointer[map[uint64]*kvdpb.HostFacts]
 }
 
-func (d *domains) all() map[uint64]string {
-	if all := d.byHost.Load(); all != nil {
+func (f *hostFlags) all() map[uint64]*kvdpb.HostFacts {
+	if all := f.byHost.Load(); all != nil {
 		return *all
 	}
 	return nil
 }
 
-func (d *domains) learn(h *kvdpb.HostFacts) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.all()[h.MemberId] == h.TenantDomain {
+// learn records a host's flags. h may be nil.
+func (f *hostFlags) learn(h *kvdpb.HostFacts) {
+	if h == nil {
 		return
 	}
-	next := map[uint64]string{}
-	maps.Copy(next, d.all())
-	if next[h.MemberId] = h.TenantDomain; h.TenantDomain == "" {
-		delete(next, h.MemberId)
-	}
-	d.byHost.Store(&next)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	next := map[uint64]*kvdpb.HostFacts{}
+	maps.Copy(next, f.all())
+	next[h.MemberId] = h
+	f.byHost.Store(&next)
 }
 
 // learnOtherHosts learns the other hosts' domains and ports. It must run before the supervisor
@@ -68,8 +67,10 @@ func (t *Tenants) learnOtherHosts() {
 	// A host with tenants but no ledger was upgraded, or the operator has deleted the ledger to
 	// confirm a new range. Such a host keeps all its ports. The supervisor repeats both calls, and
 	// reports their errors.
-	if stored, _ := Stored(cfg.Dir); len(stored) > 0 && cfg.Ports.missing() {
-		_ = cfg.Ports.record(v.Tenants())
+	if cfg.Ports.missing() {
+		if stored, _ := Stored(cfg.Dir); len(stored) > 0 {
+			_ = cfg.Ports.record(v.Tenants())
+		}
 	}
 	// A new host needs another host's range to check its own, so it retries.
 	ctx, cancel := context.WithTimeout(t.supervisor.ctx, hostClusterTimeout)
@@ -88,8 +89,8 @@ func (t *Tenants) learnOtherHosts() {
 // host cluster's keys.
 func (t *Tenants) BelowOtherDomain(name string) bool {
 	cfg, other := t.supervisor.cfg, false
-	for host, domain := range t.supervisor.domains.all() {
-		if domain != cfg.Flags.Tenants.Domain {
+	for host, flags := range t.supervisor.hosts.all() {
+		if domain := flags.TenantDomain; domain != "" && domain != cfg.Flags.Tenants.Domain {
 			_, below := (&config.Tenants{Domain: domain}).Below(name)
 			other = other || (below && cfg.HostCluster.View().Member(host) != nil)
 		}

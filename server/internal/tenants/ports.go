@@ -20,8 +20,6 @@ type ports struct {
 	closed bool
 	// open holds the tenants' ports. The key is a port's position in the --tenant-ports range.
 	open map[uint32]*port
-	// hosts holds the most recent flags of each host, by host ID.
-	hosts map[uint64]*kvdpb.HostFacts
 }
 
 // port is the dedicated port of one tenant, on all listen addresses.
@@ -71,12 +69,6 @@ func (p *ports) recordLocked(tenants []*kvdpb.Tenant) {
 	}
 }
 
-func (p *ports) learn(h *kvdpb.HostFacts) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.hosts[h.MemberId] = h
-}
-
 // conflictLocked returns an error if t's port is not in this host's ledger yet, and belongs to a
 // different tenant on another host. This host may have replaced one with the same address, so the
 // other hosts' ranges are the only evidence of which ports the clients use.
@@ -86,7 +78,7 @@ func (p *ports) conflictLocked(t *kvdpb.Tenant) error {
 	if number == 0 || cfg.Ports.firstPorts[int(number)] != 0 {
 		return nil
 	}
-	for _, h := range p.hosts {
+	for _, h := range p.door.supervisor.hosts.all() {
 		if h.FirstTenantPort == 0 || number < h.FirstTenantPort || v.Member(h.MemberId) == nil {
 			continue
 		}
@@ -104,10 +96,14 @@ func (p *ports) conflictLocked(t *kvdpb.Tenant) error {
 func (p *ports) retry() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	opened := false
 	for _, one := range p.open {
 		if one.failure != nil && p.listenLocked(one) == nil { // ports.follow logged the first failure
-			p.recordLocked(p.door.cfg.HostCluster.View().Tenants())
+			opened = true
 		}
+	}
+	if opened {
+		p.recordLocked(p.door.cfg.HostCluster.View().Tenants())
 	}
 }
 

@@ -46,7 +46,7 @@ type Door struct {
 func newDoor(cfg *Config, k *supervisor) *Door {
 	d := &Door{cfg: cfg, supervisor: k, unknown: &rejecter{why: errUnknown}, overLimit: &rejecter{why: errOverLimit}}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
-	d.ports = &ports{hosts: map[uint64]*kvdpb.HostFacts{}, door: d}
+	d.ports = &ports{door: d}
 	return d
 }
 

@@ -63,8 +63,8 @@ type supervisor struct {
 	members sync.Map
 	// pending records how long each move and restore has been at its current step.
 	pending lasting.Set[pendingStep]
-	// domains holds the tenant domains of the other hosts.
-	domains domains
+	// hosts holds the tenant flags of the other hosts.
+	hosts hostFlags
 
 	mu struct {
 		sync.Mutex

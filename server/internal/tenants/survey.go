@@ -39,7 +39,7 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 	if len(req.Numbers) > 0 {
 		seats = k.some(req.Numbers)
 	}
-	k.learn(req.Sender)
+	k.hosts.learn(req.Sender)
 	resp := &kvdpb.SeatsReportResponse{Host: k.cfg.facts()}
 	if req.CheckCertificates {
 		resp.CertificateWarnings = k.cfg.serverCertificateWarnings(req.Numbers, time.Now())
@@ -55,14 +55,6 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 		}
 	}
 	return resp
-}
-
-// learn records a host's tenant flags. h may be nil.
-func (k *supervisor) learn(h *kvdpb.HostFacts) {
-	if h != nil {
-		k.domains.learn(h)
-		k.ports.learn(h)
-	}
 }
 
 // portWarnings returns an error text for each of the given tenants whose dedicated port could not
@@ -165,7 +157,7 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 		} else {
 			resp, _ = other.Report(ctx, req)
 		}
-		s.supervisor.learn(resp.GetHost())
+		s.supervisor.hosts.learn(resp.GetHost())
 		mu.Lock()
 		defer mu.Unlock()
 		for _, r := range resp.GetSeats() {
