@@ -31,7 +31,7 @@
 //     tenant's writes never wait for a turn behind its reads. Keep-alives take no turns.
 //  5. Waiting tenants share the turns equally. A turn stops counting toward the host-wide limit
 //     after a short time, so requests that hang, or clients that do not read, cannot block other
-//     tenants.
+//     tenants. Busy writers also get equal numbers of bytes ([Tenant.admitWriteLocked]).
 //
 // # Protecting neighbors
 //

@@ -60,7 +60,7 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 			bill.Read(int(responseSize))
 			return nil
 		}
-		r.Turn.Release()
+		r.Turn.release(false)
 		r.Turn = nil
 		if err = r.prepareRetry(ctx, err); err != nil {
 			return err

@@ -1,6 +1,9 @@
 package admission
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 const (
 	// throttledShare is the part of its normal write throughput that a throttled tenant gets.
@@ -22,6 +25,9 @@ const (
 // for them, because replication and flushes keep using the CPUs and the disk after a write has
 // returned. The pace is relative to the throughput that the tenant has reached without throttling,
 // so it suits any hardware. Until that throughput is known, there are no pauses.
+//
+// The throughput is scaled to that of a tenant that writes alone. Busy writers then share the pace,
+// however many there were during the measurement.
 type writePace struct {
 	// In the time spent, the tenant has written the given bytes and made jsonReads JSON reads. last
 	// is the time of the last update.
@@ -32,18 +38,50 @@ type writePace struct {
 	// next and nextJSON are the earliest times for the tenant's next write and JSON read while it
 	// is throttled.
 	next, nextJSON time.Duration
+	// busyUntil is when the tenant leaves Host.writers, because it is idle or stalled. While it is
+	// there, lag is how many bytes it has written less than the leading tenant.
+	busyUntil time.Duration
+	lag       int64
 }
 
 // measureLocked must be called before the tenant's large writes in flight change. finished is the
-// size of the write that ends now, if any, and jsonReads is 1 if a JSON read begins. Only periods
+// size of the write that ends now, if any, and jsonReads is 1 if a JSON read ends. Only periods
 // of heavy, unthrottled writing count.
 func (t *Tenant) measureLocked(now time.Duration, finished, jsonReads int64) {
 	p, h := &t.pace, t.host
 	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() && now-p.last < minSample {
-		p.bytes, p.jsonReads, p.spent = p.bytes+finished, p.jsonReads+jsonReads, p.spent+now-p.last
+		p.bytes, p.jsonReads = p.bytes+finished, p.jsonReads+jsonReads
+		p.spent += (now - p.last) / time.Duration(max(len(h.writers), 1))
 	}
 	if p.last = now; p.spent > maxSample {
 		p.bytes, p.jsonReads, p.spent = p.bytes/2, p.jsonReads/2, p.spent/2
+	}
+}
+
+// admitWriteLocked records a large write that is about to be admitted.
+//
+// With equal bytes in flight, the busy writer with the lower latency would always write more. So
+// the leading tenant gets the narrow limit while another one lags by more than the wide limit. A
+// lag that still doubles is forgotten, because that tenant is slow for some other reason.
+func (t *Tenant) admitWriteLocked(now time.Duration, size int64, throttled bool) {
+	p, h, q := &t.pace, t.host, &t.host.queues[LargeWrite]
+	t.measureLocked(now, 0, 0)
+	if t.cost[LargeWrite] >= q.wide/2 || t.waiting[LargeWrite].Len() > 0 {
+		if p.busyUntil = now + minSample; !slices.Contains(h.writers, t) {
+			h.writers, p.lag = append(h.writers, t), 0
+		}
+	}
+	h.writers = slices.DeleteFunc(h.writers, func(w *Tenant) bool { return w.pace.busyUntil <= now })
+	lead := max(size-p.lag, 0)
+	p.lag, t.leading = max(p.lag-size, 0), false
+	for _, w := range h.writers {
+		if w != t && now < p.busyUntil {
+			w.pace.lag = (w.pace.lag + lead) % (2 * q.wide)
+			t.leading = t.leading || w.pace.lag > p.lag+q.wide
+		}
+	}
+	if throttled {
+		p.delay(now, size*int64(max(len(h.writers), 1)), q.narrow)
 	}
 }
 
@@ -64,9 +102,11 @@ func (t *Tenant) pausedLocked(s Stage, now time.Duration) bool {
 	return (s == LargeWrite && now < p.next) || (s == JSONRead && now < p.nextJSON && t.waiting[LargeWrite].Len() > 0)
 }
 
-// delayJSON schedules the JSON read that follows a throttled one.
-func (p *writePace) delayJSON(now time.Duration) {
+// delayJSON schedules the JSON read that follows a throttled one, which ran from began until now.
+// A read that began late shortens the pause, because discarded attempts may have run before it.
+func (p *writePace) delayJSON(began, now time.Duration) {
 	if p.spent >= minSample && p.jsonReads > 0 {
-		p.nextJSON = now + min(time.Duration(float64(p.spent)/float64(p.jsonReads)/throttledShare), maxJSONPause)
+		pause := min(time.Duration(float64(p.spent)/float64(p.jsonReads)/throttledShare), maxJSONSlowdown*(now-began))
+		p.nextJSON = min(max(p.nextJSON, began-pause/2)+pause, now+maxJSONPause)
 	}
 }

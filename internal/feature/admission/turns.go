@@ -49,6 +49,9 @@ type Host struct {
 	// are removed lazily, by protectedLocked.
 	protected []*Tenant
 	polling   bool
+	// writers lists the busy writers: the tenants that compete for write throughput. The queue for
+	// turns does not show them, because their backlog often waits for request memory instead.
+	writers []*Tenant
 }
 
 // queue limits the total cost of the requests that run concurrently at one stage. A request is
@@ -130,6 +133,8 @@ type Tenant struct {
 	// holds.
 	cost [stageCount]int64
 	pace writePace
+	// leading is set while the tenant is far ahead of another busy writer.
+	leading bool
 }
 
 // Tenant returns the admission state for a new tenant on this host.
@@ -198,7 +203,10 @@ func (t *Tenant) enqueue(s Stage, cost int64) (_ *Turn, granted bool) {
 
 // Release frees the concurrency slot or, if the slot has not been granted yet, leaves the queue. It
 // may be called more than once.
-func (turn *Turn) Release() {
+func (turn *Turn) Release() { turn.release(true) }
+
+// release implements Release. completed is false if the request's attempt was discarded.
+func (turn *Turn) release(completed bool) {
 	if turn == nil {
 		return
 	}
@@ -212,9 +220,10 @@ func (turn *Turn) Release() {
 		if now, began := t.host.now(), turn.expires-turnExpiry; turn.stage == LargeWrite {
 			t.measureLocked(now, turn.cost, 0)
 			t.pace.latency = now - began
-		} else if turn.stage == JSONRead {
-			// The tenant may have made only a few JSON reads while its pace was measured.
-			t.pace.nextJSON = min(t.pace.nextJSON, began+maxJSONSlowdown*(now-began))
+		} else if turn.stage == JSONRead && completed {
+			if t.measureLocked(now, 0, 1); t.host.protecting.Load() {
+				t.pace.delayJSON(began, now)
+			}
 		}
 		t.cost[turn.stage] -= turn.cost
 		turn.expireLocked()
@@ -259,13 +268,7 @@ func (h *Host) grantLocked(s Stage) {
 			process.WantSpareProcs()
 		}
 		if s == LargeWrite {
-			if t.measureLocked(now, 0, 0); throttled(t) {
-				t.pace.delay(now, turn.cost, q.narrow)
-			}
-		} else if s == JSONRead {
-			if t.measureLocked(now, 0, 1); throttled(t) {
-				t.pace.delayJSON(now)
-			}
+			t.admitWriteLocked(now, turn.cost, throttled(t))
 		}
 		turn.granted, turn.expires, turn.place = true, now+q.expiry, q.running.PushBack(turn)
 		q.cost += turn.cost
@@ -295,6 +298,7 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 			limit = q.reduced
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
+		fits = fits && (s != LargeWrite || !t.leading || t.cost[s] < q.narrow)
 		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {
 			best = i
 		}

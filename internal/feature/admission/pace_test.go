@@ -1,0 +1,89 @@
+package admission
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/room"
+)
+
+// startWriter starts a tenant whose clients send large puts until ctx ends. Each put calls work.
+func (m *machine) startWriter(ctx context.Context, clients int, work func()) *atomic.Int64 {
+	c, done := m.tenant(), new(atomic.Int64)
+	for range clients {
+		m.clients.Go(func() {
+			for ctx.Err() == nil {
+				if _, err := execute(ctx, c, put, 1<<20, room.Size{}, work); err == nil {
+					done.Add(1)
+				}
+			}
+		})
+	}
+	return done
+}
+
+func (m *machine) sleep(d time.Duration) func() { return func() { pause.For(m.ctx, d) } }
+
+func TestPaceDoesNotDependOnEarlierCompetitors(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		ctx, stopOther := context.WithCancel(m.ctx)
+		done := m.startWriter(m.ctx, 32, m.compute)
+		m.startWriter(ctx, 32, m.compute)
+		pause.For(m.ctx, 3*time.Second)
+		stopOther()
+		m.protect()
+		pause.For(m.ctx, time.Second)
+		began := time.Now()
+		done.Store(0)
+		pause.For(m.ctx, 2*time.Second)
+		require.InDelta(t, throttledShare, share(done, began), 0.05)
+	})
+}
+
+func TestBusyWritersWithDifferentLatenciesWriteEqually(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		// Neither tenant has a backlog in the queue for turns, as if it waited for request memory.
+		fast := m.startWriter(m.ctx, 6, m.sleep(200*time.Millisecond))
+		slow := m.startWriter(m.ctx, 6, m.sleep(300*time.Millisecond))
+		pause.For(m.ctx, 20*time.Second)
+		require.InEpsilon(t, slow.Load(), fast.Load(), 0.1)
+		require.Greater(t, slow.Load(), int64(350))
+	})
+}
+
+func TestStalledOrModestWritersDoNotSlowABusyOne(t *testing.T) {
+	for name, other := range map[string]struct {
+		clients int
+		latency time.Duration
+	}{"stalled": {32, time.Hour}, "modest": {1, 200 * time.Millisecond}} {
+		onMachine(t, func(t *testing.T, m *machine) {
+			m.startWriter(m.ctx, other.clients, m.sleep(other.latency))
+			began, done := time.Now(), m.startWriter(m.ctx, 32, m.compute)
+			pause.For(m.ctx, 5*time.Second)
+			require.Greater(t, share(done, began), 0.95, name)
+		})
+	}
+}
+
+func TestDiscardedJSONReadsDoNotCountTowardThePace(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		c := m.tenant()
+		write, err := c.Tenant.Await(m.ctx, LargeWrite, wideWriteBytes)
+		require.NoError(t, err)
+		defer write.Release()
+		r, attempts := &Request{Control: c, Copies: 2}, 0
+		require.NoError(t, r.Execute(m.ctx, listAll, LargeMessage, func(context.Context) (int64, error) {
+			if attempts++; attempts < 3 {
+				return 0, errNoTurn
+			}
+			return 0, nil
+		}))
+		r.End()
+		require.EqualValues(t, 1, c.Tenant.pace.jsonReads)
+	})
+}
