@@ -20,8 +20,12 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	size, limit := r.ContentLength, gateway.Factor*c.memory.maxMessage
 	mayWait := r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
 	if size < 0 && held.Short && mayWait {
-		if size, err = peekSize(r, limit); err != nil {
+		// Read the start of a body of unknown length. Unless it is small, assume the largest size.
+		if size, err = bufferBody(r, admission.LargeMessage); err != nil {
 			return err
+		}
+		if size == admission.LargeMessage {
+			size = limit
 		}
 	}
 	large := size >= admission.LargeMessage && c.id != ""
@@ -54,16 +58,6 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	err = held.Await(c.ctx, admission.LargeWrite, r.ContentLength)
 	c.keepTurn(held)
 	return err
-}
-
-// peekSize reads the start of a body of unknown length. It returns the body's size if the body is
-// small, and otherwise limit.
-func peekSize(r *http.Request, limit int64) (int64, error) {
-	size, err := bufferBody(r, admission.LargeMessage)
-	if size == admission.LargeMessage {
-		size = limit
-	}
-	return size, err
 }
 
 // bufferBody reads up to limit bytes of the body into memory, and returns their number. r.Body

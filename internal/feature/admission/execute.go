@@ -201,10 +201,10 @@ type reading struct {
 
 // Take implements room.Taker.
 func (g *reading) Take(s room.Size) error {
-	if g.memory == nil { // forwarded request: the forwarding member accounts for the keys in the response
-		return g.count(max(s.Kept, 0)+s.Skipped, s.Skipped)
-	}
 	work := max(s.Kept, 0) + s.Skipped
+	if g.memory == nil { // forwarded request: the forwarding member accounts for the keys in the response
+		return g.count(work, s.Skipped)
+	}
 	if err := g.count(work, work); err != nil {
 		return err
 	}

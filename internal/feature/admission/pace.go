@@ -1,7 +1,7 @@
 package admission
 
 import (
-	"slices"
+	"maps"
 	"time"
 )
 
@@ -38,10 +38,8 @@ type writePace struct {
 	// next and nextJSON are the earliest times for the tenant's next write and JSON read while it
 	// is throttled.
 	next, nextJSON time.Duration
-	// busyUntil is when the tenant leaves Host.writers, because it is idle or stalled. While it is
-	// there, lag is how many bytes it has written less than the leading tenant.
-	busyUntil time.Duration
-	lag       int64
+	// lag is how many bytes less than the leading tenant this one has written as a busy writer.
+	lag int64
 }
 
 // measureLocked must be called before the tenant's large writes in flight change. finished is the
@@ -67,15 +65,13 @@ func (t *Tenant) admitWriteLocked(now time.Duration, size int64, throttled bool)
 	p, h, q := &t.pace, t.host, &t.host.queues[LargeWrite]
 	t.measureLocked(now, 0, 0)
 	if t.cost[LargeWrite] >= q.wide/2 || t.waiting[LargeWrite].Len() > 0 {
-		if p.busyUntil = now + minSample; !slices.Contains(h.writers, t) {
-			h.writers, p.lag = append(h.writers, t), 0
-		}
+		h.writers[t] = now + minSample
 	}
-	h.writers = slices.DeleteFunc(h.writers, func(w *Tenant) bool { return w.pace.busyUntil <= now })
+	maps.DeleteFunc(h.writers, func(_ *Tenant, until time.Duration) bool { return until <= now })
 	lead := max(size-p.lag, 0)
 	p.lag, t.leading = max(p.lag-size, 0), false
-	for _, w := range h.writers {
-		if w != t && now < p.busyUntil {
+	for w := range h.writers {
+		if w != t && h.writers[t] != 0 {
 			w.pace.lag = (w.pace.lag + lead) % (2 * q.wide)
 			t.leading = t.leading || w.pace.lag > p.lag+q.wide
 		}

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"slices"
@@ -49,9 +50,10 @@ type Host struct {
 	// are removed lazily, by protectedLocked.
 	protected []*Tenant
 	polling   bool
-	// writers lists the busy writers: the tenants that compete for write throughput. The queue for
-	// turns does not show them, because their backlog often waits for request memory instead.
-	writers []*Tenant
+	// writers holds the busy writers, which compete for write throughput, and the time at which
+	// each will count as idle or stalled. The queue for turns does not show them, because their
+	// backlog often waits for request memory instead.
+	writers map[*Tenant]time.Duration
 }
 
 // queue limits the total cost of the requests that run concurrently at one stage. A request is
@@ -81,10 +83,7 @@ type queue struct {
 
 // NewHost returns a Host whose limits suit the given number of CPUs. Zero means all CPUs.
 func NewHost(cpus int) *Host {
-	if cpus == 0 {
-		cpus = process.CPUs()
-	}
-	h, all := &Host{origin: time.Now()}, int64(cpus)
+	h, all := &Host{origin: time.Now(), writers: map[*Tenant]time.Duration{}}, int64(cmp.Or(cpus, process.CPUs()))
 	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
 	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
 	// CPUs free.

@@ -31,8 +31,8 @@ func (c *Config) facts() *kvdpb.HostFacts {
 // tenant changes, and on every status request.
 type hostFlags struct {
 	mu sync.Mutex
-	// byHost maps host IDs to flags. Every request to the host cluster reads the map without a lock,
-	// so updates replace the map instead of modifying it.
+	// byHost maps host IDs to flags. Every request to the host cluster reads the map without a
+	// lock, so updates replace the map instead of modifying it.
 	byHost atomic.Pointer[map[uint64]*kvdpb.HostFacts]
 }
 
