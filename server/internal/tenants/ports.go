@@ -72,6 +72,9 @@ func (p *ports) recordLocked(tenants []*kvdpb.Tenant) {
 // conflictLocked returns an error if t's port is not in this host's ledger yet, and belongs to a
 // different tenant on another host. This host may have replaced one with the same address, so the
 // other hosts' ranges are the only evidence of which ports the clients use.
+//
+// If the ledger is empty, a conflict of any port keeps all ports closed. A port that was recorded
+// with the wrong range would make the host reject the corrected range.
 func (p *ports) conflictLocked(t *kvdpb.Tenant) error {
 	cfg := p.door.cfg
 	number, v := uint32(cfg.Flags.Tenants.Port(t.Port)), cfg.HostCluster.View()
@@ -79,14 +82,19 @@ func (p *ports) conflictLocked(t *kvdpb.Tenant) error {
 		return nil
 	}
 	for _, h := range p.door.supervisor.hosts.all() {
-		if h.FirstTenantPort == 0 || number < h.FirstTenantPort || v.Member(h.MemberId) == nil {
+		if h.FirstTenantPort == 0 || int(h.FirstTenantPort) == cfg.Flags.Tenants.FirstPort || v.Member(h.MemberId) == nil {
 			continue
 		}
-		position := number - h.FirstTenantPort + 1
-		if position != t.Port && position <= h.TenantPorts &&
+		conflict, position := uint32(0), number-h.FirstTenantPort+1
+		if number >= h.FirstTenantPort && position <= h.TenantPorts &&
 			slices.ContainsFunc(v.Tenants(), func(other *kvdpb.Tenant) bool { return other.Port == position }) {
+			conflict = number
+		} else if len(cfg.Ports.firstPorts) == 0 {
+			conflict, _, _ = ambiguousPort(v.Tenants(), []*kvdpb.HostFacts{cfg.facts(), h})
+		}
+		if conflict != 0 {
 			return fmt.Errorf("port %d belongs to another tenant on %s: start --tenant-ports at the same port on all members",
-				number, safety.Name(v, h.MemberId))
+				conflict, safety.Name(v, h.MemberId))
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ import (
 // has no record of earlier ranges, like a member that was replaced.
 func TestNewMemberDoesNotOpenPortOfAnotherTenant(t *testing.T) {
 	t.Parallel()
-	h := start(t, cluster.Options{Members: 1, TenantPorts: 3})
+	h := start(t, cluster.Options{Members: 1, TenantPorts: 4})
 	for _, name := range []string{"a", "b"} {
 		h.run("tenant create --port " + name)
 		h.put(h.client(name, nil), "name", name)
@@ -34,7 +34,7 @@ func TestNewMemberDoesNotOpenPortOfAnotherTenant(t *testing.T) {
 		return []string{
 			"--join=" + h.Members[0].PeerURL,
 			"--listen-client-urls=" + strings.Replace(m.ClientURL, "127.0.0.1", "127.0.0.2", 1),
-			fmt.Sprintf("--tenant-ports=%d-%d", first, first+1),
+			fmt.Sprintf("--tenant-ports=%d-%d", first, first+2),
 		}
 	}
 	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
