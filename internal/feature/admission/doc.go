@@ -20,7 +20,8 @@
 //  1. A request waits only for an operator's limit, or for memory or turns that other requests
 //     hold, or while a neighbor is protected (see below). Large writes get fewer turns for a while
 //     after a neighbor was delayed, but only if the disks and links are fast enough for those turns
-//     to use all CPUs.
+//     to use all CPUs. They also get fewer turns while their tenant is far ahead of another busy
+//     writer ([Tenant.admitWriteLocked]).
 //  2. A request waits for request memory, then for response memory, then for a turn. It gives up
 //     its turn before it waits for anything else. It never waits for a kind of memory of which it
 //     already holds some. So requests cannot deadlock.
@@ -31,13 +32,13 @@
 //     tenant's writes never wait for a turn behind its reads. Keep-alives take no turns.
 //  5. Waiting tenants share the turns equally. A turn stops counting toward the host-wide limit
 //     after a short time, so requests that hang, or clients that do not read, cannot block other
-//     tenants. Busy writers also get equal numbers of bytes ([Tenant.admitWriteLocked]).
+//     tenants.
 //
 // # Protecting neighbors
 //
 // The Go scheduler and the kernel know nothing about tenants, so small requests are fast only if
 // large ones leave room for them. Each queue therefore has two limits. The wide limit is enough to
-// saturate the host. The narrow limit applies only while another tenant is protected. During that
+// saturate the host. The narrow limit applies while another tenant is protected. During that
 // time, large reads also yield their CPUs often, large writes are paced ([writePace]), and the
 // process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes and compactions
 // slow down too ([Host.Protecting]).

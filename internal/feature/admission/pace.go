@@ -40,6 +40,9 @@ type writePace struct {
 	next, nextJSON time.Duration
 	// lag is how many bytes less than the leading tenant this one has written as a busy writer.
 	lag int64
+	// Until leadsUntil, the tenant yields to a lagging writer. Until ignoredUntil, no other tenant
+	// yields to this one.
+	leadsUntil, ignoredUntil time.Duration
 }
 
 // measureLocked must be called before the tenant's large writes in flight change. finished is the
@@ -59,21 +62,24 @@ func (t *Tenant) measureLocked(now time.Duration, finished, jsonReads int64) {
 // admitWriteLocked records a large write that is about to be admitted.
 //
 // With equal bytes in flight, the busy writer with the lower latency would always write more. So
-// the leading tenant gets the narrow limit while another one lags by more than the wide limit. A
-// lag that still doubles is forgotten, because that tenant is slow for some other reason.
+// the leading tenant gets the narrow limit while another one lags by more than the wide limit. If
+// the lag keeps growing, yielding does not help that tenant, and it is ignored for a while.
 func (t *Tenant) admitWriteLocked(now time.Duration, size int64, throttled bool) {
 	p, h, q := &t.pace, t.host, &t.host.queues[LargeWrite]
 	t.measureLocked(now, 0, 0)
-	if t.cost[LargeWrite] >= q.wide/2 || t.waiting[LargeWrite].Len() > 0 {
+	if backlog := t.cost[LargeWrite] + size*int64(t.waiting[LargeWrite].Len()); backlog >= q.wide/2 {
 		h.writers[t] = now + minSample
 	}
 	maps.DeleteFunc(h.writers, func(_ *Tenant, until time.Duration) bool { return until <= now })
 	lead := max(size-p.lag, 0)
-	p.lag, t.leading = max(p.lag-size, 0), false
-	for w := range h.writers {
-		if w != t && h.writers[t] != 0 {
-			w.pace.lag = (w.pace.lag + lead) % (2 * q.wide)
-			t.leading = t.leading || w.pace.lag > p.lag+q.wide
+	p.lag, p.leadsUntil = max(p.lag-size, 0), 0
+	for w, busyUntil := range h.writers {
+		if w != t && h.writers[t] != 0 && now >= w.pace.ignoredUntil {
+			if w.pace.lag += lead; w.pace.lag > 3*q.wide {
+				w.pace.lag, w.pace.ignoredUntil = 0, now+maxSample
+			} else if w.pace.lag > p.lag+q.wide {
+				p.leadsUntil = max(p.leadsUntil, busyUntil)
+			}
 		}
 	}
 	if throttled {
@@ -100,9 +106,9 @@ func (t *Tenant) pausedLocked(s Stage, now time.Duration) bool {
 
 // delayJSON schedules the JSON read that follows a throttled one, which ran from began until now.
 // A read that began late shortens the pause, because discarded attempts may have run before it.
-func (p *writePace) delayJSON(began, now time.Duration) {
+func (p *writePace) delayJSON(began, now time.Duration, writers int) {
 	if p.spent >= minSample && p.jsonReads > 0 {
-		pause := min(time.Duration(float64(p.spent)/float64(p.jsonReads)/throttledShare), maxJSONSlowdown*(now-began))
-		p.nextJSON = min(max(p.nextJSON, began-pause/2)+pause, now+maxJSONPause)
+		pause := time.Duration(float64(p.spent) * float64(max(writers, 1)) / float64(p.jsonReads) / throttledShare)
+		p.nextJSON = min(max(p.nextJSON, began-pause/2)+pause, began+maxJSONSlowdown*(now-began), now+maxJSONPause)
 	}
 }

@@ -41,7 +41,8 @@ func TestPaceDoesNotDependOnEarlierCompetitors(t *testing.T) {
 		began := time.Now()
 		done.Store(0)
 		pause.For(m.ctx, 2*time.Second)
-		require.InDelta(t, throttledShare, share(done, began), 0.05)
+		require.Greater(t, share(done, began), 0.5)
+		require.Less(t, share(done, began), 0.72, "the narrow limit alone would allow 0.75")
 	})
 }
 
@@ -85,5 +86,65 @@ func TestDiscardedJSONReadsDoNotCountTowardThePace(t *testing.T) {
 		}))
 		r.End()
 		require.EqualValues(t, 1, c.Tenant.pace.jsonReads)
+	})
+}
+
+func TestSmallBurstsTakeNoShareFromABusyWriter(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		done, c := m.startWriter(m.ctx, 32, m.compute), m.tenant()
+		for range 8 {
+			m.clients.Go(func() {
+				for pause.For(m.ctx, 200*time.Millisecond) {
+					_, _ = execute(m.ctx, c, put, 40<<10, room.Size{}, func() {}) // fails only at the end
+				}
+			})
+		}
+		measure := func() float64 {
+			began := time.Now()
+			done.Store(0)
+			pause.For(m.ctx, 3*time.Second)
+			return share(done, began)
+		}
+		require.Greater(t, measure(), 0.95)
+		m.protect()
+		require.Greater(t, measure(), 0.5)
+	})
+}
+
+func TestLeadingWriterStopsYieldingWhenItsCompetitorIsIdle(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		leader, other := m.Tenant(), m.Tenant()
+		admit := func(tenant *Tenant, size int64) *Turn {
+			turn, err := tenant.Await(m.ctx, LargeWrite, size)
+			require.NoError(t, err)
+			return turn
+		}
+		first := admit(other, wideWriteBytes/2)
+		admit(other, LargeMessage).Release()
+		first.Release()
+		defer admit(leader, wideWriteBytes/2).Release() // this write hangs
+		admit(leader, wideWriteBytes+LargeMessage).Release()
+		began := time.Now()
+		admit(leader, LargeMessage).Release()
+		require.InDelta(t, minSample, time.Since(began), float64(pollInterval))
+	})
+}
+
+func TestJSONPausesDoNotAccumulate(t *testing.T) {
+	const took = 5 * time.Millisecond
+	p := writePace{spent: time.Second, jsonReads: 1}
+	for now := time.Hour; now < time.Hour+time.Second; now += took {
+		p.delayJSON(now-took, now, 1)
+		require.Equal(t, (maxJSONSlowdown-1)*took, p.nextJSON-now)
+	}
+}
+
+func TestWriterThatCannotCatchUpIsIgnored(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		m.Host = NewHost(2)
+		fast := m.startWriter(m.ctx, 32, m.sleep(40*time.Millisecond)) // 200 puts per second alone
+		m.startWriter(m.ctx, 6, m.sleep(400*time.Millisecond))
+		pause.For(m.ctx, 20*time.Second)
+		require.Greater(t, fast.Load()/20, int64(120))
 	})
 }

@@ -62,7 +62,7 @@ type Host struct {
 type queue struct {
 	// wide is the normal limit on the total cost of running requests, or 0 for no limit. narrow is
 	// the lower limit that applies while tenants are throttled in favor of another tenant's small
-	// requests.
+	// requests, and to a tenant that yields to a lagging writer.
 	narrow, wide int64
 	// reduced, if not 0, replaces wide while a neighbor was delayed recently. That neighbor's next
 	// request would have to compete with all admitted ones.
@@ -103,9 +103,8 @@ func NewHost(cpus int) *Host {
 	h.queues[StreamMessage] = queue{narrow: 8 * all * narrowBytes, expiry: streamExpiry}
 	h.queues[StreamRead] = queue{narrow: h.queues[ForwardedRead].narrow, wide: 2 * all, expiry: turnExpiry}
 	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
-	for _, s := range []Stage{Snapshot, AdminSnapshot} {
-		h.queues[s] = queue{narrow: 1, wide: 1, perTenant: true} // these turns never count for the host
-	}
+	h.queues[Snapshot] = queue{narrow: 1, wide: 1, perTenant: true} // these turns never count for the host
+	h.queues[AdminSnapshot] = h.queues[Snapshot]
 	return h
 }
 
@@ -132,8 +131,6 @@ type Tenant struct {
 	// holds.
 	cost [stageCount]int64
 	pace writePace
-	// leading is set while the tenant is far ahead of another busy writer.
-	leading bool
 }
 
 // Tenant returns the admission state for a new tenant on this host.
@@ -221,7 +218,7 @@ func (turn *Turn) release(completed bool) {
 			t.pace.latency = now - began
 		} else if turn.stage == JSONRead && completed {
 			if t.measureLocked(now, 0, 1); t.host.protecting.Load() {
-				t.pace.delayJSON(began, now)
+				t.pace.delayJSON(began, now, len(t.host.writers))
 			}
 		}
 		t.cost[turn.stage] -= turn.cost
@@ -297,7 +294,7 @@ func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) i
 			limit = q.reduced
 		}
 		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
-		fits = fits && (s != LargeWrite || !t.leading || t.cost[s] < q.narrow)
+		fits = fits && (s != LargeWrite || now >= t.pace.leadsUntil || t.cost[s] < q.narrow)
 		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {
 			best = i
 		}
