@@ -49,7 +49,11 @@ func (k *background) run() {
 		k.throttle.begin(time.Now())
 		for busy := true; busy; {
 			busy = false
-			for _, s := range k.engine.stores() {
+			stores, now := k.engine.stores(), time.Now()
+			for _, s := range stores {
+				s.resizeMemtables(now)
+			}
+			for _, s := range stores {
 				if s.flushedRecently(round) {
 					s.freeSpareMemtable(time.Now())
 				}

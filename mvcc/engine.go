@@ -66,6 +66,8 @@ type Engine struct {
 	cache     *pebble.Cache
 	files     *pebble.FileCache
 	scheduler *compactionSlots
+	// borrowed is the sum of the bytes by which busy stores have enlarged their memtables.
+	borrowed atomic.Int64
 	// unflushed is the sum of the stores' bytes that are in memtables.
 	unflushed         atomic.Int64
 	failOnce          sync.Once

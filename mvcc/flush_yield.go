@@ -27,7 +27,6 @@ const (
 
 // flushYield decides whether a database's running flush sleeps.
 type flushYield struct {
-	memtableBytes int64
 	// backlog is set if the flush has so much input that writes could soon stall.
 	backlog atomic.Bool
 	// waiters counts the callers that are waiting for a flush.
@@ -36,8 +35,8 @@ type flushYield struct {
 
 // begin is called at the start of each flush. A single large batch makes two inputs: itself and the
 // memtable before it.
-func (y *flushYield) begin(i pebble.FlushInfo) {
-	y.backlog.Store(i.Input > 2 || int64(i.InputBytes) > 2*y.memtableBytes)
+func (y *flushYield) begin(i pebble.FlushInfo, memtableLimit int64) {
+	y.backlog.Store(i.Input > 2 || int64(i.InputBytes) > 2*memtableLimit)
 }
 
 // hurry makes flushes run at full speed until the returned function is called. Call it around
@@ -50,7 +49,7 @@ func (y *flushYield) hurry() (done func()) {
 // yieldFlush sleeps before a step of a flush, unless that could delay the store's users.
 func (g *generation) yieldFlush() {
 	y := &g.flushYield
-	if !y.backlog.Load() && y.waiters.Load() == 0 && g.unflushed.Load() < y.memtableBytes/2 && g.store.isOpen() == nil {
+	if !y.backlog.Load() && y.waiters.Load() == 0 && g.unflushed.Load() < g.memtableSize.limit()/2 && g.store.isOpen() == nil {
 		time.Sleep(flushSleep)
 	}
 }

@@ -42,7 +42,7 @@ func TestFlushYieldsOnlyIfNothingWaitsForIt(t *testing.T) {
 		"a caller waits": {func(t *testing.T, s *Store, _ *atomic.Bool) { require.NoError(t, s.Flush()) }, 0},
 		"the next memtable fills up": {func(t *testing.T, s *Store, _ *atomic.Bool) {
 			done, g := flush(t, s), s.current.Load()
-			for g.unflushed.Load() < g.flushYield.memtableBytes/2 {
+			for g.unflushed.Load() < g.memtableSize.limit()/2 {
 				apply(t, s, s.LastRevision()+1, put(fmt.Sprint(s.LastRevision()), value, 1))
 			}
 			<-done
@@ -67,13 +67,13 @@ func TestFlushYieldsOnlyIfNothingWaitsForIt(t *testing.T) {
 }
 
 func TestFlushWithABacklogDoesNotYield(t *testing.T) {
-	y := flushYield{memtableBytes: 1 << 20}
+	var y flushYield
 	for info, want := range map[*pebble.FlushInfo]bool{
 		{Input: 2, InputBytes: 2 << 20}: false,
 		{Input: 3, InputBytes: 1 << 20}: true,
 		{Input: 2, InputBytes: 3 << 20}: true,
 	} {
-		y.begin(*info)
+		y.begin(*info, 1<<20)
 		require.Equal(t, want, y.backlog.Load(), "%+v", info)
 	}
 }

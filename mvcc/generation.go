@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/inventory"
+	"github.com/kvd-io/kvd/internal/pebblemem"
 )
 
 // generation is a store's Pebble database and the related in-memory state. ReadSnapshot replaces
@@ -21,7 +22,9 @@ type generation struct {
 	store *Store
 	name  string
 	db    *pebble.DB
-	files *inventory.FS
+	// writer must be used for all writes to db.
+	writer *pebblemem.Resizer
+	files  *inventory.FS
 	// slots schedules the database's Pebble compactions. Reads are reported to it, because frequent
 	// reads make a compaction start earlier.
 	slots       *dbSlots
@@ -80,8 +83,9 @@ type generation struct {
 	// flushed to disk.
 	writes, flushed atomic.Uint64
 	// unflushed is the number of bytes written since the last flush began.
-	unflushed  atomic.Int64
-	flushYield flushYield
+	unflushed    atomic.Int64
+	flushYield   flushYield
+	memtableSize memtableSize
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
@@ -105,7 +109,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(i pebble.FlushInfo) {
 		g.clearUnflushed()
-		g.flushYield.begin(i)
+		g.flushYield.begin(i, g.memtableSize.limit())
 	}
 	dir := fs.PathJoin(s.dir, name)
 	checked := &rewriteCheckFS{FS: storeFS{yieldingFS{opts.FS, g}, s, dir}, dir: dir}
@@ -113,7 +117,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.files = inventory.New(checked, []string{dir}, tableSuffix, valuesSuffix)
 	opts.FS = g.files
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
-	g.flushYield.memtableBytes = int64(opts.MemTableSize)
+	g.memtableSize.initial = int64(opts.MemTableSize)
 	charges := blobChargesIn(fs, dir)
 	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)
 	for i := 2; i < len(opts.TargetFileSizes); i++ { // skip index 0 (level 0) and index 1 (Pebble's base level)
@@ -124,7 +128,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.db = db
+	g.db, g.writer = db, pebblemem.NewResizer(db, unusedRowBefore(metaKey))
 	if err := g.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -227,6 +231,7 @@ func (g *generation) close() error {
 	g.endPass()
 	g.newestCache.clear()
 	g.clearUnflushed()
+	g.store.engine.borrowed.Add(-g.memtableSize.borrowed.Swap(0))
 	if err := g.db.Close(); err != nil {
 		return fmt.Errorf("mvcc: close database %s: %w", g.name, err)
 	}

@@ -11,15 +11,17 @@ import (
 // overlaps it. To create that overlap, markScattered writes a dummy tombstone in each such table's
 // key range, for a row that cannot exist.
 func (g *generation) markScattered(tables []pebble.SSTableInfo) error {
+	b := g.db.NewBatch()
+	defer b.Close()
 	for _, t := range tables {
 		if len(t.GetBlobReferenceFiles()) <= regroupedValueFiles {
 			continue
 		}
-		if err := g.db.Delete(unusedRowBefore(t.Largest.UserKey), pebble.NoSync); err != nil {
+		if err := b.Delete(unusedRowBefore(t.Largest.UserKey), nil); err != nil {
 			return diskError("mark a table for compaction", err)
 		}
 	}
-	return nil
+	return diskError("mark tables for compaction", g.writer.Apply(b))
 }
 
 // unusedRowBefore returns a row key that is never stored. If row is a version of a key, the result

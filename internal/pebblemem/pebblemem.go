@@ -44,7 +44,7 @@ func FreeSpareMemtable(db *pebble.DB) {
 	if spareOffset == 0 {
 		return
 	}
-	if spare := atomic.SwapPointer((*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(db), spareOffset)), nil); spare != nil {
+	if spare := atomic.SwapPointer(field[unsafe.Pointer](db, spareOffset), nil); spare != nil {
 		freeMemtable(db, spare)
 	}
 }
@@ -56,7 +56,7 @@ func CloseLogWriter(db *pebble.DB) error {
 	if logWriterOffset == 0 {
 		return nil
 	}
-	writer := (*wal.Writer)(unsafe.Add(unsafe.Pointer(db), logWriterOffset))
+	writer := field[wal.Writer](db, logWriterOffset)
 	if *writer == nil {
 		return nil
 	}
