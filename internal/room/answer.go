@@ -23,9 +23,9 @@ type Answer struct {
 	// Room.mu guards the remaining fields. The field taken is the total memory that the response
 	// needs. It is split into exempt, which the response may use without waiting, and held, which
 	// is reserved from the memory budget. The field wanted is the amount to wait for after a failed
-	// reservation.
+	// reservation, and expected is an estimate of the response's final size.
 	taken, exempt, held, wanted int64
-	overdraft                   int64
+	expected, overdraft         int64
 	released                    bool
 	completed                   time.Time
 	abort                       func()
@@ -73,7 +73,8 @@ func (a *Answer) reserveLocked() error {
 	if !a.Urgent {
 		// The estimate may be far too high. Limit it to what other busy shares leave free,
 		// including those that are not queued.
-		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
+		a.expected = min(s.lastLarge, r.bytes/2)
+		a.wanted = max(a.wanted, min(a.expected, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
 	}
 	return errFull
 }
@@ -134,7 +135,7 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	a.releaseLocked()
 	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival}
 	next.counted.Store(true)
-	w := &waiter{answer: next, want: a.wanted, rank: a.rankLocked(), ready: make(chan struct{})}
+	w := &waiter{answer: next, want: a.wanted, expect: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
 	place := s.enqueueLocked(w)
 	r.grantLocked()
 	r.mu.Unlock()

@@ -88,9 +88,11 @@ type Flow struct{ lastRank uint64 }
 // waiter is a request that waits for memory.
 type waiter struct {
 	answer *Answer
-	want   int64
-	rank   uint64
-	ready  chan struct{}
+	// The request waits for want bytes. If its expected size is larger and also fits then, it gets
+	// that instead, so that its next attempt is not discarded halfway.
+	want, expect int64
+	rank         uint64
+	ready        chan struct{}
 }
 
 // New returns a response memory budget of the given size in bytes. Zero means half of the heap
@@ -241,6 +243,9 @@ func (r *Room) grantLocked() {
 		}
 		w := next.first()
 		next.dequeueLocked(next.waiting.Front())
+		if w.expect > w.want && next.fitsLocked(0, w.expect) {
+			w.want = w.expect
+		}
 		w.answer.holdLocked(w.want)
 		close(w.ready)
 	}

@@ -205,6 +205,21 @@ func TestListDoesNotWaitForTheSizeOfAHugeEarlierResponse(t *testing.T) {
 	require.EqualValues(t, 16*mega, a.wanted, "two busy neighbors leave a quarter")
 }
 
+func TestRetriedResponseGetsItsUsualSizeIfThatIsFree(t *testing.T) {
+	for neighborHolds, want := range map[int64]int64{0: 24 * mega, 44 * mega: 16 * mega} {
+		r := New(64 * mega)
+		s, neighbor := r.Share(), r.Share()
+		stall(t, s, 24).Release()
+		blocker, _ := neighbor.Reserve(64*mega, nil)
+		a := s.Answer()
+		require.ErrorIs(t, a.Take(Size{Kept: 5 * mega}), errFull)
+		blocker.Resize(neighborHolds)
+		a, err := a.Again(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, want, a.held)
+	}
+}
+
 func TestTenantWithUnreadResponsesLeavesMemoryForOtherTenants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(128 * mega)
