@@ -1,14 +1,10 @@
 package api
 
 import (
-	"bytes"
-	"io"
 	"net/http"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/kvd-io/kvd/api/gateway"
+	"github.com/kvd-io/kvd/api/internal/httpbody"
 	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 )
@@ -21,7 +17,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	mayWait := r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
 	if size < 0 && held.Short && mayWait {
 		// Read the start of a body of unknown length. Unless it is small, assume the largest size.
-		if size, err = bufferBody(r, admission.LargeMessage); err != nil {
+		if size, err = httpbody.Buffer(r, admission.LargeMessage); err != nil {
 			return err
 		}
 		if size == admission.LargeMessage {
@@ -49,7 +45,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 		c.reserved.Sending(c.abort)
 	}
 	// The extra byte lets the gateway detect a body of unknown length that is too large.
-	if r.ContentLength, err = bufferBody(r, size+1); err != nil {
+	if r.ContentLength, err = httpbody.Buffer(r, size+1); err != nil {
 		return err
 	}
 	if c.reserved != nil {
@@ -58,16 +54,4 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	err = held.Await(c.ctx, admission.LargeWrite, r.ContentLength)
 	c.keepTurn(held)
 	return err
-}
-
-// bufferBody reads up to limit bytes of the body into memory, and returns their number. r.Body
-// still returns the whole body afterward.
-func bufferBody(r *http.Request, limit int64) (int64, error) {
-	buffer := bytes.NewBuffer(make([]byte, 0, max(r.ContentLength, 0)+bytes.MinRead))
-	size, err := buffer.ReadFrom(io.LimitReader(r.Body, limit))
-	if err != nil {
-		return 0, status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)
-	}
-	r.Body = io.NopCloser(io.MultiReader(buffer, r.Body)) // MultiReader drops the buffer at its end
-	return size, nil
 }
