@@ -315,7 +315,7 @@ func (c *Config) fill() error {
 	c.MaxTxnOps = cmp.Or(c.MaxTxnOps, defaultMaxTxnOps)
 	c.MaxConcurrentStreams = cmp.Or(c.MaxConcurrentStreams, math.MaxUint32)
 	if (c.Tenancy.Tenant || c.Tenancy.Memory != nil) && c.Tenancy.Bulk == nil {
-		c.Tenancy.Bulk = admission.NewHost(0).Tenant()
+		c.Tenancy.Bulk = admission.NewHost(0).Tenant(1)
 	}
 	if c.Guard == nil {
 		c.Guard = noGuard{}

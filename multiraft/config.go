@@ -117,6 +117,9 @@ type Config struct {
 	// fails for lack of disk space or of a file descriptor. They wait for the resource and report
 	// whether to retry. If nil, the operation is retried until Close.
 	AwaitSpace, AwaitDescriptor func() (retry bool)
+	// Throttled, if not nil, reports whether a tenant is being throttled in favor of another one.
+	// That tenant's large log writes then slow down. It must be cheap.
+	Throttled func(tenant uint32) bool
 	// LogMemtableBytes is the memtable size of the Pebble database that stores the Raft log. A
 	// restart has to write the memtable's contents to disk again. Zero means MaxLogMemtable.
 	LogMemtableBytes int64

@@ -71,6 +71,8 @@ func (s *Store) eraseCommandFiles(ctx context.Context) error {
 // vacate moves the commands that are still needed from a command file into Pebble. The file must be
 // sealed, so that it gets no new commands.
 func (s *Store) vacate(f *spoolFile) error {
+	s.filing.Lock()
+	defer s.filing.Unlock()
 	s.gate.Lock()
 	defer s.gate.Unlock()
 	if s.unsure.Load() {

@@ -33,9 +33,9 @@ import (
 //  2. Whenever the lock Store.gate is not held, memory and disk agree. replica.mu.filed lists
 //     exactly the replica's kindFiled rows, and none of them is beyond the end of its log. Each
 //     spool file's count of live bytes is the total size of the listed commands in that file.
-//  3. Only Store.tidy releases a spool file for reuse or removal. It holds Store.gate exclusively,
-//     and first makes the deletion of all rows that refer to the file durable. A reader holds
-//     Store.gate from reading a row until it has read the command.
+//  3. Only Store.tidy releases a spool file for reuse or removal. It selects the file while it
+//     holds Store.gate exclusively, and then makes the deletion of all rows that referred to the
+//     file durable. A reader holds Store.gate from reading a row until it has read the command.
 //
 // After any crash, every row on disk therefore refers to a complete command, and a mismatch means
 // corruption.
@@ -67,11 +67,9 @@ type filed struct {
 
 func (f filed) release() { f.in.live.Add(-int64(f.place.length)) }
 
-// file writes all large commands of the updates to the separate command files (the spool), and
-// returns their locations in order. It returns nil if the commands should be stored in Pebble
-// instead.
-func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
-	var cmds [][]byte
+// commandsToFile returns all large commands of the updates, or nil if they should be stored in
+// Pebble instead of in the spool.
+func (s *Store) commandsToFile(updates []raftpb.Update) (cmds [][]byte) {
 	var sum int64
 	for i := range updates {
 		for j := range updates[i].EntriesToSave {
@@ -84,11 +82,20 @@ func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
 	// survive a power loss without its command.
 	if sum < worthBytes || s.opts.NoSync || s.opts.Level == nil || s.opts.Level() < version.Level4 ||
 		float64(sum) < assumedDiskRate*time.Duration(s.quickest.Load()).Seconds() {
+		return nil
+	}
+	return cmds
+}
+
+// file writes the large commands of the updates to the spool, and returns their locations in order.
+// It returns nil if the spool is full.
+func (s *Store) file(updates []raftpb.Update, cmds [][]byte) ([]filed, error) {
+	if len(cmds) == 0 {
 		return nil, nil
 	}
 	s.commits.Begin()
 	defer s.commits.End()
-	all, err := s.spool.write(cmds)
+	all, err := s.spool.write(cmds, s.mayYield(updates))
 	if err != nil {
 		return nil, fmt.Errorf("logstore: writing: %w", err)
 	}
@@ -216,23 +223,14 @@ func (s *Store) loadFiled() error {
 	})
 }
 
-// tidy frees the command files that no log entry refers to. If the files hold mostly garbage, it
-// first moves the live commands of the emptiest files into Pebble.
+// tidy frees the command files that no log entry refers to. Small writes continue while it waits
+// for the disk.
 func (s *Store) tidy() error {
-	s.gate.Lock()
-	defer s.gate.Unlock()
-	if s.unsure.Load() {
-		return nil
-	}
-	for f := s.spool.emptiest(); f != nil; f = s.spool.emptiest() {
-		if err := s.unfile(f); err != nil {
-			s.unsure.Store(true)
-			return err
-		}
-	}
-	unneeded := s.spool.unneeded()
+	s.filing.Lock()
+	defer s.filing.Unlock()
+	unneeded, err := s.unneededFiles()
 	if len(unneeded) == 0 {
-		return nil
+		return err
 	}
 	if err := s.makeDurable(); err != nil {
 		return err
@@ -243,6 +241,23 @@ func (s *Store) tidy() error {
 		}
 	}
 	return nil
+}
+
+// unneededFiles returns the command files that no row refers to and nobody reads. If the files hold
+// mostly garbage, it first moves the live commands of the emptiest files into Pebble.
+func (s *Store) unneededFiles() ([]*spoolFile, error) {
+	s.gate.Lock()
+	defer s.gate.Unlock()
+	if s.unsure.Load() {
+		return nil, nil
+	}
+	for f := s.spool.emptiest(); f != nil; f = s.spool.emptiest() {
+		if err := s.unfile(f); err != nil {
+			s.unsure.Store(true)
+			return nil, err
+		}
+	}
+	return s.spool.unneeded(), nil
 }
 
 // makeDurable returns once all earlier writes would survive a power loss.

@@ -16,18 +16,23 @@ func (s *Store) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	if err := s.syncer.throttle(worker); err != nil {
 		return err
 	}
+	large := s.commandsToFile(updates)
+	if large != nil {
+		s.filing.RLock()
+		defer s.filing.RUnlock()
+	}
 	s.gate.RLock()
 	defer s.gate.RUnlock()
-	err := s.saveAll(updates, worker)
+	err := s.saveAll(updates, large, worker)
 	if err != nil {
 		s.unsure.Store(true)
 	}
 	return err
 }
 
-func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
+func (s *Store) saveAll(updates []raftpb.Update, large [][]byte, worker uint64) error {
 	began := time.Now()
-	places, err := s.file(updates)
+	places, err := s.file(updates, large)
 	if err != nil {
 		return err
 	}

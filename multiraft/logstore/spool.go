@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -56,6 +57,8 @@ type spool struct {
 		current *spoolFile
 		out     vfs.File
 		spares  []*spoolFile
+		// idleSince is when the last write ended.
+		idleSince time.Time
 	}
 }
 
@@ -125,13 +128,18 @@ func (p *spool) claim(at place) (*spoolFile, error) {
 }
 
 // write appends and syncs the commands, and returns their locations. If the spool is full, it
-// writes nothing and returns nil.
-func (p *spool) write(cmds [][]byte) ([]filed, error) {
+// writes nothing and returns nil. If yield is set, the write may pause (see spool_yield.go).
+func (p *spool) write(cmds [][]byte, yield bool) ([]filed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.fullLocked() {
 		return nil, nil
 	}
+	var steps steppedWrite
+	if yield {
+		steps.allowed = min(time.Since(p.mu.idleSince)/idleDivisor, maxPauses)
+	}
+	defer func() { p.mu.idleSince = time.Now() }()
 	all := make([]filed, len(cmds))
 	for i, cmd := range cmds {
 		size := int64(len(cmd))
@@ -141,7 +149,7 @@ func (p *spool) write(cmds [][]byte) ([]filed, error) {
 			}
 		}
 		f := p.mu.current
-		if _, err := p.mu.out.WriteAt(cmd, f.used); err != nil {
+		if err := steps.writeAt(p.mu.out, cmd, f.used); err != nil {
 			return nil, err
 		}
 		all[i] = filed{in: f, place: place{file: f.number, at: uint64(f.used), length: uint32(size), sum: crc32.Checksum(cmd, castagnoli)}}

@@ -75,6 +75,9 @@ type Options struct {
 	// Lineage is the table that detects rolled-back Raft logs. If it is not nil, Open loads it, and
 	// the store keeps it up to date. It must be nil with NoSync.
 	Lineage *lineage.Table
+	// Yields, if not nil, reports whether a group's large writes should slow down in favor of other
+	// groups' small writes.
+	Yields func(shard uint64) bool
 	// Busy is called when a write stall begins or ends, from one of the store's goroutines.
 	Busy   func(bool)
 	Logger *zap.Logger
@@ -115,11 +118,16 @@ type Store struct {
 	// spool stores large Raft commands in separate files outside Pebble (see large_commands.go).
 	//
 	// The lock s.gate keeps those files from being freed while they are in use. It is read-locked
-	// while log entries are read or changed, and must be taken before any other lock.
+	// while log entries are read or changed.
+	//
+	// The lock s.filing is read-locked by writes that use the spool, and locked by whoever locks
+	// s.gate exclusively. Without it, a caller that waits for s.gate behind a large write would
+	// block all small writes. The lock order is s.filing, s.gate, and then all other locks.
 	//
 	// The flag s.unsure is set after a failed write. The replicas' in-memory lists of large
 	// commands may then differ from the disk.
 	spool  *spool
+	filing sync.RWMutex
 	gate   sync.RWMutex
 	unsure atomic.Bool
 

@@ -41,7 +41,7 @@
 // saturate the host. The narrow limit applies while another tenant is protected. During that
 // time, large reads also yield their CPUs often, large writes are paced ([writePace]), and the
 // process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes and compactions
-// slow down too ([Host.Protecting]).
+// slow down too ([Host.Protecting]), and so do large writes to the Raft log ([Host.Throttled]).
 //
 // A tenant is protected, meaning that the other tenants (its neighbors) are throttled in its favor,
 // while it has a small request in flight. This requires that one of its small requests was recently

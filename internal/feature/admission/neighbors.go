@@ -177,14 +177,17 @@ func (f *flight) unguard(bridgedUntil time.Duration) {
 }
 
 // Protecting reports whether any tenant is protected. Background work should then slow down.
-func (h *Host) Protecting() bool {
+func (h *Host) Protecting() bool { return h.Throttled(0) }
+
+// Throttled reports whether the tenant with the given number is throttled in favor of another one.
+func (h *Host) Throttled(tenant uint32) bool {
 	if !h.protecting.Load() {
 		return false
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	protected, _ := h.protectedLocked(h.now())
-	return protected
+	protected, only := h.protectedLocked(h.now())
+	return protected && (only == nil || only.number != tenant)
 }
 
 // protectedLocked reports whether any tenant is protected, meaning that all other tenants get lower

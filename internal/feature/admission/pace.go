@@ -45,6 +45,9 @@ type writePace struct {
 	leadsUntil, ignoredUntil time.Duration
 }
 
+// writersLocked returns how many tenants share the write throughput.
+func (h *Host) writersLocked() int { return max(len(h.writers), 1) }
+
 // measureLocked must be called before the tenant's large writes in flight change. finished is the
 // size of the write that ends now, if any, and jsonReads is 1 if a JSON read ends. Only periods
 // of heavy, unthrottled writing count.
@@ -52,7 +55,7 @@ func (t *Tenant) measureLocked(now time.Duration, finished, jsonReads int64) {
 	p, h := &t.pace, t.host
 	if t.cost[LargeWrite] >= h.queues[LargeWrite].narrow && !h.protecting.Load() && now-p.last < minSample {
 		p.bytes, p.jsonReads = p.bytes+finished, p.jsonReads+jsonReads
-		p.spent += (now - p.last) / time.Duration(max(len(h.writers), 1))
+		p.spent += (now - p.last) / time.Duration(h.writersLocked())
 	}
 	if p.last = now; p.spent > maxSample {
 		p.bytes, p.jsonReads, p.spent = p.bytes/2, p.jsonReads/2, p.spent/2
@@ -71,10 +74,10 @@ func (t *Tenant) admitWriteLocked(now time.Duration, size int64, throttled bool)
 		h.writers[t] = now + minSample
 	}
 	maps.DeleteFunc(h.writers, func(_ *Tenant, until time.Duration) bool { return until <= now })
-	lead := max(size-p.lag, 0)
+	lead, busy := max(size-p.lag, 0), h.writers[t] != 0
 	p.lag, p.leadsUntil = max(p.lag-size, 0), 0
 	for w, busyUntil := range h.writers {
-		if w != t && h.writers[t] != 0 && now >= w.pace.ignoredUntil {
+		if w != t && busy && now >= w.pace.ignoredUntil {
 			if w.pace.lag += lead; w.pace.lag > 3*q.wide {
 				w.pace.lag, w.pace.ignoredUntil = 0, now+maxSample
 			} else if w.pace.lag > p.lag+q.wide {
@@ -83,7 +86,7 @@ func (t *Tenant) admitWriteLocked(now time.Duration, size int64, throttled bool)
 		}
 	}
 	if throttled {
-		p.delay(now, size*int64(max(len(h.writers), 1)), q.narrow)
+		p.delay(now, size*int64(h.writersLocked()), q.narrow)
 	}
 }
 
@@ -108,7 +111,7 @@ func (t *Tenant) pausedLocked(s Stage, now time.Duration) bool {
 // A read that began late shortens the pause, because discarded attempts may have run before it.
 func (p *writePace) delayJSON(began, now time.Duration, writers int) {
 	if p.spent >= minSample && p.jsonReads > 0 {
-		pause := time.Duration(float64(p.spent) * float64(max(writers, 1)) / float64(p.jsonReads) / throttledShare)
+		pause := time.Duration(float64(p.spent) * float64(writers) / float64(p.jsonReads) / throttledShare)
 		p.nextJSON = min(max(p.nextJSON, began-pause/2)+pause, began+maxJSONSlowdown*(now-began), now+maxJSONPause)
 	}
 }

@@ -113,7 +113,7 @@ func TestSmallBurstsTakeNoShareFromABusyWriter(t *testing.T) {
 
 func TestLeadingWriterStopsYieldingWhenItsCompetitorIsIdle(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
-		leader, other := m.Tenant(), m.Tenant()
+		leader, other := m.Tenant(1), m.Tenant(2)
 		admit := func(tenant *Tenant, size int64) *Turn {
 			turn, err := tenant.Await(m.ctx, LargeWrite, size)
 			require.NoError(t, err)

@@ -121,6 +121,7 @@ type Tenant struct {
 	Announce func()
 
 	host   *Host
+	number uint32
 	counts [stageCount]counters
 	neighbor
 	// waiting holds one queue per stage, with a *Turn for each waiting request, in order of
@@ -133,9 +134,9 @@ type Tenant struct {
 	pace writePace
 }
 
-// Tenant returns the admission state for a new tenant on this host.
-func (h *Host) Tenant() *Tenant {
-	return &Tenant{host: h}
+// Tenant returns the admission state for a new tenant on this host. Tenant numbers start at 1.
+func (h *Host) Tenant(number uint32) *Tenant {
+	return &Tenant{host: h, number: number}
 }
 
 // Turn is a concurrency slot: the permission for one request to run at a stage that limits
@@ -218,7 +219,7 @@ func (turn *Turn) release(completed bool) {
 			t.pace.latency = now - began
 		} else if turn.stage == JSONRead && completed {
 			if t.measureLocked(now, 0, 1); t.host.protecting.Load() {
-				t.pace.delayJSON(began, now, len(t.host.writers))
+				t.pace.delayJSON(began, now, t.host.writersLocked())
 			}
 		}
 		t.cost[turn.stage] -= turn.cost

@@ -37,6 +37,7 @@ type machine struct {
 	pools     *room.Pools
 	clients   sync.WaitGroup
 	running   atomic.Int64
+	tenants   atomic.Uint32
 }
 
 func onMachine(t *testing.T, test func(*testing.T, *machine)) {
@@ -51,7 +52,7 @@ func onMachine(t *testing.T, test func(*testing.T, *machine)) {
 }
 
 func (m *machine) tenant() *Control {
-	c := &Control{Tenant: m.Tenant(), Memory: m.pools.Open(), Responses: m.responses.Share()}
+	c := &Control{Tenant: m.Tenant(m.tenants.Add(1)), Memory: m.pools.Open(), Responses: m.responses.Share()}
 	c.Tenant.Control = c
 	return c
 }
@@ -390,8 +391,8 @@ func TestTenantIsProtectedOnTheOtherHostsThatDelayIt(t *testing.T) {
 		began, done := time.Now(), m.startBusy(loads["lists"])
 		// The neighbor's client uses an idle host, but its requests need a CPU of the busy one.
 		neighbor := m.tenant()
-		neighbor.Tenant = NewHost(cpus).Tenant()
-		neighbor.Tenant.Announce = m.Tenant().ProtectBriefly
+		neighbor.Tenant = NewHost(cpus).Tenant(99)
+		neighbor.Tenant.Announce = m.Tenant(99).ProtectBriefly
 		for range 15 {
 			pause.For(m.ctx, 200*time.Millisecond)
 			m.small(neighbor)
@@ -616,5 +617,17 @@ func TestFewEarlierJSONReadsDoNotSetThePaceOfLaterOnes(t *testing.T) {
 			list()
 		}
 		require.Less(t, time.Since(began), 10*(maxJSONSlowdown*listTime+pollInterval))
+	})
+}
+
+func TestTenantIsThrottledOnlyInFavorOfAnother(t *testing.T) {
+	onMachine(t, func(t *testing.T, m *machine) {
+		state := func() []bool { return []bool{m.Protecting(), m.Throttled(1), m.Throttled(2)} }
+		m.Tenant(1).ProtectBriefly()
+		require.Equal(t, []bool{true, false, true}, state())
+		m.Tenant(2).ProtectBriefly()
+		require.Equal(t, []bool{true, true, true}, state())
+		pause.For(m.ctx, time.Second)
+		require.Equal(t, []bool{false, false, false}, state())
 	})
 }

@@ -82,7 +82,7 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 		// signed.
 		AuthToken: "simple", ClientCertAuth: true,
 		Tenant: place.Record, HostCluster: f.HostCluster.Placement, Restartable: true,
-		WatchRingBytes: watchRingBytes, Memory: memory, Admission: h.Admission.Tenant(),
+		WatchRingBytes: watchRingBytes, Memory: memory, Admission: h.Admission.Tenant(t.Number),
 	})
 	if err != nil {
 		memory.Close()
