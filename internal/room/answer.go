@@ -73,8 +73,8 @@ func (a *Answer) reserveLocked() error {
 	if !a.Urgent {
 		// The estimate may be far too high. Limit it to what other busy shares leave free,
 		// including those that are not queued.
-		a.expected = min(s.lastLarge, r.bytes/2)
-		a.wanted = max(a.wanted, min(a.expected, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
+		a.expected = min(s.lastLarge, r.bytes/2-urgentBytes) // leaves memory for the tenant's writes
+		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
 	}
 	return errFull
 }

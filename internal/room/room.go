@@ -88,8 +88,8 @@ type Flow struct{ lastRank uint64 }
 // waiter is a request that waits for memory.
 type waiter struct {
 	answer *Answer
-	// The request waits for want bytes. If its expected size is larger and also fits then, it gets
-	// that instead, so that its next attempt is not discarded halfway.
+	// The request waits for want bytes. It gets its larger expected size if that also fits and no
+	// other cluster is waiting, so that its next attempt is not discarded halfway.
 	want, expect int64
 	rank         uint64
 	ready        chan struct{}
@@ -155,7 +155,7 @@ func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, ok bool) {
 		return a, true
 	}
 	a.Release()
-	a.wanted = want
+	a.wanted, a.expected = want, 0
 	return a, false
 }
 
@@ -241,9 +241,9 @@ func (r *Room) grantLocked() {
 			}
 			return
 		}
-		w := next.first()
+		w, onlyTenant := next.first(), len(r.mu.queued) == 1
 		next.dequeueLocked(next.waiting.Front())
-		if w.expect > w.want && next.fitsLocked(0, w.expect) {
+		if w.expect > w.want && onlyTenant && next.fitsLocked(0, w.expect) {
 			w.want = w.expect
 		}
 		w.answer.holdLocked(w.want)
