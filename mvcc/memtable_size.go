@@ -92,16 +92,12 @@ func (g *generation) setBorrowed(bytes int64) bool {
 		return false
 	}
 	defer g.release()
-	// Shrinking starts a flush, which must already see the new limit to decide whether to yield.
-	before := m.borrowed.Swap(bytes)
-	ok, err := g.writer.TrySetLimit(uint64(m.limit()))
+	ok, err := g.writer.TrySetLimit(uint64(m.initial + bytes))
 	if err != nil {
 		s.fail(diskError("resize the memtable", err))
 	}
-	if !ok {
-		m.borrowed.Store(before)
-		return false
+	if ok {
+		s.engine.borrowed.Add(bytes - m.borrowed.Swap(bytes))
 	}
-	s.engine.borrowed.Add(bytes - before)
-	return true
+	return ok
 }

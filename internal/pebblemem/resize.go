@@ -26,7 +26,7 @@ const firstMemtableBytes = 256 << 10
 //
 // Pebble stalls writes if its memtables are much larger than the limit, and does not start a flush
 // for that reason. So the limit is lowered only if the active memtable is within the new limit, and
-// all others are being flushed.
+// all others have been flushed.
 type Resizer struct {
 	db        *pebble.DB
 	unusedKey []byte
@@ -47,26 +47,26 @@ func (r *Resizer) Apply(b *pebble.Batch) error {
 	return r.db.Apply(b, pebble.NoSync)
 }
 
-// TrySetLimit sets the size limit of the memtables, which must be at least 512 KiB. Lowering it
-// starts a flush. It returns false if a concurrent write or flush has prevented the change. It does
-// not wait for a write, because that write could be stalled.
+// TrySetLimit sets the size limit of the memtables, which must be at least 512 KiB. It waits for
+// neither writes nor flushes, and returns false if the caller must try again later. Lowering the
+// limit usually takes two calls, because the larger memtables must be flushed first.
 func (r *Resizer) TrySetLimit(limit uint64) (bool, error) {
 	if !resizable || !r.writing.TryLock() {
 		return false, nil
 	}
 	defer r.writing.Unlock()
 	opts := *field[*pebble.Options](r.db, optionsOffset)
-	if limit < opts.MemTableSize {
-		if err := r.startSmallMemtable(); err != nil {
-			return false, err
-		}
-	}
-	mu := field[sync.Mutex](r.db, mutexOffset)
+	m, mu := r.db.Metrics(), field[sync.Mutex](r.db, mutexOffset)
 	mu.Lock()
-	defer mu.Unlock()
-	if *field[uint64](r.db, nextSizeOffset) > limit { // an upper bound for the active memtable
-		return false, nil
+	nextSize := *field[uint64](r.db, nextSizeOffset) // at least the size of the active memtable
+	if limit < opts.MemTableSize && (nextSize > limit || m.MemTable.Count > 1) {
+		mu.Unlock()
+		if m.Flush.NumInProgress > 0 || m.MemTable.Size > 2*opts.MemTableSize || int(m.Levels[0].Sublevels) > opts.L0StopWritesThreshold/2 {
+			return false, nil // a write could stall
+		}
+		return false, r.startSmallMemtable()
 	}
+	defer mu.Unlock()
 	// The threshold for large batches is half of the limit, minus a constant.
 	largeBatch := field[uint64](r.db, largeBatchOffset)
 	*largeBatch = *largeBatch + limit/2 - opts.MemTableSize/2

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,9 +26,10 @@ func openResizer(t *testing.T, limit uint64) *Resizer {
 }
 
 func setLimit(t *testing.T, r *Resizer, limit uint64) {
-	ok, err := r.TrySetLimit(limit)
-	require.NoError(t, err)
-	require.True(t, ok)
+	require.Eventually(t, func() bool {
+		ok, err := r.TrySetLimit(limit)
+		return assert.NoError(t, err) && ok
+	}, time.Minute, time.Millisecond)
 }
 
 func write(t *testing.T, r *Resizer, key string, value []byte) {
