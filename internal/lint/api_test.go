@@ -15,7 +15,10 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". From the next release on, these
 // names are covered by the compatibility guarantee.
-var apiExceptions = map[string]string{}
+var apiExceptions = map[string]string{
+	"multiraft.Config.Throttled":        "the server configures multiraft only through Config",
+	"multiraft/logstore.Options.Yields": "multiraft configures the log store only through Options",
+}
 
 func TestNewExportedNamesAreOnlyInInternalPackages(t *testing.T) {
 	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {

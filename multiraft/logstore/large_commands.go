@@ -89,17 +89,17 @@ func (s *Store) commandsToFile(updates []raftpb.Update) (cmds [][]byte) {
 
 // file writes the large commands of the updates to the spool, and returns their locations in order.
 // It returns nil if the spool is full.
-func (s *Store) file(updates []raftpb.Update, cmds [][]byte) ([]filed, error) {
+func (s *Store) file(updates []raftpb.Update, cmds [][]byte) (_ []filed, paused time.Duration, _ error) {
 	if len(cmds) == 0 {
-		return nil, nil
+		return nil, 0, nil
 	}
 	s.commits.Begin()
 	defer s.commits.End()
-	all, err := s.spool.write(cmds, s.mayYield(updates))
+	all, paused, err := s.spool.write(cmds, s.mayYield(updates))
 	if err != nil {
-		return nil, fmt.Errorf("logstore: writing: %w", err)
+		return nil, 0, fmt.Errorf("logstore: writing: %w", err)
 	}
-	return all, nil
+	return all, paused, nil
 }
 
 // putFiledLocked adds to a batch the two rows of an entry whose command is in a separate command

@@ -38,20 +38,27 @@ type steppedWrite struct {
 	allowed, paused time.Duration
 	// pending is the number of bytes written since the last pause.
 	pending int
+	// fullSyncs is set if the file system can start a disk write only with a full sync. Steps would
+	// then add to the disk's load.
+	fullSyncs bool
 }
 
 // writeAt writes a command at the given offset of a file.
 func (w *steppedWrite) writeAt(f vfs.File, cmd []byte, at int64) error {
-	for w.pending+len(cmd) > stepBytes && w.paused+stepPause <= w.allowed {
+	for !w.fullSyncs && w.pending+len(cmd) > stepBytes && w.paused+stepPause <= w.allowed {
 		n, err := f.WriteAt(cmd[:stepBytes-w.pending], at)
 		if err != nil {
 			return err
 		}
 		cmd, at, w.pending = cmd[n:], at+int64(n), 0
-		began := time.Now()
-		if _, err := f.SyncTo(at); err != nil { // starts the disk write
+		fullSync, err := f.SyncTo(at) // starts the disk write
+		if err != nil {
 			return err
 		}
+		if w.fullSyncs = fullSync; fullSync {
+			break
+		}
+		began := time.Now()
 		time.Sleep(stepPause)
 		w.paused += time.Since(began)
 	}

@@ -65,6 +65,27 @@ func TestLargeWritePausesOnlyIfItDelaysNoOtherGroup(t *testing.T) {
 	}
 }
 
+// fullSyncFile counts the syncs on a file system that has no cheaper way to start a write.
+type fullSyncFile struct {
+	vfs.File
+	syncs int
+}
+
+func (f *fullSyncFile) SyncTo(int64) (bool, error) {
+	f.syncs++
+	return true, nil
+}
+
+func TestStepsEndIfEachWouldCostASync(t *testing.T) {
+	file, err := vfs.NewMem().Create("file", vfs.WriteCategoryUnspecified)
+	must(t, err)
+	f, w := &fullSyncFile{File: file}, steppedWrite{allowed: time.Hour}
+	for range 2 {
+		must(t, w.writeAt(f, make([]byte, 4*stepBytes), 0))
+	}
+	require.Equal(t, 1, f.syncs)
+}
+
 func TestFreeingCommandFilesDoesNotBlockSmallWrites(t *testing.T) {
 	const entries = spareFiles + 4
 	for name, slow := range map[string]errorfs.OpKind{"behind a large write": errorfs.OpFileWriteAt, "during a removal": errorfs.OpRemove} {
