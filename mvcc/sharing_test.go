@@ -118,6 +118,14 @@ func TestSplitCopiesNoLargeValues(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
+// Pebble can ask for the policy after Close has detached the database from its store.
+func TestClosingStoreDoesNotRewriteSharedBlobFiles(t *testing.T) {
+	for _, part := range newSplitStore(t).parts {
+		require.NoError(t, part.Close())
+		require.EqualValues(t, 1, part.separation(0).TargetGarbageRatio)
+	}
+}
+
 // After a split, each store has as many blob files as the original store had, so its limit on blob
 // files must not shrink.
 func TestSplitKeepsTheLimitOnBlobFiles(t *testing.T) {

@@ -58,6 +58,7 @@ var separation = pebble.ValueSeparationPolicy{
 
 // separation returns the current value separation policy for a database that has valueBytes in blob
 // files. A corrupt store rewrites no blob files, because Pebble would retry a corrupt file forever.
+// Nor does a closing store, which no longer knows whether it shares its files.
 func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	policy := separation
 	policy.MaxBlobReferenceDepth = max(minValueFiles, int(valueBytes/valueFileBytes))
@@ -69,7 +70,7 @@ func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	} else if s.holdsForeignValues() {
 		policy.TargetGarbageRatio = 1 // The files stay shared, or their values will be regrouped soon.
 	}
-	if s.Damage() != nil || s.rewrites.paused() {
+	if s.Damage() != nil || s.isOpen() != nil || s.rewrites.paused() {
 		policy.TargetGarbageRatio = 1
 	}
 	return policy
