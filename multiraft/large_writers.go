@@ -40,8 +40,6 @@ type largeWriters struct {
 	mu sync.Mutex
 	// until maps each such group to the tick at which it returns to its regular worker.
 	until map[uint64]uint64
-	// moved lists the groups that are on spare workers.
-	moved []uint64
 }
 
 func newLargeWriters(h *Host) *largeWriters {
@@ -98,18 +96,12 @@ func (w *largeWriters) move(shards []uint64) {
 	w.moving.Lock()
 	defer w.moving.Unlock()
 	w.h.engine.UseSpareWorkers(w.h.ctx, shards)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.moved = shards
 }
 
 // yields reports whether a group's large write should slow down for other tenants. On a regular
 // worker it must not, because the small writes of other groups would wait for it.
 func (w *largeWriters) yields(shard uint64) bool {
-	w.mu.Lock()
-	moved := slices.Contains(w.moved, shard)
-	w.mu.Unlock()
-	if throttled := w.h.cfg.Throttled; !moved || throttled == nil || !throttled(uint32(clusterOf(shard))) {
+	if throttled := w.h.cfg.Throttled; throttled == nil || !w.h.engine.OnSpareWorker(shard) || !throttled(uint32(clusterOf(shard))) {
 		return false
 	}
 	// Admission control does this only on the host that the busy tenant's clients use.

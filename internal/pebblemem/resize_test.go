@@ -16,9 +16,9 @@ import (
 
 const smallLimit, largeLimit = 512 << 10, 8 << 20
 
-func openResizer(t *testing.T, limit uint64) *Resizer {
+func openResizer(t *testing.T, fs vfs.FS, limit uint64) *Resizer {
 	db, err := pebble.Open("db", &pebble.Options{
-		FS: vfs.NewMem(), DisableWAL: true, MemTableSize: limit, MemTableStopWritesThreshold: 6, L0StopWritesThreshold: 1000,
+		FS: fs, DisableWAL: true, MemTableSize: limit, MemTableStopWritesThreshold: 6, L0StopWritesThreshold: 1000,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
@@ -41,10 +41,10 @@ func write(t *testing.T, r *Resizer, key string, value []byte) {
 
 func TestResizedDatabaseHasTheThresholdOfANewOne(t *testing.T) {
 	threshold := func(r *Resizer) uint64 { return *field[uint64](r.db, largeBatchOffset) }
-	r := openResizer(t, smallLimit)
+	r := openResizer(t, vfs.NewMem(), smallLimit)
 	for _, limit := range []uint64{largeLimit, 3 << 20, smallLimit} {
 		setLimit(t, r, limit)
-		require.Equal(t, threshold(openResizer(t, limit)), threshold(r))
+		require.Equal(t, threshold(openResizer(t, vfs.NewMem(), limit)), threshold(r))
 	}
 }
 
@@ -53,7 +53,7 @@ func TestResizedDatabaseHasTheThresholdOfANewOne(t *testing.T) {
 func TestWritesContinueWithSmallMemtablesAfterShrinking(t *testing.T) {
 	value := make([]byte, 200<<10)
 	for _, writes := range []int{0, 3, 8, 17, 30, 60} {
-		r := openResizer(t, smallLimit)
+		r := openResizer(t, vfs.NewMem(), smallLimit)
 		setLimit(t, r, largeLimit)
 		for i := range writes {
 			write(t, r, fmt.Sprint(i), value)
@@ -66,7 +66,7 @@ func TestWritesContinueWithSmallMemtablesAfterShrinking(t *testing.T) {
 }
 
 func TestResizingDuringWritesAndFlushesLosesNothing(t *testing.T) {
-	r := openResizer(t, smallLimit)
+	r := openResizer(t, vfs.NewMem(), smallLimit)
 	const writers, writes = 3, 150
 	value := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, 1<<(i%21)) }
 	var all sync.WaitGroup

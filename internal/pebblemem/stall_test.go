@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
@@ -22,26 +21,21 @@ func TestShrinkingDuringABlockedFlushDoesNotStall(t *testing.T) {
 		}
 		return nil
 	}))
-	db, err := pebble.Open("db", &pebble.Options{
-		FS: fs, DisableWAL: true, MemTableSize: smallLimit, MemTableStopWritesThreshold: 6, L0StopWritesThreshold: 1000,
-	})
-	require.NoError(t, err)
-	defer db.Close()
-	r := NewResizer(db, []byte("unused"))
+	r := openResizer(t, fs, smallLimit)
 	setLimit(t, r, largeLimit)
 	for i := range 60 {
 		write(t, r, fmt.Sprint(i), make([]byte, 200<<10))
 	}
-	require.NoError(t, db.Flush())
+	require.NoError(t, r.db.Flush())
 	write(t, r, "tiny", nil)
 	full.Store(true)
-	_, err = r.TrySetLimit(smallLimit)
+	_, err := r.TrySetLimit(smallLimit)
 	require.NoError(t, err)
 
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = db.AsyncFlush()
+		_, _ = r.db.AsyncFlush()
 	}()
 	select {
 	case <-done:

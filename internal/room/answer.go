@@ -71,9 +71,9 @@ func (a *Answer) reserveLocked() error {
 	}
 	a.wanted = max(a.wanted, min(2*need, r.bytes))
 	if !a.Urgent {
+		a.expected = min(s.lastLarge, r.bytes/2-urgentBytes) // leaves memory for the tenant's writes
 		// The estimate may be far too high. Limit it to what other busy shares leave free,
 		// including those that are not queued.
-		a.expected = min(s.lastLarge, r.bytes/2-urgentBytes) // leaves memory for the tenant's writes
 		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
 	}
 	return errFull

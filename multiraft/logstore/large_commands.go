@@ -243,7 +243,7 @@ func (s *Store) tidy() error {
 	return nil
 }
 
-// unneededFiles returns the command files that no row refers to and nobody reads. If the files hold
+// unneededFiles returns the command files that no row or running read refers to. If the files hold
 // mostly garbage, it first moves the live commands of the emptiest files into Pebble.
 func (s *Store) unneededFiles() ([]*spoolFile, error) {
 	s.gate.Lock()

@@ -120,9 +120,9 @@ type Store struct {
 	// The lock s.gate keeps those files from being freed while they are in use. It is read-locked
 	// while log entries are read or changed.
 	//
-	// The lock s.filing is read-locked by writes that use the spool, and locked by whoever locks
-	// s.gate exclusively. Without it, a caller that waits for s.gate behind a large write would
-	// block all small writes. The lock order is s.filing, s.gate, and then all other locks.
+	// Writes to the spool read-lock s.filing. Store.tidy and Store.vacate lock it before s.gate.
+	// Otherwise they would block all small writes while they wait for s.gate behind a large write.
+	// The lock order is s.filing, s.gate, and then all other locks.
 	//
 	// The flag s.unsure is set after a failed write. The replicas' in-memory lists of large
 	// commands may then differ from the disk.
