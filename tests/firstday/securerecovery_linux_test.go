@@ -158,8 +158,11 @@ func (p *prepared) continueFromOneMember(t *testing.T) {
 func (p *prepared) salvage(t *testing.T, before time.Time) {
 	p.restoreVolumes(t)
 	p.serve(t, "unsafe-no-fsync: true", "m1", "m2")
-	p.serve(t, "unsafe-no-fsync: true", "m3")
+	// A member can serve clients before its shards have leaders. Wait for the election, or m3 could
+	// vote for m2, which lacks writes that m1 has applied.
 	root := p.as("prod", "root", "m1")
+	p.sh.retry(t, root+"get '' --prefix --count-only -w fields")
+	p.serve(t, "unsafe-no-fsync: true", "m3")
 	p.sh.run(t, root+"undo '' --yes --to "+before.Format(time.RFC3339)+"\n"+root+"snapshot save salvaged.db")
 	p.killAll()
 
