@@ -102,6 +102,7 @@ func (m *tenantMemory) tap(ctx context.Context, info *tap.Info) (context.Context
 	if ids := info.Header[gatewayCallHeader]; len(ids) > 0 && connOf(ctx) == nil {
 		if call, ok := m.gatewayCalls.Load(ids[len(ids)-1]); ok {
 			ctx = context.WithValue(ctx, httpCallKey{}, call)
+			httpCallOf(ctx).endTurn() // the gateway has parsed the request
 		}
 	}
 	return ctx, nil

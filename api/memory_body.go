@@ -1,10 +1,15 @@
 package api
 
 import (
+	"io"
 	"net/http"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvd-io/kvd/api/gateway"
-	"github.com/kvd-io/kvd/api/internal/httpbody"
+	"github.com/kvd-io/kvd/internal/buffers"
 	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 )
@@ -17,7 +22,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	mayWait := r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
 	if size < 0 && held.Short && mayWait {
 		// Read the start of a body of unknown length. Unless it is small, assume the largest size.
-		if size, err = httpbody.Buffer(r, admission.LargeMessage); err != nil {
+		if size, err = bufferBody(r, admission.LargeMessage); err != nil {
 			return err
 		}
 		if size == admission.LargeMessage {
@@ -45,7 +50,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 		c.reserved.Sending(c.abort)
 	}
 	// The extra byte lets the gateway detect a body of unknown length that is too large.
-	if r.ContentLength, err = httpbody.Buffer(r, size+1); err != nil {
+	if r.ContentLength, err = bufferBody(r, size+1); err != nil {
 		return err
 	}
 	if c.reserved != nil {
@@ -54,4 +59,16 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	err = held.Await(c.ctx, admission.LargeWrite, r.ContentLength)
 	c.keepTurn(held)
 	return err
+}
+
+// bufferBody reads up to limit bytes of a request's body into pooled memory, and returns their
+// number. r.Body still returns the whole body afterward. The HTTP server closes the original body.
+func bufferBody(r *http.Request, limit int64) (int64, error) {
+	start, err := mem.ReadAll(io.LimitReader(r.Body, limit), buffers.Pool)
+	defer start.Free() // the reader below has its own references
+	if err != nil {
+		return 0, status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)
+	}
+	r.Body = io.NopCloser(io.MultiReader(start.Reader(), r.Body))
+	return int64(start.Len()), nil
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -109,6 +108,7 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 			c.id = strconv.FormatUint(m.lastCall.Add(1), 10)
 			m.gatewayCalls.Store(c.id, c)
 			defer m.gatewayCalls.Delete(c.id)
+			ctx = metadata.AppendToOutgoingContext(ctx, gatewayCallHeader, c.id)
 		}
 		r = r.WithContext(context.WithValue(ctx, httpCallKey{}, c))
 		context.AfterFunc(ctx, c.endTurn)
@@ -237,28 +237,3 @@ type chargedSocket struct {
 
 func (s chargedSocket) Read(p []byte) (int, error)  { return chargedBody{s.Conn, s.call}.Read(p) }
 func (s chargedSocket) Write(p []byte) (int, error) { return s.call.write(s.Conn, p) }
-
-// tenantGatewayOptions returns the dial options for a tenant's JSON gateway. They tag each gRPC
-// call with the ID of its HTTP request. They also keep the flow control window small, so that the
-// gateway does not buffer responses that a client has not read.
-func tenantGatewayOptions() []grpc.DialOption {
-	named := func(ctx context.Context) context.Context {
-		if call := httpCallOf(ctx); call != nil {
-			call.endTurn() // the request is parsed
-			return metadata.AppendToOutgoingContext(ctx, gatewayCallHeader, call.id)
-		}
-		return ctx
-	}
-	unary := func(ctx context.Context, method string, req, resp any, cc *grpc.ClientConn, next grpc.UnaryInvoker, o ...grpc.CallOption) error {
-		return next(named(ctx), method, req, resp, cc, o...)
-	}
-	stream := func(
-		ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, o ...grpc.CallOption,
-	) (grpc.ClientStream, error) {
-		return next(named(ctx), desc, cc, method, o...)
-	}
-	return []grpc.DialOption{
-		grpc.WithUnaryInterceptor(unary), grpc.WithStreamInterceptor(stream),
-		grpc.WithStaticStreamWindowSize(tenantWindow), grpc.WithStaticConnWindowSize(connWindow),
-	}
-}

@@ -156,7 +156,8 @@ func (s *Server) openHTTP() (err error) {
 	if s.cfg.Gateway {
 		var options []grpc.DialOption
 		if s.memory != nil {
-			options = tenantGatewayOptions()
+			// Small windows keep the gateway from buffering responses that a client has not read.
+			options = []grpc.DialOption{grpc.WithStaticStreamWindowSize(tenantWindow), grpc.WithStaticConnWindowSize(connWindow)}
 		}
 		if s.gateway, err = newGateway(s.cfg.maxMessageBytes(), options); err != nil {
 			return err

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"net/http"
@@ -10,8 +9,6 @@ import (
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/kvd-io/kvd/api/internal/httpbody"
 )
 
 // jsonBody is the body of a gateway request: one JSON value, or several for a stream. Read fails
@@ -62,16 +59,6 @@ func (b *jsonBody) Read(p []byte) (int, error) {
 		return n, b.reject(err)
 	}
 	return n, err
-}
-
-// takeBuffered consumes and returns the start of the body if it is already in memory, or else nil.
-func (b *jsonBody) takeBuffered() *bytes.Buffer {
-	start := httpbody.Take(b.ReadCloser)
-	if start == nil {
-		return nil
-	}
-	b.left = max(b.left-int64(len(start)), 0)
-	return bytes.NewBuffer(start)
 }
 
 func (b *jsonBody) reject(err error) error {

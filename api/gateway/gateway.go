@@ -44,8 +44,9 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	}}
 	g.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler),
-		runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD {
-			return metadata.Pairs(remote.GatewayCertificate, remote.CommonName(r.TLS))
+		runtime.WithMetadata(func(ctx context.Context, r *http.Request) metadata.MD {
+			added, _ := metadata.FromOutgoingContext(ctx) // by an enclosing HTTP handler
+			return metadata.Join(added, metadata.Pairs(remote.GatewayCertificate, remote.CommonName(r.TLS)))
 		}),
 		runtime.WithErrorHandler(func(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 			runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, causeOf(ctx, err))

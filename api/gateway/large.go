@@ -46,12 +46,9 @@ func (j largeJSON) NewDecoder(r io.Reader) runtime.Decoder {
 		return j.JSONPb.NewDecoder(r)
 	}
 	return runtime.DecoderFunc(func(v any) error {
-		text := body.takeBuffered()
-		if text == nil {
-			text = bodies.Get().(*bytes.Buffer)
-			defer bodies.Put(text)
-			text.Reset()
-		}
+		text := bodies.Get().(*bytes.Buffer)
+		defer bodies.Put(text)
+		text.Reset()
 		if _, err := text.ReadFrom(r); err != nil {
 			return err
 		}
