@@ -36,14 +36,14 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	g := &Gateway{maxJSON: Factor * int64(maxMessage)}
 	// Use etcd's settings: field names are those of the .proto files, and unknown fields are
 	// ignored. As usual in protobuf JSON, 64-bit numbers are strings and bytes are base64.
-	marshaler := boundedJSON{&runtime.HTTPBodyMarshaler{
-		Marshaler: largeJSON{&runtime.JSONPb{
-			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
-			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-		}},
+	marshaler := largeJSON{&runtime.JSONPb{
+		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
+		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 	}}
 	g.mux = runtime.NewServeMux(
-		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler),
+		runtime.WithMarshalerOption(runtime.MIMEWildcard, boundedJSON{&runtime.HTTPBodyMarshaler{Marshaler: marshaler}}),
+		runtime.WithForwardResponseOption(marshaler.writeLargeRange),
+		runtime.WithForwardResponseRewriter(omitLargeRange),
 		runtime.WithMetadata(func(ctx context.Context, r *http.Request) metadata.MD {
 			added, _ := metadata.FromOutgoingContext(ctx) // by an enclosing HTTP handler
 			return metadata.Join(added, metadata.Pairs(remote.GatewayCertificate, remote.CommonName(r.TLS)))

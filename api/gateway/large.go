@@ -29,9 +29,6 @@ type largeJSON struct{ *runtime.JSONPb }
 func (j largeJSON) Marshal(v any) ([]byte, error) {
 	if m, ok := v.(proto.Message); ok {
 		if size := proto.Size(m); size >= largeMessage {
-			if r, ok := m.(*pb.RangeResponse); ok {
-				return j.marshalRange(r)
-			}
 			return j.MarshalAppend(make([]byte, 0, size+size/2), m) // base64 adds a third
 		}
 	}

@@ -1,81 +1,136 @@
 package gateway
 
 import (
+	"context"
 	"encoding/base64"
+	"io"
+	"net/http"
 	"slices"
 	"strconv"
 
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/genproto/googleapis/api/httpbody"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/buffers"
 	"github.com/kvd-io/kvd/internal/process"
 )
 
 const (
-	// keyOverhead is an upper bound on the JSON text of a key and value, apart from their contents.
-	keyOverhead = 200
-	// yieldBytes is about how much is encoded before other tenants' requests may run. It is a
-	// multiple of 3, so that base64 adds no padding between the chunks of a value.
-	yieldBytes = 96 << 10
+	// flushBytes is how much JSON text is collected before it is written to the client.
+	flushBytes = 96 << 10
+	// chunkBytes is how much of a key or value is encoded at a time. It is a multiple of 3, so that
+	// base64 adds no padding between the chunks.
+	chunkBytes = 12 << 10
 )
 
-// marshalRange returns the same JSON as protojson with the gateway's options, for a response that
-// has at least one key. It is several times as fast, because it does not copy the base64 text or
-// scan it for characters to escape.
-func (j largeJSON) marshalRange(r *pb.RangeResponse) (b []byte, err error) {
-	size := keyOverhead
-	for _, kv := range r.Kvs {
-		size += keyOverhead + base64.StdEncoding.EncodedLen(len(kv.Key)+len(kv.Value))
+// isLargeRange reports whether m is the response of a Range call that writeLargeRange writes.
+func isLargeRange(ctx context.Context, m proto.Message) bool {
+	method, _ := runtime.RPCMethod(ctx)
+	_, ok := m.(*pb.RangeResponse) // and not an error
+	return ok && method == pb.KV_Range_FullMethodName && proto.Size(m) >= largeMessage
+}
+
+// writeLargeRange is a response hook that sends a large range response while it encodes it. A
+// marshaler would have to hold the whole text in memory. The JSON is the same as protojson's with
+// the gateway's options.
+func (j largeJSON) writeLargeRange(ctx context.Context, to http.ResponseWriter, m proto.Message) (err error) {
+	if !isLargeRange(ctx, m) {
+		return nil
 	}
-	b = append(make([]byte, 0, size), '{')
+	r := m.(*pb.RangeResponse)
+	buffer := buffers.Pool.Get(flushBytes + 2*chunkBytes)
+	defer buffers.Pool.Put(buffer)
+	w := jsonWriter{to: to, text: append((*buffer)[:0], '{')}
 	if r.Header != nil {
-		if b, err = j.MarshalAppend(appendName(b, "header"), r.Header); err != nil {
-			return nil, err
+		w.name("header")
+		if w.text, err = j.MarshalAppend(w.text, r.Header); err != nil {
+			return err
 		}
 	}
-	b = append(appendName(b, "kvs"), '[')
+	w.name("kvs")
+	w.raw("[")
 	for i, kv := range r.Kvs {
+		if w.failed {
+			return nil // the client is gone, so there is no use in an error response
+		}
 		if i > 0 {
-			b = append(b, ',')
+			w.raw(",")
 		}
-		b = appendBytes(append(b, '{'), "key", kv.Key)
-		b = appendInt(b, "create_revision", kv.CreateRevision)
-		b = appendInt(b, "mod_revision", kv.ModRevision)
-		b = appendInt(b, "version", kv.Version)
-		b = appendBytes(b, "value", kv.Value)
-		b = append(appendInt(b, "lease", kv.Lease), '}')
+		w.raw("{")
+		w.bytes("key", kv.Key)
+		w.number("create_revision", kv.CreateRevision)
+		w.number("mod_revision", kv.ModRevision)
+		w.number("version", kv.Version)
+		w.bytes("value", kv.Value)
+		w.number("lease", kv.Lease)
+		w.raw("}")
 	}
-	if b = append(b, ']'); r.More {
-		b = append(appendName(b, "more"), "true"...)
+	w.raw("]")
+	if r.More {
+		w.raw(`,"more":true`)
 	}
-	return append(appendInt(b, "count", r.Count), '}'), nil
+	w.number("count", r.Count)
+	w.raw("}")
+	w.flush()
+	return nil
 }
 
-// appendName begins a field of the JSON object at the end of b.
-func appendName(b []byte, name string) []byte {
-	if b[len(b)-1] != '{' {
-		b = append(b, ',')
+// omitLargeRange replaces a response that writeLargeRange has sent with an empty body.
+func omitLargeRange(ctx context.Context, m proto.Message) (any, error) {
+	if isLargeRange(ctx, m) {
+		return &httpbody.HttpBody{}, nil
 	}
-	return append(append(append(b, '"'), name...), `":`...)
+	return m, nil
 }
 
-func appendBytes(b []byte, name string, v []byte) []byte {
+// jsonWriter writes the fields of JSON objects. Like protojson, it omits fields with zero values.
+type jsonWriter struct {
+	to io.Writer
+	// text has not been written yet. It is never empty between two fields.
+	text   []byte
+	failed bool
+}
+
+func (w *jsonWriter) raw(text string) { w.text = append(w.text, text...) }
+
+// name begins a field of the current object.
+func (w *jsonWriter) name(name string) {
+	if w.text[len(w.text)-1] != '{' {
+		w.raw(",")
+	}
+	w.text = append(append(append(w.text, '"'), name...), `":`...)
+}
+
+func (w *jsonWriter) number(name string, v int64) {
+	if v != 0 {
+		w.name(name)
+		w.text = append(strconv.AppendInt(append(w.text, '"'), v, 10), '"')
+	}
+}
+
+func (w *jsonWriter) bytes(name string, v []byte) {
 	if len(v) == 0 {
-		return b
+		return
 	}
-	b = append(appendName(b, name), '"')
-	for chunk := range slices.Chunk(v, yieldBytes) {
-		before := len(b)
-		b = base64.StdEncoding.AppendEncode(b, chunk)
-		if len(b)/yieldBytes > before/yieldBytes && process.HasSpareProcs() { // tenants are competing
-			process.Yield()
+	w.name(name)
+	w.raw(`"`)
+	for chunk := range slices.Chunk(v, chunkBytes) {
+		if w.text = base64.StdEncoding.AppendEncode(w.text, chunk); len(w.text) >= flushBytes {
+			w.flush()
 		}
 	}
-	return append(b, '"')
+	w.raw(`"`)
 }
 
-func appendInt(b []byte, name string, v int64) []byte {
-	if v == 0 {
-		return b
+// flush writes the collected text, and lets other tenants' requests run if they are competing.
+func (w *jsonWriter) flush() {
+	if !w.failed {
+		_, err := w.to.Write(w.text)
+		w.failed = err != nil
 	}
-	return append(strconv.AppendInt(append(appendName(b, name), '"'), v, 10), '"')
+	if w.text = w.text[:0]; process.HasSpareProcs() {
+		process.Yield()
+	}
 }

@@ -2,16 +2,23 @@ package gateway
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"io"
 	"math"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 
-	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
@@ -41,12 +48,23 @@ func setSomeFields(t *testing.T, r *rand.Rand, m protoreflect.Message) {
 	}
 }
 
+// serveRange passes a range request through a gateway whose gRPC calls return resp.
+func serveRange(t *testing.T, w http.ResponseWriter, resp *pb.RangeResponse) {
+	conn, err := grpc.NewClient("passthrough:///unused", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithUnaryInterceptor(func(_ context.Context, _ string, _, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+			proto.Merge(reply.(proto.Message), resp)
+			return nil
+		}))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, conn.Close()) }()
+	g, err := New(conn, 1<<20)
+	require.NoError(t, err)
+	g.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/range", strings.NewReader("{}")))
+}
+
 func TestLargeRangesAreEncodedLikeSmallOnes(t *testing.T) {
-	standard := &runtime.JSONPb{MarshalOptions: protojson.MarshalOptions{UseProtoNames: true}}
 	r := rand.New(rand.NewPCG(1, 2))
-	compact := func(m runtime.Marshaler, resp *pb.RangeResponse) string {
-		text, err := m.Marshal(resp)
-		require.NoError(t, err)
+	compact := func(text []byte) string {
 		var b bytes.Buffer // protojson adds spaces in some builds
 		require.NoError(t, json.Compact(&b, text))
 		return b.String()
@@ -54,7 +72,30 @@ func TestLargeRangesAreEncodedLikeSmallOnes(t *testing.T) {
 	for range 200 {
 		resp := &pb.RangeResponse{}
 		setSomeFields(t, r, resp.ProtoReflect())
-		resp.Kvs = append(resp.Kvs, &mvccpb.KeyValue{Value: bytes.Repeat([]byte("value"), largeMessage+r.IntN(3))})
-		require.Equal(t, compact(standard, resp), compact(largeJSON{standard}, resp))
+		resp.Kvs = append(resp.Kvs, &mvccpb.KeyValue{Value: bytes.Repeat([]byte("value"), r.IntN(largeMessage))})
+		setSomeFields(t, r, resp.ProtoReflect())
+		want, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(resp)
+		require.NoError(t, err)
+		w := httptest.NewRecorder()
+		serveRange(t, w, resp)
+		require.Equal(t, compact(want), compact(w.Body.Bytes()))
+		require.Equal(t, "application/json", w.Header().Get("Content-Type"))
 	}
+}
+
+// goneClient is a ResponseWriter that fails all writes, and counts their bytes.
+type goneClient struct {
+	http.ResponseWriter
+	bytes int
+}
+
+func (c *goneClient) Write(p []byte) (int, error) {
+	c.bytes += len(p)
+	return 0, io.ErrClosedPipe
+}
+
+func TestLargeRangeIsWrittenInPartsUntilAWriteFails(t *testing.T) {
+	w, kv := &goneClient{ResponseWriter: httptest.NewRecorder()}, &mvccpb.KeyValue{Value: make([]byte, 1<<20)}
+	serveRange(t, w, &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{kv, kv}})
+	require.InDelta(t, flushBytes, w.bytes, 2*chunkBytes)
 }

@@ -27,7 +27,6 @@ type Answer struct {
 	taken, exempt, held, wanted int64
 	expected, overdraft         int64
 	released                    bool
-	completed                   time.Time
 	abort                       func()
 	// arrival is the request's position in the queue for memory. A retried request keeps its
 	// position.
@@ -207,15 +206,14 @@ func (a *Answer) settleLocked(fits bool) {
 
 // Sending records that the response has been passed to the client's connection. The function abort,
 // if not nil, closes that connection if the client stalls. The caller must call Release once the
-// response is written or dropped.
+// response is written or dropped. For a response in several parts, further calls record progress.
 func (a *Answer) Sending(abort func()) {
 	r := a.share.room
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	a.completed, a.abort = time.Now(), abort
 	a.Progress()
-	if !a.released {
-		r.mu.sending[a] = struct{}{}
+	if _, again := r.mu.sending[a]; !again && !a.released {
+		r.mu.sending[a], a.abort = time.Now(), abort
 	}
 }
 

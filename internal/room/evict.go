@@ -48,8 +48,8 @@ func (r *Room) victimLocked() (victim *Answer) {
 		}
 	}
 	fair := r.bytes / int64(len(active))
-	for a := range r.mu.sending {
-		sending, stalled := time.Since(a.completed), a.stalled()
+	for a, began := range r.mu.sending {
+		sending, stalled := time.Since(began), a.stalled()
 		unfair := least <= fair && a.share.used > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
 		if a.held > 0 && (unfair || stalled >= stallTimeout) && (victim == nil || a.held > victim.held) {
 			victim = a

@@ -52,8 +52,8 @@ type Room struct {
 		// shares is the set of clusters that use this memory budget. queued is the set of clusters
 		// that have requests waiting for memory.
 		shares, queued map[*Share]struct{}
-		// sending holds the responses that are complete and not yet written.
-		sending map[*Answer]struct{}
+		// sending holds the responses that are being written, and the time at which each began.
+		sending map[*Answer]time.Time
 		// watching is true while a call of evict is scheduled, which aborts the responses of
 		// stalled clients.
 		watching bool
@@ -104,7 +104,7 @@ func New(bytes int64) *Room {
 	r := &Room{bytes: bytes, errTooLarge: status.Errorf(codes.ResourceExhausted,
 		"etcdserver: response is too large: it takes more than the %d MiB of memory that this member has for responses; "+
 			"request fewer keys at a time (limit)", bytes>>20)}
-	r.mu.shares, r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Share]struct{}{}, map[*Answer]struct{}{}
+	r.mu.shares, r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Share]struct{}{}, map[*Answer]time.Time{}
 	return r
 }
 

@@ -236,13 +236,14 @@ func TestTenantWithUnreadResponsesLeavesMemoryForOtherTenants(t *testing.T) {
 
 func TestStalledResponsesAreAborted(t *testing.T) {
 	for name, c := range map[string]struct {
-		sameShare, reads bool
-		want             time.Duration
+		sameShare, reads, inParts bool
+		want                      time.Duration
 	}{
-		"other tenant":       {want: unfairStallTimeout},
-		"other tenant, slow": {reads: true, want: unfairSendTimeout},
-		"same cluster":       {sameShare: true, want: stallTimeout},
-		"same cluster, slow": {sameShare: true, reads: true, want: time.Minute},
+		"other tenant":        {want: unfairStallTimeout},
+		"other tenant, slow":  {reads: true, want: unfairSendTimeout},
+		"other tenant, parts": {inParts: true, want: unfairSendTimeout},
+		"same cluster":        {sameShare: true, want: stallTimeout},
+		"same cluster, slow":  {sameShare: true, reads: true, want: time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := New(32 * mega)
@@ -254,9 +255,12 @@ func TestStalledResponsesAreAborted(t *testing.T) {
 			a, err := build(t.Context(), holder, 33)
 			require.NoError(t, err)
 			var aborted atomic.Bool
-			a.Sending(func() { aborted.Store(true) })
+			sendPart := func() { a.Sending(func() { aborted.Store(true) }) }
+			sendPart()
 			for i := range time.Duration(60) {
-				if c.reads {
+				if c.inParts {
+					time.AfterFunc(i*time.Second, sendPart)
+				} else if c.reads {
 					time.AfterFunc(i*time.Second, a.Progress)
 				}
 			}
