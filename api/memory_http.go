@@ -124,7 +124,7 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 }
 
 // keepTurn transfers ownership of r's concurrency slot to this HTTP call. The call holds the slot
-// until the JSON gateway has finished parsing the request or encoding the response.
+// until the JSON gateway has parsed the request, or begins to write the response.
 func (c *httpCall) keepTurn(r *admission.Request) {
 	c.turn.Swap(r.Turn).Release()
 	if r.Turn = nil; c.ctx.Err() != nil {

@@ -18,7 +18,8 @@ const (
 	// While a throttled tenant has large writes waiting, its JSON reads are paced too. They would
 	// otherwise use the CPU time that the writes give up. A read and the pause after it take at
 	// most maxJSONSlowdown times as long as the read, and the pause never exceeds maxJSONPause.
-	maxJSONSlowdown, maxJSONPause = 6, time.Second
+	// The factor is high because a range does about half of its work after its turn has ended.
+	maxJSONSlowdown, maxJSONPause = 12, time.Second
 )
 
 // writePace spaces out the large writes of a throttled tenant. A concurrency limit is not enough

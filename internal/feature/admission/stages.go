@@ -48,8 +48,8 @@ const (
 	Concurrency
 	LargeWrite
 	LargeRead
-	// JSONRead replaces LargeRead for the JSON gateway. Its turn includes encoding the response,
-	// which takes long and, except for ranges, cannot yield the CPU.
+	// JSONRead replaces LargeRead for the JSON gateway. Its turn lasts until the response begins.
+	// That includes encoding, which cannot yield the CPU. Only ranges are encoded as they are sent.
 	JSONRead
 	// ForwardedRead and ForwardedWrite limit concurrency on a shard's owner, for forwarded requests
 	// that read a lot of data. They have separate queues from LargeRead and LargeWrite, because the
