@@ -22,8 +22,8 @@ type Answer struct {
 
 	// Room.mu guards the remaining fields. The field taken is the total memory that the response
 	// needs. It is split into exempt, which the response may use without waiting, and held, which
-	// is reserved from the memory budget. The field wanted is the amount to wait for after a failed
-	// reservation, and expected is an estimate of the response's final size.
+	// is reserved from the memory budget. After a failed reservation, wanted is the amount that the
+	// next attempt is known to need, and expected is an estimate of the response's final size.
 	taken, exempt, held, wanted int64
 	expected, overdraft         int64
 	released                    bool
@@ -64,23 +64,22 @@ func (a *Answer) reserveLocked() error {
 	case a.taken-exemptBytes > r.bytes:
 		a.wanted = 0
 		return r.errTooLarge
-	case need <= r.bytes && (s.waiting.Len() == 0 || a.rankLocked() <= s.first().rank) && s.fitsLocked(a.held, need-a.held):
+	case need <= r.bytes && (s.waiting.Len() == 0 || a.rankLocked() <= s.first().rank) && need-a.held <= s.availableLocked(a.held):
 		a.holdLocked(need)
 		return nil
 	}
-	a.wanted = max(a.wanted, min(2*need, r.bytes))
-	if !a.Urgent {
-		a.expected = min(s.lastLarge, r.bytes/2-urgentBytes) // leaves memory for the tenant's writes
-		// The estimate may be far too high. Limit it to what other busy shares leave free,
-		// including those that are not queued.
-		a.wanted = max(a.wanted, min(s.lastLarge, r.bytes/int64(max(len(r.mu.queued)+1, 4))))
+	a.wanted = max(a.wanted, min(need, r.bytes))
+	if a.expected = min(2*a.wanted, r.bytes); !a.Urgent {
+		a.expected = max(a.expected, min(s.lastLarge, r.bytes))
 	}
 	return errFull
 }
 
 func (a *Answer) holdLocked(bytes int64) {
-	a.share.used += bytes - a.held
-	a.share.room.mu.used += bytes - a.held
+	s, r := a.share, a.share.room
+	s.used += bytes - a.held
+	s.minor += r.minorPart(bytes) - r.minorPart(a.held)
+	r.mu.used += bytes - a.held
 	a.held = bytes
 }
 
@@ -134,7 +133,7 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	a.releaseLocked()
 	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival}
 	next.counted.Store(true)
-	w := &waiter{answer: next, want: a.wanted, expect: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
+	w := &waiter{answer: next, need: a.wanted, want: a.expected, expect: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
 	place := s.enqueueLocked(w)
 	r.grantLocked()
 	r.mu.Unlock()

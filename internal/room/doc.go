@@ -8,10 +8,11 @@
 // ([Answer.Take]). It never waits at that point, because it holds snapshots and latches. If no
 // memory is left, the response is discarded and its memory is released. The request then waits for
 // a larger reservation ([Answer.Again]) and runs again. That reservation is twice the size that the
-// response had reached, or the size of the cluster's last large response. A request that holds
-// memory never waits for more, so there is no deadlock. A request keeps its place in the queue
-// across attempts, and may reserve more memory while newer requests wait. A response larger than
-// the whole Room is rejected.
+// response had reached, or the size of the cluster's last large response. If that much does not
+// become free soon, the request runs as soon as it can get further than before. A request that
+// holds memory never waits for more, so there is no deadlock. A request keeps its place in the
+// queue across attempts, and may reserve more memory while newer requests wait. A response larger
+// than the whole Room is rejected.
 //
 // The first megabyte of a response is exempt from waiting, so that small responses do not wait
 // behind large ones. The total of these exempt bytes is limited too. Beyond that limit, they must
@@ -21,10 +22,18 @@
 // # Fair shares
 //
 // A [Share] tracks one cluster's use of the Room. If there are several clusters, each may hold no
-// more memory than remains free, unless it has only a single response. So one busy tenant leaves
-// half of the memory to the other tenants, and two leave a quarter or more. The requests of one
-// cluster wait in arrival order, except that its connections are served round-robin ([Flow]). Among
-// clusters, the one that holds the least memory goes first.
+// more memory than remains free. So one busy tenant leaves about half of the memory to the others,
+// and two leave about a quarter. There are two exceptions:
+//
+//   - A cluster that holds at most a sixteenth of the Room may add one response of any size.
+//   - A cluster may use a sixteenth for smaller responses, whatever its larger ones hold.
+//
+// A cluster starves if it holds at most a sixteenth and its queue stands still. All clusters then
+// get only these exceptions. That frees memory, but never stops a cluster entirely.
+//
+// The requests of one cluster wait in arrival order, except that its connections are served
+// round-robin ([Flow]). Among clusters, the one that holds the least memory goes first, and then
+// the one that has waited longest.
 //
 // # Clients that do not read
 //

@@ -10,15 +10,28 @@ const (
 	// after unfairStallTimeout without progress, or after unfairSendTimeout in total.
 	unfairStallTimeout = 2 * time.Second
 	unfairSendTimeout  = 10 * time.Second
+	// starveAfter is how long a cluster's queue may stand still before its first request gets help.
+	starveAfter = 500 * time.Millisecond
 
 	evictInterval = 250 * time.Millisecond
 )
 
 // evict frees memory for waiting requests, by aborting responses that their clients read too
-// slowly.
+// slowly. It also detects starving clusters.
+//
+// A starving cluster first restricts its neighbors. Only one interval later does its request accept
+// less than its estimate, because the neighbors have freed memory by then.
 func (r *Room) evict() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.mu.starved = false
+	for s := range r.mu.queued {
+		waited := time.Since(s.served)
+		r.mu.starved = r.mu.starved || (waited >= starveAfter && s.used <= r.bytes/minorDivisor)
+		if waited >= starveAfter+evictInterval {
+			s.first().want = s.first().need
+		}
+	}
 	for a := r.victimLocked(); a != nil; a = r.victimLocked() {
 		a.share.aborted++
 		if a.releaseLocked(); a.abort != nil {

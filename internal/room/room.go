@@ -27,6 +27,8 @@ const (
 	// urgentBytes is the largest response that may skip the queue (Answer.Urgent). It covers one
 	// value of the default maximum size, which counts twice: decoded and encoded.
 	urgentBytes = 4 << 20
+	// A reservation of up to 1/minorDivisor of the memory is called minor (see availableLocked).
+	minorDivisor = 16
 	// Responses may use 1/shareOfHeap of the heap limit.
 	shareOfHeap = 2
 	// assumedHeap is used as the heap limit if none is set.
@@ -55,8 +57,8 @@ type Room struct {
 		// sending holds the responses that are being written, and the time at which each began.
 		sending map[*Answer]time.Time
 		// watching is true while a call of evict is scheduled, which aborts the responses of
-		// stalled clients.
-		watching bool
+		// stalled clients. starved is true if its last call found a starving cluster.
+		watching, starved bool
 		// untidy is the number of bytes released since the Room last forced a garbage collection.
 		untidy int64
 	}
@@ -69,8 +71,11 @@ type Share struct {
 	// rejected.
 	overdraft atomic.Int64
 	// The remaining fields are guarded by s.room.mu.
-	used, exempt int64
-	aborted      uint64
+	// minor is the part of used that is held in minor reservations.
+	used, minor, exempt int64
+	aborted             uint64
+	// served is when the queue last advanced, or stopped being empty.
+	served time.Time
 	// lastLarge is the size of the last large response. A request that has to wait for memory uses
 	// it as an estimate of its own size. Without the estimate, many requests would each get only
 	// part of the memory that they need, and none could finish.
@@ -88,11 +93,12 @@ type Flow struct{ lastRank uint64 }
 // waiter is a request that waits for memory.
 type waiter struct {
 	answer *Answer
-	// The request waits for want bytes. It gets its larger expected size if that also fits and no
-	// other cluster is waiting, so that its next attempt is not discarded halfway.
-	want, expect int64
-	rank         uint64
-	ready        chan struct{}
+	// The request waits until want bytes are available, and then gets up to expect bytes. At first
+	// the two are equal, so that its next attempt is not discarded halfway. If its queue stands
+	// still, want drops to need.
+	need, want, expect int64
+	rank               uint64
+	ready              chan struct{}
 }
 
 // New returns a response memory budget of the given size in bytes. Zero means half of the heap
@@ -155,7 +161,7 @@ func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, ok bool) {
 		return a, true
 	}
 	a.Release()
-	a.wanted, a.expected = want, 0
+	a.wanted, a.expected = want, want
 	return a, false
 }
 
@@ -185,12 +191,27 @@ func (s *Share) Stats() Stats {
 // responses.
 func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.room.errTooLarge) }
 
-// fitsLocked reports whether a response may reserve additional memory. held is its current
-// reservation and more is the increase, both in bytes.
-func (s *Share) fitsLocked(held, more int64) bool {
+// availableLocked returns how much more memory a response that holds the given bytes may reserve.
+// See "Fair shares" in the package documentation.
+func (s *Share) availableLocked(held int64) int64 {
 	r := s.room
-	free := r.bytes - r.mu.used - more
-	return free >= 0 && (len(r.mu.shares) <= 1 || s.used == held || s.used+more <= free)
+	free, minor := r.bytes-r.mu.used, r.bytes/minorDivisor
+	always := min(free, minor-max(s.minor, held))
+	switch {
+	case len(r.mu.shares) <= 1 || s.used-held <= minor:
+		return free
+	case r.mu.starved:
+		return always
+	}
+	return max(always, (free-s.used)/2)
+}
+
+// minorPart returns the size of a reservation if it is minor, and otherwise 0.
+func (r *Room) minorPart(bytes int64) int64 {
+	if bytes > r.bytes/minorDivisor {
+		return 0
+	}
+	return bytes
 }
 
 // exemptLeftLocked returns how many more bytes the cluster's responses may use without waiting for
@@ -209,7 +230,9 @@ func (s *Share) exemptLeftLocked(small bool) int64 {
 func (s *Share) first() *waiter { return s.waiting.Front().Value.(*waiter) }
 
 func (s *Share) enqueueLocked(w *waiter) *list.Element {
-	s.room.mu.queued[s] = struct{}{}
+	if s.waiting.Len() == 0 {
+		s.room.mu.queued[s], s.served = struct{}{}, time.Now()
+	}
 	for e := s.waiting.Back(); e != nil; e = e.Prev() {
 		if e.Value.(*waiter).rank <= w.rank {
 			return s.waiting.InsertAfter(w, e)
@@ -227,26 +250,26 @@ func (s *Share) dequeueLocked(place *list.Element) {
 // grantLocked gives free memory to waiting requests. If some requests must keep waiting, it
 // schedules a check for clients that have stopped reading their responses.
 func (r *Room) grantLocked() {
-	for len(r.mu.queued) > 0 {
-		var next *Share
-		for s := range r.mu.queued {
-			if s.fitsLocked(0, s.first().want) && (next == nil || s.used < next.used) {
-				next = s
-			}
-		}
-		if next == nil {
-			if !r.mu.watching {
-				r.mu.watching = true
-				time.AfterFunc(evictInterval, r.evict)
-			}
-			return
-		}
-		w, onlyTenant := next.first(), len(r.mu.queued) == 1
-		next.dequeueLocked(next.waiting.Front())
-		if w.expect > w.want && onlyTenant && next.fitsLocked(0, w.expect) {
-			w.want = w.expect
-		}
-		w.answer.holdLocked(w.want)
+	for s := r.nextLocked(); s != nil; s = r.nextLocked() {
+		w := s.first()
+		s.dequeueLocked(s.waiting.Front())
+		s.served = time.Now()
+		w.answer.holdLocked(min(w.expect, s.availableLocked(0)))
 		close(w.ready)
 	}
+	if (len(r.mu.queued) > 0 || r.mu.starved) && !r.mu.watching {
+		r.mu.watching = true
+		time.AfterFunc(evictInterval, r.evict)
+	}
+}
+
+// nextLocked returns the cluster to serve next, or nil if no waiting request fits.
+func (r *Room) nextLocked() (next *Share) {
+	for s := range r.mu.queued {
+		ahead := next == nil || s.used < next.used || (s.used == next.used && s.served.Before(next.served))
+		if ahead && s.first().want <= s.availableLocked(0) {
+			next = s
+		}
+	}
+	return next
 }

@@ -183,40 +183,20 @@ func TestRetriedRequestReservesSizeOfLastLargeResponse(t *testing.T) {
 	a.Release()
 }
 
-func TestTwoBusyTenantsReserveEnoughForTheirUsualResponses(t *testing.T) {
-	r := New(96 << 20)
-	s, other := r.Share(), r.Share()
-	s.lastLarge = 24 << 20
-	r.mu.queued[other] = struct{}{}
-	r.mu.queued[s] = struct{}{}
-	r.mu.used = r.bytes
-	a := s.Answer()
-	require.ErrorIs(t, a.Take(Size{Kept: 2 << 20}), errFull)
-	require.Equal(t, s.lastLarge, a.wanted, "with less, the next attempt would be discarded too")
-}
-
-func TestListDoesNotWaitForTheSizeOfAHugeEarlierResponse(t *testing.T) {
-	s := New(64 * mega).Share()
-	stall(t, s, 56).Release()
-	blocker, _ := s.Reserve(64*mega, nil)
-	defer blocker.Release()
-	a := s.Answer()
-	require.ErrorIs(t, a.Take(Size{Kept: 5 * mega}), errFull)
-	require.EqualValues(t, 16*mega, a.wanted, "two busy neighbors leave a quarter")
-}
-
-func TestRetriedResponseGetsItsUsualSizeIfThatIsFree(t *testing.T) {
-	for neighborHolds, want := range map[int64]int64{0: 24 * mega, 44 * mega: 16 * mega} {
-		r := New(64 * mega)
-		s, neighbor := r.Share(), r.Share()
-		stall(t, s, 24).Release()
-		blocker, _ := neighbor.Reserve(64*mega, nil)
-		a := s.Answer()
-		require.ErrorIs(t, a.Take(Size{Kept: 5 * mega}), errFull)
-		blocker.Resize(neighborHolds)
-		a, err := a.Again(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, want, a.held)
+func TestListWaitsOnlyBrieflyForTheSizeOfAnEarlierResponse(t *testing.T) {
+	for neighborHolds, want := range map[int64]int64{0: 24 * mega, 44 * mega: 21 * mega} {
+		synctest.Test(t, func(t *testing.T) {
+			s, neighbor := tenantAndNeighbor(64)
+			stall(t, s, 24).Release()
+			blocker, _ := neighbor.Reserve(64*mega, nil)
+			a, began := s.Answer(), time.Now()
+			require.ErrorIs(t, a.Take(Size{Kept: 5 * mega}), errFull)
+			blocker.Resize(neighborHolds)
+			a, err := a.Again(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, want, a.held)
+			require.Less(t, time.Since(began), time.Second)
+		})
 	}
 }
 

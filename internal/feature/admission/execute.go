@@ -143,7 +143,8 @@ func (r *Request) attempt(ctx context.Context, m proto.Message, size int, run fu
 
 func (r *Request) newResponse(m proto.Message) *room.Answer {
 	a := r.Responses.Copies(max(r.Copies, 1))
-	a.Urgent = r.Tenant != nil && mayWrite(m)
+	_, read := m.(*pb.RangeRequest)
+	a.Urgent = r.Tenant != nil && (mayWrite(m) || (read && !readsRanges(m)))
 	return a
 }
 
