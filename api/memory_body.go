@@ -19,8 +19,8 @@ import (
 // slow client cannot keep the slot occupied.
 func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error) {
 	size, limit := r.ContentLength, gateway.Factor*c.memory.maxMessage
-	mayWait := r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
-	if size < 0 && held.Short && mayWait {
+	mayWait := held.Short && r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
+	if size < 0 && mayWait {
 		// Read the start of a body of unknown length. Unless it is small, assume the largest size.
 		if size, err = bufferBody(r, admission.LargeMessage); err != nil {
 			return err
@@ -29,25 +29,23 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 			size = limit
 		}
 	}
-	large := size >= admission.LargeMessage && c.id != ""
 	switch {
 	case size < 0 || size > limit:
 		r.Body = chargedBody{r.Body, c}
 		return nil
-	case large && r.ContentLength < 0:
-		err = held.ReserveBody(c.ctx, 2*size, nil) // for a growing buffer, until the real size is known
-	case large && mayWait:
+	case size == limit && r.ContentLength < 0:
+		err = held.ReserveBody(c.ctx, size, nil) // until the real size is known
+	case size > smallBytes && mayWait:
 		err = held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil)
-	case held.Short && !large:
-		err = held.Charge(c.ctx, bodyCopies*size, room.ForCall)
+	case size < admission.LargeMessage && held.Short:
+		return held.Charge(c.ctx, bodyCopies*size, room.ForCall)
 	default:
 		err = c.chargeBody(size)
 	}
-	if err != nil || !large {
-		return err
-	}
 	if c.reserved = held.Body; c.reserved != nil {
 		c.reserved.Sending(c.abort)
+	} else if err != nil || size < admission.LargeMessage || c.id == "" {
+		return err
 	}
 	// The extra byte lets the gateway detect a body of unknown length that is too large.
 	if r.ContentLength, err = bufferBody(r, size+1); err != nil {
@@ -56,8 +54,10 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	if c.reserved != nil {
 		c.reserved.Resize((bodyCopies + 2) * r.ContentLength)
 	}
-	err = held.Await(c.ctx, admission.LargeWrite, r.ContentLength)
-	c.keepTurn(held)
+	if size >= admission.LargeMessage {
+		err = held.Await(c.ctx, admission.LargeWrite, r.ContentLength)
+		c.keepTurn(held)
+	}
 	return err
 }
 

@@ -94,12 +94,15 @@ func TestLeaseTimeToLiveSucceedsWhenResponseMemoryIsFull(t *testing.T) {
 	require.NoError(t, err)
 }
 
+func sized(body []byte) io.Reader { return bytes.NewReader(body) }
+
 // chunked returns a body whose length the HTTP client does not know.
 func chunked(body []byte) io.Reader { return io.MultiReader(bytes.NewReader(body)) }
 
 func TestLargeJSONRequestsWaitForMemory(t *testing.T) {
-	t.Run("known length", func(t *testing.T) { testJSONBurst(t, func(b []byte) io.Reader { return bytes.NewReader(b) }) })
-	t.Run("chunked", func(t *testing.T) { testJSONBurst(t, chunked) })
+	t.Run("known length", func(t *testing.T) { testJSONBurst(t, 16, 1<<20, sized) })
+	t.Run("many of medium size", func(t *testing.T) { testJSONBurst(t, 400, 23<<10, sized) })
+	t.Run("chunked", func(t *testing.T) { testJSONBurst(t, 16, 1<<20, chunked) })
 }
 
 func TestChunkedJSONRequestsAreRejectedOnlyForTheirSizeOrForMemory(t *testing.T) {
@@ -119,15 +122,15 @@ func TestChunkedJSONRequestsAreRejectedOnlyForTheirSizeOrForMemory(t *testing.T)
 	f.awaitMemory("all memory is released", isZero)
 
 	budget.Sessions.Add(28 << 20) // of 32 MiB
-	require.Equal(t, http.StatusTooManyRequests, post("/v3/lease/grant", limit).Code)
+	require.Equal(t, http.StatusTooManyRequests, post("/v3/lock/lock", limit).Code)
 }
 
 func TestBurstOfJSONPutsLeavesMemoryForLeases(t *testing.T) {
-	const puts = 200
+	const puts = 400
 	release := make(chan struct{})
 	f, budget, _ := smallTenant(t, func(c *Config) { c.Router = heldPuts{c.Router.(*fakeRouter), release} })
 	f.server.serveHTTP()
-	body, err := json.Marshal(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 20<<10)})
+	body, err := json.Marshal(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 2<<10)})
 	require.NoError(t, err)
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -142,13 +145,12 @@ func TestBurstOfJSONPutsLeavesMemoryForLeases(t *testing.T) {
 	require.False(t, budget.Sessions.Full(room.ForState))
 }
 
-func testJSONBurst(t *testing.T, reader func([]byte) io.Reader) {
-	const puts = 16
+func testJSONBurst(t *testing.T, puts, valueBytes int, reader func([]byte) io.Reader) {
 	release := make(chan struct{})
 	f, budget, _ := smallTenant(t, func(c *Config) { c.Router = heldPuts{c.Router.(*fakeRouter), release} })
 	finish := sync.OnceFunc(func() { close(release) })
 	defer finish()
-	body, err := json.Marshal(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)})
+	body, err := json.Marshal(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, valueBytes)})
 	require.NoError(t, err)
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	var clients sync.WaitGroup
@@ -162,8 +164,22 @@ func testJSONBurst(t *testing.T, reader func([]byte) io.Reader) {
 			}
 		})
 	}
-	require.Eventually(t, func() bool { return budget.Requests.Stats().Waiting >= puts/2 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return budget.Requests.Stats().Waiting >= min(puts/2, 50) }, time.Minute, time.Millisecond)
 	finish()
 	clients.Wait()
 	f.awaitMemory("all memory is released", isZero)
+}
+
+func TestOnlyLongJSONCallsUseTheMemoryForLeases(t *testing.T) {
+	f, budget, _ := smallTenant(t, nil)
+	for !budget.Sessions.Full(room.ForState) {
+		budget.Sessions.Add(1 << 10)
+	}
+	budget.Sessions.Add(-streamBytes / 2)
+	for path, long := range map[string]bool{"/v3/lease/grant": false, "/v3/lock/unlock": false, "/v3/lock/lock": true, "/v3/watch": true} {
+		full := !long
+		handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { full = budget.Sessions.Full(room.ForState) })
+		f.server.memory.serveHTTP(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil))
+		require.Equal(t, long, full, path)
+	}
 }

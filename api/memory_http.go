@@ -7,8 +7,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"path"
 	"strconv"
-	"strings"
 	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
@@ -34,6 +34,9 @@ const (
 	// each write, so that a slow client is not mistaken for a stalled one.
 	writeStep = 128 << 10
 )
+
+// longCalls holds the last path segment of the JSON gateway's calls that can last indefinitely.
+var longCalls = map[string]bool{"watch": true, "keepalive": true, "lock": true, "campaign": true, "observe": true}
 
 // httpCall wraps the ResponseWriter of one HTTP request to a tenant, and tracks the memory that the
 // request uses.
@@ -88,8 +91,7 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 			http.Error(w, "kvd: too many requests: the tenant has exceeded its limit --traffic", http.StatusTooManyRequests)
 			return
 		}
-		kvCall := cost == feature.ByHandler && strings.Contains(r.URL.Path, "/kv/")
-		held := &admission.Request{Control: m.admit, Short: kvCall}
+		held := &admission.Request{Control: m.admit, Short: cost == feature.ByHandler && !longCalls[path.Base(r.URL.Path)]}
 		defer held.End()
 		if err := held.Charge(r.Context(), streamBytes+headerBytes(r.Header)+int64(len(r.RequestURI)), room.ForCall); err != nil {
 			rejectHTTP(w, r, err)
