@@ -234,7 +234,9 @@ func (m *Manager) List(ctx context.Context) (all []Info, revision int64, err err
 			return nil, 0, errors.New("list of leases without an end")
 		}
 	}
-	slices.SortStableFunc(all, func(a, b Info) int { return cmp.Compare(a.Remaining, b.Remaining) })
+	slices.SortFunc(all, func(a, b Info) int {
+		return cmp.Or(cmp.Compare(a.Remaining, b.Remaining), cmp.Compare(uint64(a.ID), uint64(b.ID)))
+	})
 	return all, revision, nil
 }
 

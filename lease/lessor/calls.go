@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"sort"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -293,24 +294,35 @@ func (s *Lessor) list(ctx context.Context, after []byte) (*kvdpb.LeaseAnswer, er
 		return nil, err
 	}
 	answer := &kvdpb.LeaseAnswer{End: span.End}
-	type found struct {
-		key []byte
-		State
+	answer.Leases, answer.More = s.page(span, after)
+	return answer, s.Confirm(ctx, []keyspace.Span{span}, answer)
+}
+
+// page returns the first leases whose keys are in span and sort after the given key. It visits all
+// leases for each page, so it copies and sorts only their IDs.
+func (s *Lessor) page(span keyspace.Span, after []byte) (page []*kvdpb.LeaseInfo, more bool) {
+	now := s.now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ids := make([]uint64, 0, len(s.mu.leases))
+	for id := range s.mu.leases {
+		ids = append(ids, uint64(id))
 	}
-	var all []found
-	for _, l := range s.Leases() {
-		if key := keyspace.Lease(l.Record.Id); !l.Record.Revoking && span.Contains(key) && bytes.Compare(key, after) > 0 {
-			all = append(all, found{key, l})
+	slices.Sort(ids) // unsigned IDs sort like their keys
+	first := sort.Search(len(ids), func(i int) bool { return bytes.Compare(keyspace.Lease(int64(ids[i])), after) > 0 })
+	for _, id := range ids[first:] {
+		l := s.mu.leases[int64(id)]
+		if l.record.Revoking || !span.Contains(keyspace.Lease(int64(id))) {
+			continue
 		}
-	}
-	slices.SortFunc(all, func(a, b found) int { return bytes.Compare(a.key, b.key) })
-	answer.More = len(all) > maxLeasePage
-	for _, f := range all[:min(len(all), maxLeasePage)] {
-		answer.Leases = append(answer.Leases, &kvdpb.LeaseInfo{
-			Record: &kvdpb.LeaseRecord{Id: f.Record.Id, Ttl: f.Record.Ttl}, RemainingMs: f.Left.Milliseconds(),
+		if len(page) == maxLeasePage {
+			return page, true
+		}
+		page = append(page, &kvdpb.LeaseInfo{
+			Record: &kvdpb.LeaseRecord{Id: l.record.Id, Ttl: l.record.Ttl}, RemainingMs: l.end.Sub(now).Milliseconds(),
 		})
 	}
-	return answer, s.Confirm(ctx, []keyspace.Span{span}, answer)
+	return page, false
 }
 
 // State is a copy of a lease's in-memory state: its record and its remaining time.
