@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"google.golang.org/grpc/codes"
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -146,11 +146,7 @@ func rejectHTTP(w http.ResponseWriter, r *http.Request, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	code := http.StatusTooManyRequests
-	if s.Code() == codes.InvalidArgument {
-		code = http.StatusBadRequest
-	}
-	w.WriteHeader(code)
+	w.WriteHeader(runtime.HTTPStatusFromCode(s.Code()))
 	_ = json.NewEncoder(w).Encode(map[string]any{"code": int(s.Code()), "message": s.Message()}) // the client may be gone
 }
 

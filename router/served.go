@@ -66,7 +66,8 @@ func (l *link) request(frame []byte) error {
 	s.req.Writer = f.writer
 	// Decode a copy of the body, because the decoded message aliases its input and the frame is
 	// valid only during this call.
-	if err := s.decode(bytes.Clone(f.body)); err != nil {
+	m, err := s.decode(bytes.Clone(f.body))
+	if err != nil {
 		s.answer(nil, status.Errorf(codes.Internal, "kvd: request of another member: %v", err))
 		return err
 	}
@@ -100,12 +101,13 @@ func (l *link) request(frame []byte) error {
 		s.req.Ctx = tracing.WithParent(&s.ctx, f.parent)
 	}
 	s.req.Done = s.done
-	s.admit(rep, len(f.body))
+	s.admit(rep, m, len(f.body))
 	rep.Do(&s.req)
 	return nil
 }
 
-func (s *served) decode(body []byte) error {
+// decode stores the request message in s.req, and returns it.
+func (s *served) decode(body []byte) (proto.Message, error) {
 	switch s.kind {
 	case opRange:
 		s.req.Range = &pb.RangeRequest{}
@@ -116,24 +118,24 @@ func (s *served) decode(body []byte) error {
 			s.limit.Bytes, s.limit.Err = maxReply, errTooLarge
 			s.ctx.room = &s.limit
 		}
-		return err
+		return s.req.Range, err
 	case opPut:
 		s.req.Put = &pb.PutRequest{}
-		return wire.Unmarshal(body, s.req.Put)
+		return s.req.Put, wire.Unmarshal(body, s.req.Put)
 	case opDelete:
 		s.req.Delete = &pb.DeleteRangeRequest{}
 		err := wire.Unmarshal(body, s.req.Delete)
 		if len(s.req.Delete.RangeEnd) > 0 {
 			s.limitResponse()
 		}
-		return err
+		return s.req.Delete, err
 	case opPart:
 		s.req.Part = &kvdpb.PartRequest{}
-		return proto.Unmarshal(body, s.req.Part)
+		return s.req.Part, proto.Unmarshal(body, s.req.Part)
 	}
 	s.req.Txn = &pb.TxnRequest{}
 	s.limitResponse()
-	return wire.Unmarshal(body, s.req.Txn)
+	return s.req.Txn, wire.Unmarshal(body, s.req.Txn)
 }
 
 // limitResponse makes a forwarded transaction or range delete fail with errTooLarge, before it has

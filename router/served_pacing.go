@@ -9,18 +9,8 @@ import (
 
 // admit registers a tenant's forwarded request with admission control, which may later make the
 // request wait. size is the request's size in bytes.
-func (s *served) admit(replica Replica, size int) {
-	var m proto.Message
-	switch {
-	case s.l.cfg.Bulk == nil:
-		return
-	case s.req.Range != nil:
-		m = s.req.Range
-	case s.req.Txn != nil:
-		m = s.req.Txn
-	case s.req.Put != nil:
-		m = s.req.Put
-	default:
+func (s *served) admit(replica Replica, m proto.Message, size int) {
+	if s.l.cfg.Bulk == nil || s.kind == opDelete || s.kind == opPart {
 		return
 	}
 	s.replica, s.admitted = replica, s.l.cfg.Bulk(m, size)

@@ -32,6 +32,12 @@ type Answer struct {
 	// position.
 	arrival uint64
 	flow    *Flow
+	// A queued request waits until awaited bytes are available. It then gets up to expected bytes,
+	// and ready is closed. At first the two amounts are equal, so that the attempt is not discarded
+	// halfway. If the queue stands still, awaited drops to wanted.
+	awaited int64
+	rank    uint64
+	ready   chan struct{}
 }
 
 // Take implements Taker.
@@ -131,26 +137,26 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	s, r := a.share, a.share.room
 	r.mu.Lock()
 	a.releaseLocked()
-	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival}
+	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival,
+		wanted: a.wanted, expected: a.expected, awaited: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
 	next.counted.Store(true)
-	w := &waiter{answer: next, need: a.wanted, want: a.expected, expect: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
-	place := s.enqueueLocked(w)
+	place := s.enqueueLocked(next)
 	r.grantLocked()
 	r.mu.Unlock()
 	select {
-	case <-w.ready:
-		return w.answer, nil
+	case <-next.ready:
+		return next, nil
 	case <-ctx.Done():
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if w.answer.held == 0 {
+	if next.held == 0 {
 		s.dequeueLocked(place)
 		if a.flow != nil { // the flow has not used this turn
 			a.flow.lastRank--
 		}
 	}
-	w.answer.releaseLocked()
+	next.releaseLocked()
 	return nil, context.Cause(ctx)
 }
 

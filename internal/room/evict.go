@@ -29,7 +29,7 @@ func (r *Room) evict() {
 		waited := time.Since(s.served)
 		r.mu.starved = r.mu.starved || (waited >= starveAfter && s.used <= r.bytes/minorDivisor)
 		if waited >= starveAfter+evictInterval {
-			s.first().want = s.first().need
+			s.first().awaited = s.first().wanted
 		}
 	}
 	for a := r.victimLocked(); a != nil; a = r.victimLocked() {
@@ -53,7 +53,7 @@ func (r *Room) victimLocked() (victim *Answer) {
 	active, least := map[*Share]bool{}, r.bytes+1
 	for s := range r.mu.queued {
 		active[s] = true
-		least = min(least, s.used+s.first().want)
+		least = min(least, s.used+s.first().awaited)
 	}
 	for a := range r.mu.sending {
 		if a.held > 0 {

@@ -80,8 +80,8 @@ type Share struct {
 	// it as an estimate of its own size. Without the estimate, many requests would each get only
 	// part of the memory that they need, and none could finish.
 	lastLarge int64
-	// waiting is the queue of requests (*waiter) that wait for memory, sorted by their position
-	// number (waiter.rank). arrivals is the highest position number assigned so far.
+	// waiting is the queue of requests (*Answer) that wait for memory, sorted by their position
+	// number (Answer.rank). arrivals is the highest position number assigned so far.
 	waiting  list.List
 	arrivals uint64
 }
@@ -89,17 +89,6 @@ type Share struct {
 // Flow identifies a source of requests, such as a connection. The queue for memory serves flows
 // round-robin, so a request does not wait behind the whole backlog of another flow.
 type Flow struct{ lastRank uint64 }
-
-// waiter is a request that waits for memory.
-type waiter struct {
-	answer *Answer
-	// The request waits until want bytes are available, and then gets up to expect bytes. At first
-	// the two are equal, so that its next attempt is not discarded halfway. If its queue stands
-	// still, want drops to need.
-	need, want, expect int64
-	rank               uint64
-	ready              chan struct{}
-}
 
 // New returns a response memory budget of the given size in bytes. Zero means half of the heap
 // limit.
@@ -227,14 +216,14 @@ func (s *Share) exemptLeftLocked(small bool) int64 {
 
 // first returns the request at the head of the cluster's queue for memory. The queue must not be
 // empty.
-func (s *Share) first() *waiter { return s.waiting.Front().Value.(*waiter) }
+func (s *Share) first() *Answer { return s.waiting.Front().Value.(*Answer) }
 
-func (s *Share) enqueueLocked(w *waiter) *list.Element {
+func (s *Share) enqueueLocked(w *Answer) *list.Element {
 	if s.waiting.Len() == 0 {
 		s.room.mu.queued[s], s.served = struct{}{}, time.Now()
 	}
 	for e := s.waiting.Back(); e != nil; e = e.Prev() {
-		if e.Value.(*waiter).rank <= w.rank {
+		if e.Value.(*Answer).rank <= w.rank {
 			return s.waiting.InsertAfter(w, e)
 		}
 	}
@@ -254,7 +243,8 @@ func (r *Room) grantLocked() {
 		w := s.first()
 		s.dequeueLocked(s.waiting.Front())
 		s.served = time.Now()
-		w.answer.holdLocked(min(w.expect, s.availableLocked(0)))
+		w.holdLocked(min(w.expected, s.availableLocked(0)))
+		w.wanted = 0 // this attempt has not failed yet
 		close(w.ready)
 	}
 	if (len(r.mu.queued) > 0 || r.mu.starved) && !r.mu.watching {
@@ -267,7 +257,7 @@ func (r *Room) grantLocked() {
 func (r *Room) nextLocked() (next *Share) {
 	for s := range r.mu.queued {
 		ahead := next == nil || s.used < next.used || (s.used == next.used && s.served.Before(next.served))
-		if ahead && s.first().want <= s.availableLocked(0) {
+		if ahead && s.first().awaited <= s.availableLocked(0) {
 			next = s
 		}
 	}
