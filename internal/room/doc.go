@@ -29,7 +29,7 @@
 //   - A cluster may use a sixteenth for smaller responses, whatever its larger ones hold.
 //
 // A cluster starves if it holds at most a sixteenth and its queue stands still. All clusters then
-// get only these exceptions. That frees memory, but never stops a cluster entirely.
+// get only these exceptions for a while. That frees memory, but never stops a cluster entirely.
 //
 // The requests of one cluster wait in arrival order, except that its connections are served
 // round-robin ([Flow]). Among clusters, the one that holds the least memory goes first, and then

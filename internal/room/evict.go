@@ -10,8 +10,11 @@ const (
 	// after unfairStallTimeout without progress, or after unfairSendTimeout in total.
 	unfairStallTimeout = 2 * time.Second
 	unfairSendTimeout  = 10 * time.Second
-	// starveAfter is how long a cluster's queue may stand still before its first request gets help.
+	// starveAfter is how long a cluster's queue may stand still before its requests get help.
 	starveAfter = 500 * time.Millisecond
+	// A starving cluster restricts its neighbors only part of the time, because that does not help
+	// while long-lived responses hold the memory.
+	restrictFor, restrictEvery = 2 * time.Second, 8 * time.Second
 
 	evictInterval = 250 * time.Millisecond
 )
@@ -19,17 +22,19 @@ const (
 // evict frees memory for waiting requests, by aborting responses that their clients read too
 // slowly. It also detects starving clusters.
 //
-// A starving cluster first restricts its neighbors. Only one interval later does its request accept
-// less than its estimate, because the neighbors have freed memory by then.
+// A starving cluster first restricts its neighbors. Only one interval later do its requests accept
+// less than their estimates, because the neighbors have freed memory by then.
 func (r *Room) evict() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.starved = false
 	for s := range r.mu.queued {
 		waited := time.Since(s.served)
-		r.mu.starved = r.mu.starved || (waited >= starveAfter && s.used <= r.bytes/minorDivisor)
-		if waited >= starveAfter+evictInterval {
-			s.first().awaited = s.first().wanted
+		restricts := waited >= starveAfter && (waited-starveAfter)%restrictEvery < restrictFor
+		r.mu.starved = r.mu.starved || (restricts && s.used <= r.bytes/minorDivisor)
+		for e := s.waiting.Front(); e != nil && waited >= starveAfter+evictInterval; e = e.Next() {
+			a := e.Value.(*Answer)
+			a.awaited = a.wanted
 		}
 	}
 	for a := r.victimLocked(); a != nil; a = r.victimLocked() {

@@ -68,7 +68,7 @@ func TestListThatNeverFitsDoesNotBlockOtherTenants(t *testing.T) {
 		s.Reserve(12*mega, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { _, _ = build(ctx, r.Share(), 190) }()
-		time.Sleep(5 * time.Second)
+		time.Sleep(time.Second)
 		require.Zero(t, timeToBuild(t, s, 40))
 
 		cancel()
@@ -100,4 +100,31 @@ func TestHugeListLeavesItsTenantLimitedMemoryForOtherResponses(t *testing.T) {
 func tenantAndNeighbor(megas int64) (s, neighbor *Share) {
 	r := New(megas * mega)
 	return r.Share(), r.Share()
+}
+
+func TestWholeQueueStopsWaitingForAnOutdatedEstimate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, neighbor := tenantAndNeighbor(192)
+		stall(t, s, 150).Release()
+		blocker, _ := neighbor.Reserve(192*mega, nil)
+		for range 100 {
+			go func() { stall(t, s, 4).Release() }()
+		}
+		synctest.Wait()
+		blocker.Resize(60 * mega)
+		time.Sleep(time.Second)
+		require.Zero(t, s.Stats().Waiting)
+	})
+}
+
+func TestStarvingTenantRestrictsItsNeighborsOnlyBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, neighbor := tenantAndNeighbor(192)
+		s.Reserve(60*mega, nil) // a slow client's list
+		go stall(t, neighbor, 150)
+		for range 30 {
+			time.Sleep(time.Second)
+			requireBuiltWithin(t, 2500*time.Millisecond, s, 15)
+		}
+	})
 }

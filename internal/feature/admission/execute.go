@@ -143,8 +143,7 @@ func (r *Request) attempt(ctx context.Context, m proto.Message, size int, run fu
 
 func (r *Request) newResponse(m proto.Message) *room.Answer {
 	a := r.Responses.Copies(max(r.Copies, 1))
-	_, read := m.(*pb.RangeRequest)
-	a.Urgent = r.Tenant != nil && (mayWrite(m) || (read && !readsRanges(m)))
+	a.Urgent = r.Tenant != nil && mayWrite(m)
 	return a
 }
 
