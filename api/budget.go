@@ -33,6 +33,11 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 			return nil, err
 		}
 	}
+	if policy.Cost == feature.Metered {
+		if err := b.admit.AwaitTraffic(ctx, messageSize(req)); err != nil {
+			return nil, err
+		}
+	}
 	if policy.Scans {
 		turn, err := b.admit.Tenant.Await(ctx, admission.Scan, 1)
 		if err != nil {
@@ -40,17 +45,10 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 		}
 		defer turn.Release()
 	}
-	bill := b.admit.Traffic(0)
-	if len(bill) == 0 {
-		return handler(ctx, req)
-	}
-	if policy.Cost == feature.Metered {
-		if err := b.admit.AwaitTraffic(ctx, messageSize(req)); err != nil {
-			return nil, err
-		}
-	}
 	resp, err := handler(ctx, req)
-	bill.Read(messageSize(req) + messageSize(resp))
+	if bill := b.admit.Traffic(0); len(bill) > 0 {
+		bill.Read(messageSize(req) + messageSize(resp))
+	}
 	return resp, err
 }
 

@@ -86,6 +86,11 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesReques
 	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
 	}
+	turn, err := s.admit.Tenant.Await(ctx, admission.Scan, 1)
+	if err != nil {
+		return nil, err
+	}
+	defer turn.Release()
 	all, revision, err := s.leases.List(ctx)
 	if err != nil {
 		return nil, err

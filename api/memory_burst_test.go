@@ -21,6 +21,7 @@ import (
 	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // A busy gRPC client sends the headers of all its calls before their messages.
@@ -182,4 +183,27 @@ func TestOnlyLongJSONCallsUseTheMemoryForLeases(t *testing.T) {
 		f.server.memory.serveHTTP(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil))
 		require.Equal(t, long, full, path)
 	}
+}
+
+func TestLeaseListWaitsForAScanTurn(t *testing.T) {
+	tenant := admission.NewHost(1).Tenant(1)
+	_, _, conn := smallTenant(t, func(c *Config) { c.Tenancy.Bulk = tenant })
+	var turn *admission.Turn
+	for range 2 { // all turns of one CPU
+		var err error
+		turn, err = tenant.Await(t.Context(), admission.Scan, 1)
+		require.NoError(t, err)
+	}
+	listed := make(chan error, 1)
+	go func() {
+		_, err := pb.NewLeaseClient(conn).LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
+		listed <- err
+	}()
+	require.Eventually(t, func() bool {
+		report := &kvdpb.SeatReport{}
+		tenant.Report(report)
+		return len(report.Admission) == 1 && report.Admission[0].Reason == "scan"
+	}, time.Minute, time.Millisecond)
+	turn.Release()
+	require.NoError(t, <-listed)
 }

@@ -62,11 +62,10 @@ var etcdPolicies = byFullName(map[string]feature.Policies{
 	// For all lease methods except LeaseGrant, the authorizer checks the caller's permission for
 	// the keys that are attached to the lease.
 	"etcdserverpb.Lease": {
-		"LeaseGrant":      {Permission: grantPermission, Cost: feature.ByHandler, Storage: feature.StoresData},
-		"LeaseTimeToLive": {Cost: feature.Metered, Memory: feature.HoldsList},
-		"LeaseLeases":     {Cost: feature.Metered, Memory: feature.HoldsList, Scans: true},
-		"LeaseRevoke":     {Cost: feature.Essential},
-		"LeaseKeepAlive":  {Cost: feature.Free},
+		"LeaseGrant":                  {Permission: grantPermission, Cost: feature.ByHandler, Storage: feature.StoresData},
+		"LeaseTimeToLive LeaseLeases": {Cost: feature.Metered, Memory: feature.HoldsList},
+		"LeaseRevoke":                 {Cost: feature.Essential},
+		"LeaseKeepAlive":              {Cost: feature.Free},
 	},
 	"etcdserverpb.Cluster": {
 		"MemberList": {Permission: feature.AnyUser, Cost: feature.Essential},

@@ -11,7 +11,7 @@ type Policy struct {
 	Cost         Cost
 	Memory       Memory
 	Storage      Storage
-	// Scans is set for a method that reads or rewrites all keys or all leases.
+	// Scans is set for a method that reads or rewrites all of the data.
 	Scans bool
 	// Waits is set for a method that waits for other clients, or for members that may be down. It
 	// is not reported as a slow request.

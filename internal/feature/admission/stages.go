@@ -63,7 +63,7 @@ const (
 	// StreamRead is the stage at which a stream that has just sent a large chunk of keys or past
 	// events waits before it reads the next chunk.
 	StreamRead
-	// Scan is the stage that limits concurrent calls which read or rewrite all of a tenant's data.
+	// Scan is the stage that limits concurrent calls which read or rewrite all keys or leases.
 	Scan
 	// Snapshot limits a tenant's clients to saving one snapshot at a time on each member, because a
 	// snapshot file is as large as the tenant's data. AdminSnapshot is a separate limit of one
