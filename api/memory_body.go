@@ -19,8 +19,8 @@ import (
 // slow client cannot keep the slot occupied.
 func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error) {
 	size, limit := r.ContentLength, gateway.Factor*c.memory.maxMessage
-	mayWait := held.Short && r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
-	if size < 0 && mayWait {
+	mayWait := c.id != "" && r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
+	if size < 0 && held.Short && mayWait {
 		// Read the start of a body of unknown length. Unless it is small, assume the largest size.
 		if size, err = bufferBody(r, admission.LargeMessage); err != nil {
 			return err
@@ -35,7 +35,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 		return nil
 	case size == limit && r.ContentLength < 0:
 		err = held.ReserveBody(c.ctx, size, nil) // until the real size is known
-	case size > smallBytes && mayWait:
+	case mayWait && (size >= admission.LargeMessage || (size > smallBytes && held.Short)):
 		err = held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil)
 	case size < admission.LargeMessage && held.Short:
 		return held.Charge(c.ctx, bodyCopies*size, room.ForCall)
