@@ -59,10 +59,14 @@ const (
 	// Level6 adds parallel commits: a cross-shard transaction commits in one Raft round trip if one
 	// member owns all of its shards.
 	Level6
+	// Level7 adds the following:
+	//   - Learners receive shard replicas and tenants before they are promoted.
+	//   - Replica copies are compressed, can be resumed and have a rate limit.
+	Level7
 
 	// Newest is the highest compatibility level that this build supports.
-	Newest = Level6
+	Newest = Level7
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
-	Settled = Level6
+	Settled = Level7
 )
