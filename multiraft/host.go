@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/histogram"
 	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/logstore"
@@ -36,6 +37,7 @@ type Host struct {
 	logsErr  error
 	counters counters
 	voters   voterCache
+	copies   transfer.Tracker
 	// compactor limits the size of the logs.
 	compactor *compactor
 	failover  *failover

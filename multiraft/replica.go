@@ -107,6 +107,7 @@ func (r *replica) finished() {
 		r.stopped.Store(true)
 		r.leading.Store(false)
 		r.host.filters.Backlog.Stopped(&r.filters)
+		r.host.copies.Forget(r.shard)
 		r.host.replicas.CompareAndDelete(r.shard, r)
 		r.host.filters.Forget(r.shard)
 		close(r.closed)

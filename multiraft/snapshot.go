@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
@@ -98,7 +99,10 @@ func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 }
 
 // install is the gRPC handler that receives a snapshot's chunks.
-func (t *transport) install(s grpc.ServerStream) error {
+func (t *transport) install(s grpc.ServerStream) (err error) {
+	var group uint64
+	var done int64
+	defer func() { t.h.copies.End(group, err) }()
 	from, _ := peer.MemberFrom(s.Context())
 	for {
 		var m wrapperspb.BytesValue
@@ -119,6 +123,13 @@ func (t *transport) install(s grpc.ServerStream) error {
 				zap.Uint64("replica", chunk.ReplicaID), zap.Uint64("chunk", chunk.ChunkId), zap.Error(err))
 			return status.Error(codes.Aborted, err.Error())
 		}
+		if group == 0 {
+			group = chunk.ShardID
+			t.h.copies.Begin(group, chunk.ReplicaID, from)
+		}
+		done += int64(len(m.Value))
+		t.h.copies.Received.Add(int64(len(m.Value)))
+		t.h.copies.Advance(group, done, 0)
 	}
 }
 
@@ -139,6 +150,12 @@ func (t *transport) takeChunk(chunk raftpb.Chunk) (err error) {
 	if !t.chunks(chunk) {
 		return errChunkRefused
 	}
-	t.progress.note(&chunk, time.Now())
 	return nil
 }
+
+// Copies returns the progress of the replica copies that this host receives, and its byte counters.
+func (h *Host) Copies() *transfer.Tracker { return &h.copies }
+
+// SnapshotAdvancedAt returns when a snapshot that this host receives for a shard last made
+// progress; the zero time if there has been none recently.
+func (h *Host) SnapshotAdvancedAt(shard uint64) time.Time { return h.copies.AdvancedAt(shard) }

@@ -27,7 +27,6 @@ type transport struct {
 
 	messages raftio.MessageHandler
 	chunks   raftio.ChunkHandler
-	progress snapshotProgress
 
 	// injector tracks the goroutine that runs injectDue, from Start until stop is closed.
 	injector sync.WaitGroup
