@@ -88,6 +88,8 @@ type extent struct {
 	// true if a subsequent chunk shows that the invalid bytes had been synced. In that case they
 	// are corruption, and not a torn write.
 	later, proven bool
+	// afterSync is true if a chunk after the invalid bytes was written after the file's first sync.
+	afterSync bool
 }
 
 // survey scans the chunks of a write-ahead log or manifest, and returns how much of the file is
@@ -160,8 +162,8 @@ func trailer(b []byte, number uint32) bool {
 }
 
 // search scans the rest of the file for valid chunks after the first invalid chunk. Such chunks
-// help to distinguish corruption from a torn write. It stores the result in the fields x.later and
-// x.proven. Length fields are unreliable after an invalid chunk, so search tries every offset.
+// help to distinguish corruption from a torn write. It stores the result in x. Length fields are
+// unreliable after an invalid chunk, so search tries every offset.
 func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) error {
 	for at++; ; at = 0 {
 		if bytes.Equal(block[at:n], zeroBlock[at:n]) {
@@ -179,6 +181,7 @@ func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) err
 				continue
 			}
 			x.later = x.later || c.begins
+			x.afterSync = x.afterSync || c.synced > 0
 			x.proven = x.proven || c.synced > uint64(x.validEnd)
 			at += c.size
 		}

@@ -27,6 +27,11 @@ var ErrLost = errors.New("files of the raft log are missing")
 // The synced lengths come from the ledger. Directories from kvd's first release have no ledger, and
 // a power loss may leave an outdated one. For a file that the ledger does not list, a valid record
 // after an invalid one counts as corruption instead of a torn write.
+//
+// The exception is a write-ahead log whose first sync was interrupted, because the disk may have
+// kept any of its pages. A log is durably listed in the ledger before its first sync returns. So if
+// a ledger exists, and neither it nor the log's own records show a sync, then nothing in that log
+// was acknowledged.
 type inspection struct {
 	s      *Store
 	ledger *ledger
@@ -174,7 +179,11 @@ func (i *inspection) log(path string, number uint64, newest bool) error {
 	if !newest && (x.torn || batches > 0 && !x.closed) {
 		return corrupt(path, x.validEnd, "the file ends there, but later files follow")
 	}
-	return i.checkEnd(path, x, i.ledger.claimed(false, number))
+	confirmed := i.ledger.claimed(false, number)
+	if confirmed == 0 && i.ledger.written() && !x.afterSync {
+		return nil
+	}
+	return i.checkEnd(path, x, confirmed)
 }
 
 // Field tags in a manifest record. If present, these fields come first and in this order.

@@ -144,6 +144,13 @@ func (l *ledger) claimed(manifest bool, number uint64) int64 {
 	return 0
 }
 
+// written reports whether the ledger has ever recorded a sync.
+func (l *ledger) written() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.generation > 0
+}
+
 // logs returns the numbers of the write-ahead logs that have synced data.
 func (l *ledger) logs() []uint64 {
 	l.mu.Lock()
