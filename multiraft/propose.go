@@ -54,10 +54,13 @@ type Outcome struct {
 type Signal = dragonboat.RequestResult
 
 // Proposal is a proposal in progress. It belongs to one goroutine at a time, and must not be used
-// after Outcome or Wait, which return its state to a pool in Dragonboat.
+// after Outcome or Wait, which return its state to a pool in Dragonboat. A caller that no longer
+// needs the outcome may drop the Proposal.
 type Proposal struct {
 	rs *dragonboat.RequestState
 	r  *replica
+	// began is the host's uptime when the command was proposed.
+	began time.Duration
 	// released is set once Outcome or Wait has returned the Proposal's result, so that an assertion
 	// can catch any later use. It is nil unless assertions are enabled.
 	released *bool
@@ -89,7 +92,7 @@ func (p Proposal) Outcome(s Signal) Outcome {
 		// applied here.
 		o = Outcome{Kind: Unknown, Err: ErrBroken}
 	}
-	p.r.host.counters.settle(o.Kind)
+	p.r.host.counters.settle(p.began, o.Kind)
 	return o
 }
 
@@ -99,7 +102,7 @@ func (p Proposal) Wait(ctx context.Context) Outcome {
 	case s := <-p.Done():
 		return p.Outcome(s)
 	case <-ctx.Done():
-		p.r.host.counters.settle(Unknown)
+		p.r.host.counters.settle(p.began, Unknown)
 		return Outcome{Kind: Unknown, Err: ctx.Err()}
 	}
 }
@@ -153,11 +156,17 @@ func (h *Host) Propose(shard uint64, cmd []byte) (Proposal, error) {
 		return Proposal{}, translate(err)
 	}
 	h.counters.proposed.Add(1)
-	p := Proposal{rs: rs, r: r}
+	return r.newProposal(rs), nil
+}
+
+// newProposal wraps a request that Dragonboat has accepted, and counts it as pending.
+func (r *replica) newProposal(rs *dragonboat.RequestState) Proposal {
+	p := Proposal{rs: rs, r: r, began: r.host.uptime()}
+	r.host.counters.pending.add(p.began)
 	if invariants.Enabled {
 		p.released = new(bool)
 	}
-	return p, nil
+	return p
 }
 
 // defaultTimeout applies to calls whose context has no deadline.

@@ -1,12 +1,9 @@
 package multiraft
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/lni/dragonboat/v4"
-
-	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // ProposeAfter is like Propose, but guarantees that cmd enters a log only if all commands in the
@@ -31,33 +28,21 @@ func (h *Host) ProposeAfter(shard uint64, first [][]byte, cmd []byte) (Proposal,
 	if err := h.enter(); err != nil {
 		return Proposal{}, err
 	}
-	var queued []Proposal
+	var last *dragonboat.RequestState
 	var err error
 	in.BetweenSteps(func() {
 		for _, c := range cmds {
-			p := Proposal{r: r}
-			p.rs, err = submit(r, growProposals, func() (*dragonboat.RequestState, error) { return h.nh.Propose(r.session, c, proposeTimeout) })
+			last, err = submit(r, growProposals, func() (*dragonboat.RequestState, error) { return h.nh.Propose(r.session, c, proposeTimeout) })
 			if err != nil {
 				return
 			}
-			if invariants.Enabled {
-				p.released = new(bool)
-			}
 			h.counters.proposed.Add(1)
-			queued = append(queued, p)
 		}
 	})
 	h.leave()
-	go func() {
-		// Collect the outcomes of the preceding commands, so that the statistics do not count them
-		// as pending forever. Every proposal ends within proposeTimeout.
-		for _, p := range queued[:min(len(queued), len(first))] {
-			p.Wait(context.Background())
-		}
-	}()
 	if err != nil {
 		h.counters.failed.Add(1)
 		return Proposal{}, translate(err)
 	}
-	return queued[len(first)], nil
+	return r.newProposal(last), nil
 }

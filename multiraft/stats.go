@@ -17,7 +17,8 @@ type Stats struct {
 	// Log holds the statistics of the raft log store.
 	Log logstore.Stats
 	// Proposed counts the appended proposals, and Pending those whose outcome has not been
-	// collected. Failed counts the proposals that were rejected or are not known to be applied.
+	// collected and that have not timed out. Failed counts the proposals that were rejected or are
+	// not known to be applied.
 	Proposed, Pending, Failed uint64
 	// Applied counts the applied entries. Applies has the durations of the batches, and SlowApplies
 	// counts those above SlowApply.
@@ -47,7 +48,8 @@ const (
 
 // counters holds the values that Stats reports.
 type counters struct {
-	proposed, settled, failed         atomic.Uint64
+	proposed, failed                  atomic.Uint64
+	pending                           pendingProposals
 	applied, slowApplies              atomic.Uint64
 	applies                           *histogram.Histogram
 	reads, readsFailed, readsRepeated atomic.Uint64
@@ -59,16 +61,12 @@ type counters struct {
 func (h *Host) Stats() Stats {
 	c := &h.counters
 	s := Stats{
+		Proposed: c.proposed.Load(), Pending: c.pending.count(h.uptime()),
 		Failed: c.failed.Load(), Applied: c.applied.Load(), SlowApplies: c.slowApplies.Load(), Applies: c.applies.Snapshot(),
 		ReadIndexes: c.reads.Load(), ReadIndexesFailed: c.readsFailed.Load(), ReadIndexesRepeated: c.readsRepeated.Load(),
 		Withheld: h.filters.Withheld.Load(), Repeated: h.filters.Injected.Load(), Deferred: h.filters.Deferred.Load(),
 		Restoring: c.restoring.Load(), Restored: c.restored.Load(),
 	}
-	// Load c.settled (the number of finished proposals) before c.proposed, so that their difference
-	// cannot be negative.
-	settled := c.settled.Load()
-	s.Proposed = c.proposed.Load()
-	s.Pending = s.Proposed - settled
 	if logs := h.logs.Load(); logs != nil {
 		if err := h.enter(); err == nil { // enter keeps the log open while Stats reads it
 			s.Log = logs.Stats()
@@ -94,9 +92,11 @@ func (h *Host) Stands() (what string, long time.Duration) {
 	return what, long
 }
 
+func (h *Host) uptime() time.Duration { return time.Since(h.clock.began) }
+
 // settle counts the outcome of a proposal.
-func (c *counters) settle(kind OutcomeKind) {
-	c.settled.Add(1)
+func (c *counters) settle(began time.Duration, kind OutcomeKind) {
+	c.pending.remove(began)
 	if kind != Applied {
 		c.failed.Add(1)
 	}
