@@ -160,16 +160,21 @@ func (c *cluster) addShard(id uint64, start, end string) {
 	c.mu.Lock()
 	s := c.mu.world.addShard(id, start, end)
 	s.opened = true
+	ch := c.newQueueLocked(id)
 	c.mu.Unlock()
 	c.hub.Opened(id, s.desc, 0, 1)
-	c.startApplying(id)
+	c.startApplying(id, ch)
 	c.far.MapChanged()
 }
 
-// startApplying starts a shard's apply loop.
-func (c *cluster) startApplying(id uint64) {
-	ch := make(chan int, 1<<16)
-	c.work[id] = ch
+// newQueueLocked creates the queue of a shard's unapplied entries.
+func (c *cluster) newQueueLocked(id uint64) chan int {
+	c.work[id] = make(chan int, 1<<16)
+	return c.work[id]
+}
+
+// startApplying starts a shard's apply loop. As on a real member, it must follow Hub.Opened.
+func (c *cluster) startApplying(id uint64, ch <-chan int) {
 	c.wg.Go(func() {
 		for range ch {
 			if rand.Intn(4) == 0 {
@@ -197,10 +202,10 @@ func (c *cluster) applyNext(id uint64) {
 	child.opened = true
 	first := child.lastAt(0)
 	backlog := len(child.log)
-	c.startApplying(e.child.Shard)
-	ch := c.work[e.child.Shard]
+	ch := c.newQueueLocked(e.child.Shard)
 	c.mu.Unlock()
 	c.hub.Opened(e.child.Shard, e.child, 0, first)
+	c.startApplying(e.child.Shard, ch)
 	c.far.MapChanged()
 	for range backlog {
 		ch <- 1
