@@ -129,7 +129,7 @@ test-etcd-further: build
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl
 
 # Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/procedure/migrate/e2e|tests/firstday|tests/promised|tests/upgrade|internal/lint|packaging)')
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/procedure/migrate/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
 # The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -190,6 +190,11 @@ test-others: build
 	cd tests/etcd && go test .
 	cd packaging/monitoring && go test .
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 .
+
+.PHONY: test-power-loss
+test-power-loss: build ## Cut the power of members on loop devices, and check that no acknowledged write is lost. Needs root.
+	tests/powerloss/machine.sh
+	$(CLUSTER_ENV) KVD_TEST_POWER_LOSS=1 go test -count=1 -timeout 5m -exec 'unshare --mount' ./tests/powerloss $(ARGS)
 
 .PHONY: test-console
 test-console: build $(WEB) ## Test the console in a browser against real clusters. Needs Node, npm and chromium.
@@ -282,8 +287,8 @@ test-operator: build $(FORMER)
 	$(OPERATOR_ENV) go test -count=1 -timeout 10m ./tests/operator
 
 .PHONY: promised
-promised: $(RELEASED) ## Record the interfaces of all releases. Run it after adding a line to tests/upgrade/released.txt.
-	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -update
+promised: released-newest ## Record the interfaces of the newest release. Run it after adding a line to tests/upgrade/released.txt.
+	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -run '^TestPrograms$$|^TestReleased$$/^builds$$/^$(NEWEST)$$' -update
 
 .PHONY: released-data
 released-data: .tools/released/$(COMMIT)/kvd ## Save a data directory of a release for upgrade tests, e.g. COMMIT=bce0bf1 NAME=level-0 LEVEL=0.

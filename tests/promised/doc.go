@@ -9,7 +9,7 @@
 // The files released.*.txt list what the released builds report about themselves: commands with
 // their flags, settings, metrics with their labels, and HTTP routes.
 //
-// `make promised` regenerates all of this. Run it after a commit is released, or `make
+// `make promised` adds the newest release to all of this. Run it after each release, or `make
 // test-upgrade` reports that the files differ from the history. exceptions.txt lists what may be
 // removed, each with a reason. A pattern there that matches nothing is an error.
 //

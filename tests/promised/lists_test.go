@@ -82,7 +82,7 @@ func TestBuildKeepsReleasedCommandsSettingsRoutesAndMetrics(t *testing.T) {
 }
 
 // TestReleased checks that the released.*.txt lists contain every name of the released builds. With
-// -update, it rewrites the lists.
+// -update, it adds the missing names.
 func TestReleased(t *testing.T) {
 	builds := os.Getenv("KVD_TEST_RELEASED")
 	if builds == "" {
@@ -106,11 +106,14 @@ func TestReleased(t *testing.T) {
 		}
 	})
 	for _, kind := range kinds {
+		listed := readList(t, kind)
 		if *update {
+			for _, what := range listed {
+				all.add(kind, what)
+			}
 			require.NoError(t, os.WriteFile(listFile(kind), []byte(strings.Join(all[kind], "\n")+"\n"), 0o644))
 			continue
 		}
-		listed := readList(t, kind)
 		for _, what := range all[kind] {
 			require.Contains(t, listed, what, "make promised adds what released builds have")
 		}
