@@ -16,8 +16,8 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // reason. A key is "directory.Name" or "directory.Type.Member". From the next release on, these
 // names are covered by the compatibility guarantee.
 var apiExceptions = map[string]string{
-	"multiraft.Config.Throttled":        "the server configures multiraft only through Config",
-	"multiraft/logstore.Options.Yields": "multiraft configures the log store only through Options",
+	"multiraft.Host.Copies": "the server reads the progress of replica copies from its Raft host",
+	"version.Level7":        "each compatibility level is a constant of package version",
 }
 
 func TestNewExportedNamesAreOnlyInInternalPackages(t *testing.T) {

@@ -45,6 +45,7 @@ func _[_ any]() {
 	var _ *func() = &new(multiraft.Config).Room
 	var _ *func() bool = &new(multiraft.Config).AwaitSpace
 	var _ *func() bool = &new(multiraft.Config).AwaitDescriptor
+	var _ *func(uint32) bool = &new(multiraft.Config).Throttled
 	var _ *int64 = &new(multiraft.Config).LogMemtableBytes
 	var _ *int = &new(multiraft.Config).OpenLogTables
 	var _ **zap.Logger = &new(multiraft.Config).Logger

@@ -110,6 +110,7 @@ func _[_ any]() {
 	var _ *bool = &new(logstore.Options).NoSync
 	var _ *func() version.Level = &new(logstore.Options).Level
 	var _ = &new(logstore.Options).Lineage
+	var _ *func(uint64) bool = &new(logstore.Options).Yields
 	var _ *func(bool) = &new(logstore.Options).Busy
 	var _ **zap.Logger = &new(logstore.Options).Logger
 	var _ *func(error) = &new(logstore.Options).Fatal
