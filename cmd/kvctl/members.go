@@ -15,8 +15,6 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc/status"
-
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // newMemberCommand wraps etcdctl's member command to accept member names and to list versions.
@@ -35,25 +33,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			})
 		case "remove":
-			force := cmd.Flags().Bool("force", false, "remove the member even if shards lose quorum, and with it their data")
-			cmd.Long = "Removes a member from the cluster. If a shard needs the member for quorum, " +
-				"the request is rejected and nothing changes.\n\nThe command waits, up to its timeout, for the member to hand over " +
-				"its replicas and tenants, and says so if it has not finished. The member exits when it has."
-			acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
-				remove := client.MemberRemove
-				if *force {
-					remove = forceRemove(client)
-				}
-				response, err := remove(ctx, id)
-				if err == nil {
-					command.NewPrinter(global.OutputFormat, global.IsHex).MemberRemove(id, response)
-					if note := awaitHandover(ctx, client.ActiveConnection(), id); note != "" {
-						show(cmd.ErrOrStderr(), note)
-					}
-				}
-				return err
-			})
-			tolerateMissing(cmd)
+			extendMemberRemove(cmd, global)
 		case "update":
 			acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				urls, err := cmd.Flags().GetString("peer-urls")
@@ -73,18 +53,6 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 	}
 	member.AddCommand(newSafeToStopCommand(global))
 	return member
-}
-
-// forceRemove returns a function that removes a member through ShardAdmin, because etcd's API has
-// no force option.
-func forceRemove(client *clientv3.Client) func(context.Context, uint64) (*clientv3.MemberRemoveResponse, error) {
-	return func(ctx context.Context, id uint64) (*clientv3.MemberRemoveResponse, error) {
-		response, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).RemoveMember(ctx, &kvdpb.RemoveMemberRequest{MemberId: id, Force: true})
-		if err != nil {
-			return nil, rpctypes.Error(err)
-		}
-		return &clientv3.MemberRemoveResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: response.ClusterId}}, nil
-	}
 }
 
 func newMoveLeaderCommand(global *command.GlobalFlags) *cobra.Command {

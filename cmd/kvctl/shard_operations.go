@@ -73,7 +73,9 @@ func newShardMoveCommand(global *command.GlobalFlags) *cobra.Command {
 removes the replica on the source member. If the source member owns the shard, the ownership is
 transferred first.
 
-The move continues if you interrupt this command or a member crashes. Use kvctl shard list to see
+On a terminal, the command shows the progress of the copy.
+
+The move continues if you interrupt this command or a member crashes. Use kvctl status to see
 its progress. kvctl shard cancel can cancel it until the new replica becomes a voter.
 ` + membersHelp,
 		Args: cobra.ExactArgs(3),
@@ -92,7 +94,14 @@ its progress. kvctl shard cancel can cancel it until the new replica becomes a v
 				if err != nil {
 					return err
 				}
+				progress := copyProgress{admin: admin, shard: id}
+				stop := progress.follow(ctx, cmd.ErrOrStderr())
 				response, err := admin.Move(ctx, &kvdpb.ShardMoveRequest{Id: id, FromMemberId: from, ToMemberId: to, NoWait: noWait})
+				stop()
+				if requestTimedOut(err) {
+					advice := "a move that has started continues; follow it with " + clusterOf(cmd).Command("status --watch")
+					return fmt.Errorf("%w: %s", explain(err), progress.appendTo(advice, progress.status(cmd.Context())))
+				}
 				if err != nil {
 					return err
 				}

@@ -114,6 +114,7 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	}
 	fmt.Fprintf(w, "Alarms\t%s\n", strings.Join(alarms, ", "))
 	showScheduler(w, s)
+	showRow(w, "Copies", copyLines(s, 0))
 }
 
 func nameOf(s *kvdpb.StatusResponse, member uint64) string {
@@ -145,6 +146,10 @@ func countShards(c *kvdpb.ShardCounts) string {
 // showScheduler writes the operations in progress and the recent automatic decisions.
 func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	var lines []string
+	for _, r := range s.Removals {
+		lines = append(lines, fmt.Sprintf("removing %s, which still has %s and %s",
+			oneLine(memberName(r.Name, r.MemberId)), many(r.Replicas, "shard replica"), many(r.Tenants, "tenant")))
+	}
 	for _, o := range s.Operations {
 		lines = append(lines, fmt.Sprintf("shard %d: %s", o.Shard, oneLine(o.What)))
 	}
@@ -154,17 +159,24 @@ func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	if len(lines) == 0 {
 		lines = []string{"idle"}
 	}
-	for i, line := range lines {
-		switch {
-		case i == 0:
-			fmt.Fprintf(w, "Doing\t%s\n", line)
-		case i < maxShown/2:
-			fmt.Fprintf(w, "\t%s\n", line)
-		default:
-			fmt.Fprintf(w, "\t… and %d more\n", len(lines)-i)
-			return
-		}
+	showRow(w, "Doing", lines)
+}
+
+// showRow writes a titled row of several lines, or nothing if there are no lines.
+func showRow(w io.Writer, title string, lines []string) {
+	for _, line := range firstLines(lines) {
+		fmt.Fprintf(w, "%s\t%s\n", title, line)
+		title = ""
 	}
+}
+
+// firstLines replaces all but the first few lines with a count.
+func firstLines(lines []string) []string {
+	const n = maxShown / 2
+	if len(lines) <= n {
+		return lines
+	}
+	return append(lines[:n:n], fmt.Sprintf("… and %d more", len(lines)-n))
 }
 
 func showStates(w io.Writer, s *kvdpb.StatusResponse) {

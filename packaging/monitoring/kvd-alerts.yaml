@@ -55,6 +55,14 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt replicas"
           description: "They are rebuilt automatically once a majority of the other replicas is available. Check the member's disk."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdreplicasdamaged
+      - alert: KvdReplicaCopyStalled
+        expr: kvd_replica_copy_idle_seconds > 180
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica copy to {{ $labels.instance }} has made no progress for {{ $value | humanizeDuration }}"
+          description: "Run kvctl status to see why. Common causes are a lack of disk space and a broken network link."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdreplicacopystalled
       - alert: KvdBackupBehind
         expr: kvd_backup_behind_seconds > 60
         for: 5m

@@ -83,6 +83,15 @@ var rows = []row{
 		{"Owner changes", "Caused by transfers, moves, restarts and member failures.", "ops", graph,
 			[]query{{rate("instance", "kvd_shard_ownerships_ended_total", ""), member}}},
 	}},
+	{"Replica copies", []panel{
+		{"Data left to copy", "Covers the copies that have started.", "bytes", graph,
+			[]query{{value("kvd_replica_copy_size_bytes") + " - " + value("kvd_replica_copy_done_bytes"), member}}},
+		{"Copy rate", "Bytes received from the network, after compression.", "Bps", graph,
+			[]query{{rate("instance", "kvd_replica_copy_received_bytes_total", ""), member}}},
+		{"Time left and time without progress", "", "s", graph, []query{
+			{value("kvd_replica_copy_left_seconds"), member + " left"}, {value("kvd_replica_copy_idle_seconds"), member + " without progress"}}},
+		{"Repeated attempts", "", "ops", graph, []query{{rate("instance", "kvd_replica_copy_retries_total", ""), member}}},
+	}},
 	{"Disk", []panel{
 		{"Raft log fsync latency, p99", "Every write waits for this fsync.", "s", graph,
 			[]query{{quantile("0.99", "etcd_disk_wal_fsync_duration_seconds"), member}}},

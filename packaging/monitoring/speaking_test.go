@@ -140,6 +140,8 @@ func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
 		{"in 15 days", "KvdTenantCertificateEnds", tenantCA, time.Hour, false},
 		{"in 13 days", "KvdTenantCertificateEnds", tenantCA, 2 * day, true},
+		{"slow but advancing", "KvdReplicaCopyStalled", `kvd_replica_copy_idle_seconds{job="kvd"} 20x100`, time.Hour, false},
+		{"no progress", "KvdReplicaCopyStalled", `kvd_replica_copy_idle_seconds{job="kvd"} 0+60x100`, 7 * time.Minute, true},
 		{"current", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 2x100`, time.Hour, false},
 		{"stalled", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 0+60x100`, time.Hour, true},
 		{"diverged", "KvdStandbyBehind", `kvd_standby_diverged{job="kvd"} 1x100`, time.Hour, true},

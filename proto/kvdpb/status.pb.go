@@ -70,7 +70,8 @@ const (
 	Problem_LINK_BROKEN Problem_Kind = 30
 	// DISK_SLOW: the member's raft log syncs slowly.
 	Problem_DISK_SLOW Problem_Kind = 31
-	// OPERATION_STALLED: a member removal, shard operation, tenant move or restore makes no progress.
+	// OPERATION_STALLED: a member removal, shard operation, replica copy, tenant move or restore
+	// makes no progress.
 	Problem_OPERATION_STALLED Problem_Kind = 40
 	// TENANTS_NOT_ISOLATED: the configuration lets a tenant's clients reach another cluster. It is
 	// a warning.
@@ -171,7 +172,7 @@ func (x Problem_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Problem_Kind.Descriptor instead.
 func (Problem_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{20, 0}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // Traffic is a recent rate of requests per second.
@@ -307,6 +308,9 @@ type MemberReport struct {
 	HistoryBytes *int64 `protobuf:"varint,51,opt,name=history_bytes,json=historyBytes,proto3,oneof" json:"history_bytes,omitempty"`
 	// copying_shards are the groups whose incoming snapshot has advanced in the last minutes.
 	CopyingShards []uint64 `protobuf:"varint,60,rep,packed,name=copying_shards,json=copyingShards,proto3" json:"copying_shards,omitempty"`
+	// copies lists up to 100 unfinished replica copies to this member, stalled ones first. A host
+	// includes the copies of its tenants.
+	Copies        []*ReplicaCopy `protobuf:"bytes,61,rep,name=copies,proto3" json:"copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -467,6 +471,146 @@ func (x *MemberReport) GetCopyingShards() []uint64 {
 	return nil
 }
 
+func (x *MemberReport) GetCopies() []*ReplicaCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+// ReplicaCopy is the progress of a copy of a shard's data, as its receiver sees it.
+type ReplicaCopy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// shard is 1 for the placement group.
+	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// tenant is empty if the shard belongs to the reporting cluster itself.
+	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// sender is the name of the sending member, or empty if unknown.
+	Sender    string `protobuf:"bytes,3,opt,name=sender,proto3" json:"sender,omitempty"`
+	DoneBytes int64  `protobuf:"varint,4,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	// total_bytes and left_seconds are estimates, and 0 if unknown.
+	TotalBytes     int64 `protobuf:"varint,5,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	LeftSeconds    int64 `protobuf:"varint,6,opt,name=left_seconds,json=leftSeconds,proto3" json:"left_seconds,omitempty"`
+	BytesPerSecond int64 `protobuf:"varint,7,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	// attempts is 1 for a copy that was never interrupted, rejected or repeated.
+	Attempts uint32 `protobuf:"varint,8,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// idle_seconds is the time since the copy last got further than all earlier attempts. stalled
+	// means that this time is long enough to be a problem.
+	IdleSeconds int64 `protobuf:"varint,9,opt,name=idle_seconds,json=idleSeconds,proto3" json:"idle_seconds,omitempty"`
+	Stalled     bool  `protobuf:"varint,10,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// waiting is why the copy is not running, such as a lack of disk space. Otherwise it is empty.
+	Waiting       string `protobuf:"bytes,11,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaCopy) Reset() {
+	*x = ReplicaCopy{}
+	mi := &file_kvdpb_status_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaCopy) ProtoMessage() {}
+
+func (x *ReplicaCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_status_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaCopy.ProtoReflect.Descriptor instead.
+func (*ReplicaCopy) Descriptor() ([]byte, []int) {
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReplicaCopy) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ReplicaCopy) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
+func (x *ReplicaCopy) GetDoneBytes() int64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetLeftSeconds() int64 {
+	if x != nil {
+		return x.LeftSeconds
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetBytesPerSecond() int64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetIdleSeconds() int64 {
+	if x != nil {
+		return x.IdleSeconds
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetStalled() bool {
+	if x != nil {
+		return x.Stalled
+	}
+	return false
+}
+
+func (x *ReplicaCopy) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
 // Work holds cumulative counters since the process started. To get rates, subtract two reports.
 type Work struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -490,7 +634,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_kvdpb_status_proto_msgTypes[3]
+	mi := &file_kvdpb_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -502,7 +646,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[3]
+	mi := &file_kvdpb_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -515,7 +659,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Work) GetAtMicros() int64 {
@@ -578,7 +722,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_kvdpb_status_proto_msgTypes[4]
+	mi := &file_kvdpb_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -590,7 +734,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[4]
+	mi := &file_kvdpb_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -603,7 +747,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RoundTrip) GetMemberId() uint64 {
@@ -634,7 +778,7 @@ type DiskRoom struct {
 
 func (x *DiskRoom) Reset() {
 	*x = DiskRoom{}
-	mi := &file_kvdpb_status_proto_msgTypes[5]
+	mi := &file_kvdpb_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +790,7 @@ func (x *DiskRoom) String() string {
 func (*DiskRoom) ProtoMessage() {}
 
 func (x *DiskRoom) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[5]
+	mi := &file_kvdpb_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +803,7 @@ func (x *DiskRoom) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskRoom.ProtoReflect.Descriptor instead.
 func (*DiskRoom) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DiskRoom) GetTotal() int64 {
@@ -710,7 +854,7 @@ type CertificateLife struct {
 
 func (x *CertificateLife) Reset() {
 	*x = CertificateLife{}
-	mi := &file_kvdpb_status_proto_msgTypes[6]
+	mi := &file_kvdpb_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +866,7 @@ func (x *CertificateLife) String() string {
 func (*CertificateLife) ProtoMessage() {}
 
 func (x *CertificateLife) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[6]
+	mi := &file_kvdpb_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +879,7 @@ func (x *CertificateLife) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateLife.ProtoReflect.Descriptor instead.
 func (*CertificateLife) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CertificateLife) GetSetting() string {
@@ -790,7 +934,7 @@ type Absence struct {
 
 func (x *Absence) Reset() {
 	*x = Absence{}
-	mi := &file_kvdpb_status_proto_msgTypes[7]
+	mi := &file_kvdpb_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +946,7 @@ func (x *Absence) String() string {
 func (*Absence) ProtoMessage() {}
 
 func (x *Absence) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[7]
+	mi := &file_kvdpb_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +959,7 @@ func (x *Absence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Absence.ProtoReflect.Descriptor instead.
 func (*Absence) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Absence) GetMemberId() uint64 {
@@ -842,7 +986,7 @@ type SchedulerDecision struct {
 
 func (x *SchedulerDecision) Reset() {
 	*x = SchedulerDecision{}
-	mi := &file_kvdpb_status_proto_msgTypes[8]
+	mi := &file_kvdpb_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +998,7 @@ func (x *SchedulerDecision) String() string {
 func (*SchedulerDecision) ProtoMessage() {}
 
 func (x *SchedulerDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[8]
+	mi := &file_kvdpb_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +1011,7 @@ func (x *SchedulerDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerDecision.ProtoReflect.Descriptor instead.
 func (*SchedulerDecision) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SchedulerDecision) GetSecondsAgo() int64 {
@@ -896,7 +1040,7 @@ type PrefixTraffic struct {
 
 func (x *PrefixTraffic) Reset() {
 	*x = PrefixTraffic{}
-	mi := &file_kvdpb_status_proto_msgTypes[9]
+	mi := &file_kvdpb_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -908,7 +1052,7 @@ func (x *PrefixTraffic) String() string {
 func (*PrefixTraffic) ProtoMessage() {}
 
 func (x *PrefixTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[9]
+	mi := &file_kvdpb_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -921,7 +1065,7 @@ func (x *PrefixTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefixTraffic.ProtoReflect.Descriptor instead.
 func (*PrefixTraffic) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PrefixTraffic) GetPrefix() []byte {
@@ -949,7 +1093,7 @@ type ClientTraffic struct {
 
 func (x *ClientTraffic) Reset() {
 	*x = ClientTraffic{}
-	mi := &file_kvdpb_status_proto_msgTypes[10]
+	mi := &file_kvdpb_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -961,7 +1105,7 @@ func (x *ClientTraffic) String() string {
 func (*ClientTraffic) ProtoMessage() {}
 
 func (x *ClientTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[10]
+	mi := &file_kvdpb_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -974,7 +1118,7 @@ func (x *ClientTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientTraffic.ProtoReflect.Descriptor instead.
 func (*ClientTraffic) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ClientTraffic) GetAddress() string {
@@ -1002,7 +1146,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvdpb_status_proto_msgTypes[11]
+	mi := &file_kvdpb_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1158,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[11]
+	mi := &file_kvdpb_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1171,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StatusRequest) GetBusiest() uint32 {
@@ -1084,13 +1228,15 @@ type StatusResponse struct {
 	Warnings []*Problem `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// fault_tolerance is missing if the responding member runs an older release.
 	FaultTolerance *FaultTolerance `protobuf:"bytes,50,opt,name=fault_tolerance,json=faultTolerance,proto3,oneof" json:"fault_tolerance,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// removals lists the members that are being removed. They are not included in members.
+	Removals      []*MemberRemoval `protobuf:"bytes,60,rep,name=removals,proto3" json:"removals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvdpb_status_proto_msgTypes[12]
+	mi := &file_kvdpb_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1248,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[12]
+	mi := &file_kvdpb_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1261,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StatusResponse) GetClusterId() uint64 {
@@ -1279,6 +1425,83 @@ func (x *StatusResponse) GetFaultTolerance() *FaultTolerance {
 	return nil
 }
 
+func (x *StatusResponse) GetRemovals() []*MemberRemoval {
+	if x != nil {
+		return x.Removals
+	}
+	return nil
+}
+
+// MemberRemoval describes a member that is handing over its data.
+type MemberRemoval struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// replicas and tenants count the shard replicas and tenant members that it still has.
+	Replicas      uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Tenants       uint32 `protobuf:"varint,4,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemberRemoval) Reset() {
+	*x = MemberRemoval{}
+	mi := &file_kvdpb_status_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemberRemoval) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemberRemoval) ProtoMessage() {}
+
+func (x *MemberRemoval) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_status_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemberRemoval.ProtoReflect.Descriptor instead.
+func (*MemberRemoval) Descriptor() ([]byte, []int) {
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *MemberRemoval) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *MemberRemoval) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MemberRemoval) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *MemberRemoval) GetTenants() uint32 {
+	if x != nil {
+		return x.Tenants
+	}
+	return 0
+}
+
 // FaultTolerance reports how many members can fail at the same time, whichever they are.
 type FaultTolerance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1299,7 +1522,7 @@ type FaultTolerance struct {
 
 func (x *FaultTolerance) Reset() {
 	*x = FaultTolerance{}
-	mi := &file_kvdpb_status_proto_msgTypes[13]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1534,7 @@ func (x *FaultTolerance) String() string {
 func (*FaultTolerance) ProtoMessage() {}
 
 func (x *FaultTolerance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[13]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1547,7 @@ func (x *FaultTolerance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultTolerance.ProtoReflect.Descriptor instead.
 func (*FaultTolerance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FaultTolerance) GetFailures() uint32 {
@@ -1376,7 +1599,7 @@ type Zones struct {
 
 func (x *Zones) Reset() {
 	*x = Zones{}
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1388,7 +1611,7 @@ func (x *Zones) String() string {
 func (*Zones) ProtoMessage() {}
 
 func (x *Zones) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1401,7 +1624,7 @@ func (x *Zones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Zones.ProtoReflect.Descriptor instead.
 func (*Zones) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Zones) GetEach() []*ZoneStatus {
@@ -1440,7 +1663,7 @@ type ZoneStatus struct {
 
 func (x *ZoneStatus) Reset() {
 	*x = ZoneStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1675,7 @@ func (x *ZoneStatus) String() string {
 func (*ZoneStatus) ProtoMessage() {}
 
 func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1688,7 @@ func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneStatus.ProtoReflect.Descriptor instead.
 func (*ZoneStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ZoneStatus) GetName() string {
@@ -1529,7 +1752,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1764,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1777,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MemberStatus) GetMemberId() uint64 {
@@ -1672,7 +1895,7 @@ type ShardCounts struct {
 
 func (x *ShardCounts) Reset() {
 	*x = ShardCounts{}
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1907,7 @@ func (x *ShardCounts) String() string {
 func (*ShardCounts) ProtoMessage() {}
 
 func (x *ShardCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1920,7 @@ func (x *ShardCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardCounts.ProtoReflect.Descriptor instead.
 func (*ShardCounts) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ShardCounts) GetTotal() uint32 {
@@ -1760,7 +1983,7 @@ type ShardOperation struct {
 
 func (x *ShardOperation) Reset() {
 	*x = ShardOperation{}
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1995,7 @@ func (x *ShardOperation) String() string {
 func (*ShardOperation) ProtoMessage() {}
 
 func (x *ShardOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +2008,7 @@ func (x *ShardOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardOperation.ProtoReflect.Descriptor instead.
 func (*ShardOperation) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ShardOperation) GetShard() uint64 {
@@ -1819,7 +2042,7 @@ type ShardTraffic struct {
 
 func (x *ShardTraffic) Reset() {
 	*x = ShardTraffic{}
-	mi := &file_kvdpb_status_proto_msgTypes[19]
+	mi := &file_kvdpb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +2054,7 @@ func (x *ShardTraffic) String() string {
 func (*ShardTraffic) ProtoMessage() {}
 
 func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[19]
+	mi := &file_kvdpb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +2067,7 @@ func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTraffic.ProtoReflect.Descriptor instead.
 func (*ShardTraffic) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShardTraffic) GetShard() uint64 {
@@ -1923,7 +2146,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_kvdpb_status_proto_msgTypes[20]
+	mi := &file_kvdpb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2158,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[20]
+	mi := &file_kvdpb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2171,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Problem) GetKind() Problem_Kind {
@@ -2012,7 +2235,7 @@ type Work_Duration struct {
 
 func (x *Work_Duration) Reset() {
 	*x = Work_Duration{}
-	mi := &file_kvdpb_status_proto_msgTypes[21]
+	mi := &file_kvdpb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2247,7 @@ func (x *Work_Duration) String() string {
 func (*Work_Duration) ProtoMessage() {}
 
 func (x *Work_Duration) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[21]
+	mi := &file_kvdpb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2260,7 @@ func (x *Work_Duration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work_Duration.ProtoReflect.Descriptor instead.
 func (*Work_Duration) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{3, 0}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{4, 0}
 }
 
 func (x *Work_Duration) GetMicros() int64 {
@@ -2063,7 +2286,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x05reads\x18\x01 \x01(\x01R\x05reads\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\x01R\x06writes\")\n" +
 	"\rReportRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\x98\x06\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xc4\x06\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2086,8 +2309,24 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\barchiver\x18\x17 \x01(\v2\x15.kvdpb.ArchiverReportR\barchiver\x12*\n" +
 	"\x11clock_unix_millis\x182 \x01(\x03R\x0fclockUnixMillis\x12(\n" +
 	"\rhistory_bytes\x183 \x01(\x03H\x00R\fhistoryBytes\x88\x01\x01\x12%\n" +
-	"\x0ecopying_shards\x18< \x03(\x04R\rcopyingShardsB\x10\n" +
-	"\x0e_history_bytes\"\xa1\x02\n" +
+	"\x0ecopying_shards\x18< \x03(\x04R\rcopyingShards\x12*\n" +
+	"\x06copies\x18= \x03(\v2\x12.kvdpb.ReplicaCopyR\x06copiesB\x10\n" +
+	"\x0e_history_bytes\"\xd3\x02\n" +
+	"\vReplicaCopy\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x16\n" +
+	"\x06sender\x18\x03 \x01(\tR\x06sender\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\x04 \x01(\x03R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x05 \x01(\x03R\n" +
+	"totalBytes\x12!\n" +
+	"\fleft_seconds\x18\x06 \x01(\x03R\vleftSeconds\x12(\n" +
+	"\x10bytes_per_second\x18\a \x01(\x03R\x0ebytesPerSecond\x12\x1a\n" +
+	"\battempts\x18\b \x01(\rR\battempts\x12!\n" +
+	"\fidle_seconds\x18\t \x01(\x03R\vidleSeconds\x12\x18\n" +
+	"\astalled\x18\n" +
+	" \x01(\bR\astalled\x12\x18\n" +
+	"\awaiting\x18\v \x01(\tR\awaiting\"\xa1\x02\n" +
 	"\x04Work\x12\x1b\n" +
 	"\tat_micros\x18\x01 \x01(\x03R\batMicros\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -2129,7 +2368,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xf8\a\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xaa\b\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2158,9 +2397,15 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x05zones\x18\x1e \x01(\v2\f.kvdpb.ZonesH\x00R\x05zones\x88\x01\x01\x12\x16\n" +
 	"\x06tenant\x18( \x01(\tR\x06tenant\x12*\n" +
 	"\bwarnings\x18) \x03(\v2\x0e.kvdpb.ProblemR\bwarnings\x12C\n" +
-	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01B\b\n" +
+	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01\x120\n" +
+	"\bremovals\x18< \x03(\v2\x14.kvdpb.MemberRemovalR\bremovalsB\b\n" +
 	"\x06_zonesB\x12\n" +
-	"\x10_fault_tolerance\"\xc5\x01\n" +
+	"\x10_fault_tolerance\"v\n" +
+	"\rMemberRemoval\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
+	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x18\n" +
+	"\atenants\x18\x04 \x01(\rR\atenants\"\xc5\x01\n" +
 	"\x0eFaultTolerance\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12,\n" +
 	"\x0ftenant_failures\x18\x02 \x01(\rH\x00R\x0etenantFailures\x88\x01\x01\x12#\n" +
@@ -2273,72 +2518,76 @@ func file_kvdpb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_kvdpb_status_proto_goTypes = []any{
 	(Problem_Kind)(0),         // 0: kvdpb.Problem.Kind
 	(*Traffic)(nil),           // 1: kvdpb.Traffic
 	(*ReportRequest)(nil),     // 2: kvdpb.ReportRequest
 	(*MemberReport)(nil),      // 3: kvdpb.MemberReport
-	(*Work)(nil),              // 4: kvdpb.Work
-	(*RoundTrip)(nil),         // 5: kvdpb.RoundTrip
-	(*DiskRoom)(nil),          // 6: kvdpb.DiskRoom
-	(*CertificateLife)(nil),   // 7: kvdpb.CertificateLife
-	(*Absence)(nil),           // 8: kvdpb.Absence
-	(*SchedulerDecision)(nil), // 9: kvdpb.SchedulerDecision
-	(*PrefixTraffic)(nil),     // 10: kvdpb.PrefixTraffic
-	(*ClientTraffic)(nil),     // 11: kvdpb.ClientTraffic
-	(*StatusRequest)(nil),     // 12: kvdpb.StatusRequest
-	(*StatusResponse)(nil),    // 13: kvdpb.StatusResponse
-	(*FaultTolerance)(nil),    // 14: kvdpb.FaultTolerance
-	(*Zones)(nil),             // 15: kvdpb.Zones
-	(*ZoneStatus)(nil),        // 16: kvdpb.ZoneStatus
-	(*MemberStatus)(nil),      // 17: kvdpb.MemberStatus
-	(*ShardCounts)(nil),       // 18: kvdpb.ShardCounts
-	(*ShardOperation)(nil),    // 19: kvdpb.ShardOperation
-	(*ShardTraffic)(nil),      // 20: kvdpb.ShardTraffic
-	(*Problem)(nil),           // 21: kvdpb.Problem
-	(*Work_Duration)(nil),     // 22: kvdpb.Work.Duration
-	(*ArchiverReport)(nil),    // 23: kvdpb.ArchiverReport
-	(*Alarm)(nil),             // 24: kvdpb.Alarm
-	(*HistoryMoment)(nil),     // 25: kvdpb.HistoryMoment
+	(*ReplicaCopy)(nil),       // 4: kvdpb.ReplicaCopy
+	(*Work)(nil),              // 5: kvdpb.Work
+	(*RoundTrip)(nil),         // 6: kvdpb.RoundTrip
+	(*DiskRoom)(nil),          // 7: kvdpb.DiskRoom
+	(*CertificateLife)(nil),   // 8: kvdpb.CertificateLife
+	(*Absence)(nil),           // 9: kvdpb.Absence
+	(*SchedulerDecision)(nil), // 10: kvdpb.SchedulerDecision
+	(*PrefixTraffic)(nil),     // 11: kvdpb.PrefixTraffic
+	(*ClientTraffic)(nil),     // 12: kvdpb.ClientTraffic
+	(*StatusRequest)(nil),     // 13: kvdpb.StatusRequest
+	(*StatusResponse)(nil),    // 14: kvdpb.StatusResponse
+	(*MemberRemoval)(nil),     // 15: kvdpb.MemberRemoval
+	(*FaultTolerance)(nil),    // 16: kvdpb.FaultTolerance
+	(*Zones)(nil),             // 17: kvdpb.Zones
+	(*ZoneStatus)(nil),        // 18: kvdpb.ZoneStatus
+	(*MemberStatus)(nil),      // 19: kvdpb.MemberStatus
+	(*ShardCounts)(nil),       // 20: kvdpb.ShardCounts
+	(*ShardOperation)(nil),    // 21: kvdpb.ShardOperation
+	(*ShardTraffic)(nil),      // 22: kvdpb.ShardTraffic
+	(*Problem)(nil),           // 23: kvdpb.Problem
+	(*Work_Duration)(nil),     // 24: kvdpb.Work.Duration
+	(*ArchiverReport)(nil),    // 25: kvdpb.ArchiverReport
+	(*Alarm)(nil),             // 26: kvdpb.Alarm
+	(*HistoryMoment)(nil),     // 27: kvdpb.HistoryMoment
 }
 var file_kvdpb_status_proto_depIdxs = []int32{
-	6,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
-	7,  // 1: kvdpb.MemberReport.certificates:type_name -> kvdpb.CertificateLife
-	8,  // 2: kvdpb.MemberReport.absences:type_name -> kvdpb.Absence
-	9,  // 3: kvdpb.MemberReport.decisions:type_name -> kvdpb.SchedulerDecision
-	10, // 4: kvdpb.MemberReport.prefixes:type_name -> kvdpb.PrefixTraffic
-	11, // 5: kvdpb.MemberReport.clients:type_name -> kvdpb.ClientTraffic
-	4,  // 6: kvdpb.MemberReport.work:type_name -> kvdpb.Work
-	5,  // 7: kvdpb.MemberReport.round_trips:type_name -> kvdpb.RoundTrip
-	23, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
-	22, // 9: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
-	1,  // 10: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
-	1,  // 11: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
-	17, // 12: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
-	18, // 13: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
-	19, // 14: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
-	9,  // 15: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
-	24, // 16: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
-	21, // 17: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
-	20, // 18: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
-	10, // 19: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
-	11, // 20: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
-	25, // 21: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
-	15, // 22: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
-	21, // 23: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
-	14, // 24: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
-	16, // 25: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
-	3,  // 26: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 27: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 28: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 29: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 30: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	30, // [30:31] is the sub-list for method output_type
-	29, // [29:30] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	7,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
+	8,  // 1: kvdpb.MemberReport.certificates:type_name -> kvdpb.CertificateLife
+	9,  // 2: kvdpb.MemberReport.absences:type_name -> kvdpb.Absence
+	10, // 3: kvdpb.MemberReport.decisions:type_name -> kvdpb.SchedulerDecision
+	11, // 4: kvdpb.MemberReport.prefixes:type_name -> kvdpb.PrefixTraffic
+	12, // 5: kvdpb.MemberReport.clients:type_name -> kvdpb.ClientTraffic
+	5,  // 6: kvdpb.MemberReport.work:type_name -> kvdpb.Work
+	6,  // 7: kvdpb.MemberReport.round_trips:type_name -> kvdpb.RoundTrip
+	25, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
+	4,  // 9: kvdpb.MemberReport.copies:type_name -> kvdpb.ReplicaCopy
+	24, // 10: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
+	1,  // 11: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
+	1,  // 12: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
+	19, // 13: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
+	20, // 14: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
+	21, // 15: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
+	10, // 16: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
+	26, // 17: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
+	23, // 18: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
+	22, // 19: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
+	11, // 20: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
+	12, // 21: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
+	27, // 22: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
+	17, // 23: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
+	23, // 24: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
+	16, // 25: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
+	15, // 26: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
+	18, // 27: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 28: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 29: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 30: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 31: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 32: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	32, // [32:33] is the sub-list for method output_type
+	31, // [31:32] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }
@@ -2350,15 +2599,15 @@ func file_kvdpb_status_proto_init() {
 	file_kvdpb_archive_proto_init()
 	file_kvdpb_history_proto_init()
 	file_kvdpb_status_proto_msgTypes[2].OneofWrappers = []any{}
-	file_kvdpb_status_proto_msgTypes[12].OneofWrappers = []any{}
 	file_kvdpb_status_proto_msgTypes[13].OneofWrappers = []any{}
+	file_kvdpb_status_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_status_proto_rawDesc), len(file_kvdpb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

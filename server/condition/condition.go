@@ -78,7 +78,9 @@ type Config struct {
 	// Copying lists the shards whose data this member is copying and has recently made progress on.
 	// It may be nil.
 	Copying func() []uint64
-	Logger  *zap.Logger
+	// Copies describes the unfinished replica copies to this member. It may be nil.
+	Copies func() []*kvdpb.ReplicaCopy
+	Logger *zap.Logger
 }
 
 // Condition reports the cluster's health as one member sees it.

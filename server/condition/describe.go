@@ -50,6 +50,9 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety, suggest.Cluster(out.Tenant))
 	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))
 	out.Shards, out.Operations = k.counts, k.operations
+	for _, m := range v.Departing {
+		out.Removals = append(out.Removals, &kvdpb.MemberRemoval{MemberId: m.Id, Name: m.Name, Replicas: k.replicas[m.Id], Tenants: uint32(v.SeatsOn(m.Id))})
+	}
 	for _, m := range v.Members {
 		s := &kvdpb.MemberStatus{
 			MemberId: m.Id, Name: m.Name, Learner: m.Learner, Up: up[m.Id], Seconds: unknownSeconds,

@@ -27,6 +27,9 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 	if c.cfg.Copying != nil {
 		r.CopyingShards = c.cfg.Copying()
 	}
+	if c.cfg.Copies != nil {
+		r.Copies = c.cfg.Copies()
+	}
 	rooms, err := c.cfg.Space.Rooms()
 	if err != nil {
 		c.cfg.Logger.Warn("failed to check free disk space", zap.Error(err))

@@ -13,6 +13,7 @@ export interface Report {
   version?: string
   uptime_seconds?: string
   disks?: Disk[]
+  copies?: ReplicaCopy[]
   store_bytes?: string
   quota_bytes?: string
   certificates?: Certificate[]
@@ -95,6 +96,20 @@ export interface ShardTraffic {
   traffic?: Traffic
 }
 
+export interface ReplicaCopy {
+  shard: string
+  tenant?: string
+  sender?: string
+  done_bytes?: string
+  total_bytes?: string
+  left_seconds?: string
+  bytes_per_second?: string
+  attempts?: number
+  idle_seconds?: string
+  stalled?: boolean
+  waiting?: string
+}
+
 export interface Status {
   cluster_id?: string
   member_id?: string
@@ -105,6 +120,7 @@ export interface Status {
   held_back?: string
   members?: MemberStatus[]
   shards?: { total?: number, serving?: number, electing?: number, lost?: number, blocked?: number, under_replicated?: number, changing?: number }
+  removals?: { member_id: string, name?: string, replicas?: number, tenants?: number }[]
   operations?: { shard: string, what?: string }[]
   decisions?: Decision[]
   alarms?: { member?: string, type?: string, cause?: string }[]

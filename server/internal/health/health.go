@@ -53,7 +53,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	h.condition = condition.New(condition.Config{
 		Member: c.Identity.Member, Placement: c.Placement, Alive: c.Alive, Conn: c.Conn, Peers: c.Mesh.Peers, Tenant: h.tenantName,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
-		Shards: h.settledShards, Safety: h.Safety.LookAt, Ready: h.Safety.Ready, Copying: h.copyingShards,
+		Shards: h.settledShards, Safety: h.Safety.LookAt, Ready: h.Safety.Ready, Copying: h.copyingShards, Copies: h.incomingCopies,
 		Certificates: h.Certificates, Damaged: c.Manager.Damaged, Decisions: c.Operations.Decisions,
 		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup,
 		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("condition"),
@@ -75,6 +75,7 @@ func (h *Health) Feature() feature.Feature {
 	}
 	f := status.New(status.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
+	f.Metrics = copyMetrics(h.c.Host.Raft.Copies())
 	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations, func(ctx context.Context) {
 		h.Safety.BecomeReady(ctx)
 		h.Safety.RecheckWhenPromoted(ctx)

@@ -29,7 +29,7 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 		return nil, err
 	}
 	explainInodeAlarms(resp.Problems)
-	resp.Problems = slices.Concat(resp.Problems, h.stalledOperations(pendingSteps, resp, copies), ofTenants)
+	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.sources.Tenants.Warnings(), h.accessWarnings(resp.Members))
 	return resp, nil
 }
@@ -79,12 +79,20 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 	if !remote.IsAdministrator(ctx) {
 		hideHostDetails(resp)
 	}
+	// These problems quote errors, so they must be built after the errors are hidden.
+	resp.Problems = append(resp.Problems, stalledCopies(resp)...)
 	return resp, nil
 }
 
-// hideHostDetails removes the backup target, and backup errors, which usually quote the target.
+// hideHostDetails removes the backup target, and the errors of backups and replica copies, which
+// may quote the target or file paths.
 func hideHostDetails(resp *kvdpb.StatusResponse) {
 	for _, m := range resp.Members {
+		for _, c := range m.Report.GetCopies() {
+			if c.Waiting != "" {
+				c.Waiting = Hidden
+			}
+		}
 		for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
 			for _, text := range []*string{&r.Target, &r.Error, &r.Problem} {
 				if *text != "" {

@@ -192,7 +192,7 @@ function Remove({ member, name, status, close }: { member: MemberStatus, name: s
       what: (
         <ul class="list">
           <li>{name} is permanently removed from the cluster. To add it again, you need an empty data directory.</li>
-          <li>{member.replicas ? `Its replicas of ${many(member.replicas, 'shard')} move to other members, if there are enough.` : 'It has no replicas of shards.'}{member.up && ' Then its process exits.'}</li>
+          <li>{member.replicas ? `Its replicas of ${many(member.replicas, 'shard')} move to other members, if there are enough.` : 'It has no replicas of shards.'}{member.up && ' Keep it running until its process exits, even if this request times out. The overview shows the progress.'}</li>
           {!!member.loss_costs && voters > 2 && <li>While shards need {name} for quorum, the removal is rejected and nothing changes.</li>}
           {!member.learner && voters > 1 && <li>{many(voters - 1, 'voting member')} will be left{voters - 1 < 3 && ', so the cluster cannot tolerate a failure'}.</li>}
         </ul>

@@ -6,6 +6,7 @@ import { load, type Load } from '../load.ts'
 import { bound, byName, memberName, nameIn } from '../names.tsx'
 import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, type Tone } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
+import { Copies } from './copies.tsx'
 import { Pace } from './pace.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
 
@@ -67,6 +68,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         <Tile name="Requests" value={work ? `${rate(work.requests)}/s` : '…'} note={work ? pace(work) : 'measuring'} title="Key-value reads and writes from clients" />
         {inTenant() ? <Size members={members} /> : <Room members={members} />}
       </dl>
+      <Copies members={members} />
       <Pace />
       <section class="panel">
         <h2>Members</h2>
@@ -209,9 +211,13 @@ export function DiskRoom({ disk }: { disk: Disk }) {
 function Doings({ status }: { status: Status }) {
   const operations = status.operations ?? []
   const decisions = status.decisions ?? []
-  if (operations.length + decisions.length === 0) return <Empty>No operations are in progress, and none ran recently.</Empty>
+  const removals = status.removals ?? []
+  if (removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress, and none ran recently.</Empty>
   return (
     <ul class="doings">
+      {removals.map(one => (
+        <li key={'r' + one.member_id}><Badge tone="warn">in progress</Badge><span>Removing {memberName(one.name, one.member_id)}, which still has {many(one.replicas ?? 0, 'shard replica')} and {many(one.tenants ?? 0, 'tenant')}</span></li>
+      ))}
       {operations.map(one => (
         <li key={'o' + one.shard}><Badge tone="warn">in progress</Badge><span><a href={href('shards', { id: one.shard })}>Shard {one.shard}</a>: {printable(one.what ?? '')}</span></li>
       ))}

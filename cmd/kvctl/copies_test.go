@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+type slowMove struct{ fakeStatus }
+
+func (*slowMove) Move(context.Context, *kvdpb.ShardMoveRequest) (*kvdpb.ShardMoveResponse, error) {
+	return nil, status.FromContextError(context.DeadlineExceeded).Err()
+}
+
+type slowRemoval struct{ fakeCluster }
+
+func (*slowRemoval) MemberRemove(context.Context, *etcdserverpb.MemberRemoveRequest) (*etcdserverpb.MemberRemoveResponse, error) {
+	return nil, rpctypes.ErrGRPCTimeout
+}
+
+func TestStatusAndTimeoutsShowProgressOfCopies(t *testing.T) {
+	const (
+		running = "shard 7 from m3 to m1: 250 MB of 1.0 GB, 50 MB/s, 15 s left\n"
+		waiting = "shard 7 of tenant a to m1: 0 B, stalled for 4 min, attempt 3, waiting: the copy does not fit\n"
+	)
+	s := healthy()
+	s.Removals = []*kvdpb.MemberRemoval{{MemberId: 0x789, Name: "cafe", Replicas: 2, Tenants: 1}}
+	s.Members[0].Report.Copies = []*kvdpb.ReplicaCopy{
+		{Shard: 7, Sender: "m3", DoneBytes: 250e6, TotalBytes: 1e9, BytesPerSecond: 50e6, LeftSeconds: 15, Attempts: 1},
+		{Shard: 7, Tenant: "a", Attempts: 3, Stalled: true, IdleSeconds: 240, Waiting: "the copy does not fit"},
+	}
+	endpoint := "--endpoints=" + serveAlso(t, &slowMove{fakeStatus{answer: s}}, func(s *grpc.Server) {
+		etcdserverpb.RegisterClusterServer(s, &slowRemoval{})
+	})
+
+	out, _, _ := kvctl(endpoint, "status")
+	require.Contains(t, out, "Doing   removing cafe, which still has 2 shard replicas and 1 tenant\nCopies  "+running+"        "+waiting)
+
+	out, errs, code := kvctl(endpoint, "shard", "move", "7", "cafe", "m1")
+	require.Equal(t, cobrautl.ExitBadConnection, code)
+	require.Empty(t, out)
+	require.Contains(t, errs, running)
+	require.NotContains(t, errs, waiting)
+
+	out, errs, code = kvctl(endpoint, "member", "remove", "--if-exists", "cafe")
+	require.Equal(t, cobrautl.ExitError, code)
+	require.Empty(t, out)
+	require.Contains(t, errs, "continues: keep the member running while kvctl member list shows it")
+	require.Contains(t, errs, waiting)
+
+	_, errs, _ = kvctl(endpoint, "member", "remove", "m1")
+	require.Contains(t, errs, "continues if the cluster has accepted it")
+}

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// extendMemberRemove makes etcdctl's command wait for the member's data to move, and show the
+// progress.
+func extendMemberRemove(cmd *cobra.Command, global *command.GlobalFlags) {
+	force := cmd.Flags().Bool("force", false, "remove the member even if shards lose quorum, and with it their data")
+	cmd.Long = `Removes a member from the cluster. If a shard would lose quorum, the request is rejected and nothing
+changes.
+
+The command waits, up to --command-timeout, for the member to hand over its replicas and tenants. On
+a terminal, it shows the progress of the copies. The removal continues after a timeout: keep the
+member running while kvctl member list shows it. The member exits when the handover is complete.`
+	acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+		remove := client.MemberRemove
+		if *force {
+			remove = forceRemove(client)
+		}
+		progress := copyProgress{admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
+		defer progress.follow(ctx, cmd.ErrOrStderr())()
+		response, err := remove(ctx, id)
+		if requestTimedOut(err) {
+			s := progress.status(cmd.Context())
+			return fmt.Errorf("%w: %s", err, progress.appendTo(unfinishedRemoval(s, id), s))
+		}
+		if err != nil {
+			return err
+		}
+		command.NewPrinter(global.OutputFormat, global.IsHex).MemberRemove(id, response)
+		if note := awaitHandover(ctx, client.ActiveConnection(), id); note != "" {
+			show(cmd.ErrOrStderr(), progress.appendTo(note, progress.status(cmd.Context())))
+		}
+		return nil
+	})
+	tolerateMissing(cmd)
+}
+
+// unfinishedRemoval returns the advice after a removal has timed out. s may be nil.
+func unfinishedRemoval(s *kvdpb.StatusResponse, member uint64) string {
+	const again = "to wait for the removal, repeat this command with a longer --command-timeout"
+	if slices.ContainsFunc(s.GetRemovals(), func(r *kvdpb.MemberRemoval) bool { return r.MemberId == member }) {
+		return fmt.Sprintf("the removal of member %x continues: keep the member running while kvctl member list shows it; %s", member, again)
+	}
+	// The member list proves nothing here, because older releases unlist a member immediately.
+	return fmt.Sprintf("the removal of member %x continues if the cluster has accepted it: keep the member running until it exits; %s", member, again)
+}
+
+// forceRemove returns a function that removes a member through ShardAdmin, because etcd's API has
+// no force option.
+func forceRemove(client *clientv3.Client) func(context.Context, uint64) (*clientv3.MemberRemoveResponse, error) {
+	return func(ctx context.Context, id uint64) (*clientv3.MemberRemoveResponse, error) {
+		response, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).RemoveMember(ctx, &kvdpb.RemoveMemberRequest{MemberId: id, Force: true})
+		if err != nil {
+			return nil, rpctypes.Error(err)
+		}
+		return &clientv3.MemberRemoveResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: response.ClusterId}}, nil
+	}
+}

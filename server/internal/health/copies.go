@@ -1,0 +1,99 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/groups"
+	"github.com/kvd-io/kvd/server/internal/lasting"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// maxCopies limits the copies in a member's report.
+const maxCopies = 100
+
+// incomingCopies describes the replica copies that this member is receiving.
+func (h *Health) incomingCopies() []*kvdpb.ReplicaCopy {
+	var tenant *kvdpb.Tenant
+	if h.c.Tenant != nil {
+		tenant = h.c.Tenant()
+	}
+	return describeCopies(h.c.Host.Raft.Copies().Incoming(), h.c.Placement.View(), tenant, time.Now())
+}
+
+// describeCopies converts a host's copies for the cluster with the view v. A tenant sees only its
+// own copies. The host cluster, for which tenant is nil, sees all of them.
+func describeCopies(incoming []transfer.Progress, v *clusterstate.View, tenant *kvdpb.Tenant, now time.Time) (all []*kvdpb.ReplicaCopy) {
+	for _, p := range incoming {
+		number, shard := groups.Split(p.Group)
+		if tenant != nil && number != tenant.Number {
+			continue
+		}
+		idle := now.Sub(p.Advanced)
+		c := &kvdpb.ReplicaCopy{
+			Shard: shard, DoneBytes: p.Done, TotalBytes: p.Total, BytesPerSecond: p.BytesPerSecond,
+			LeftSeconds: int64(math.Ceil(p.Remaining().Seconds())), Attempts: uint32(p.Attempts),
+			IdleSeconds: int64(idle.Seconds()), Stalled: idle >= lasting.StalledAfter, Waiting: p.Waiting,
+		}
+		sender := p.Sender
+		if tenant != nil {
+			sender, _ = clusterstate.SeatOn(tenant, p.Sender)
+		} else if number != groups.HostCluster {
+			c.Tenant = cmp.Or(v.Tenant(number).GetName(), fmt.Sprint(number))
+		}
+		if sender != 0 {
+			c.Sender = safety.Name(v, sender)
+		}
+		all = append(all, c)
+	}
+	slices.SortStableFunc(all, func(a, b *kvdpb.ReplicaCopy) int { return copyRank(a) - copyRank(b) })
+	return all[:min(len(all), maxCopies)]
+}
+
+// copyRank orders stalled copies before running ones, and running copies before waiting ones.
+func copyRank(c *kvdpb.ReplicaCopy) int {
+	switch {
+	case c.Stalled:
+		return 0
+	case c.Waiting == "":
+		return 1
+	}
+	return 2
+}
+
+// stalledCopies returns one problem for each member that has stalled copies. Unlike
+// stalledOperations, it covers returning members, whose copies belong to no operation.
+func stalledCopies(status *kvdpb.StatusResponse) (problems []*kvdpb.Problem) {
+	for _, m := range status.Members {
+		stalled := slices.DeleteFunc(slices.Clone(m.Report.GetCopies()), func(c *kvdpb.ReplicaCopy) bool { return !c.Stalled })
+		if len(stalled) == 0 {
+			continue
+		}
+		c, name := stalled[0], cmp.Or(m.Name, fmt.Sprintf("%x", m.MemberId))
+		p := &kvdpb.Problem{
+			Kind: kvdpb.Problem_OPERATION_STALLED, MemberId: m.MemberId,
+			What: fmt.Sprintf("the copy of %s to %s has made no progress for %d minutes (attempt %d)",
+				transfer.Subject(c), name, c.IdleSeconds/60, c.Attempts),
+			Advice:  fmt.Sprintf("check the free disk space, the network and the log of %s; the copy is retried automatically. To follow it, run", name),
+			Command: suggest.Host.Command("status --watch"),
+		}
+		if c.Waiting != "" {
+			p.What += ": " + c.Waiting
+		}
+		if len(stalled) > 1 {
+			p.What += fmt.Sprintf("; %d copies to this member are stalled", len(stalled))
+		}
+		if status.Tenant != "" {
+			p.Advice, p.Command = suggest.AskHostAdministrator, ""
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
